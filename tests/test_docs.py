@@ -53,14 +53,14 @@ def _named_targets(document: str) -> set[str]:
     return set(re.findall(r"(?:^|`)make ([a-z-]+)", document, re.MULTILINE))
 
 
-def test_links_lead_somewhere(repository_root: Path) -> None:
+def test_docs_have_no_broken_hyperlinks(repository_root: Path) -> None:
     documents = _documents(repository_root)
     assert len(documents) > 5
     broken = [link for path in documents for link in _broken_links(repository_root, path)]
     assert not broken, "\n".join(broken)
 
 
-def test_a_broken_link_is_found(tmp_path: Path) -> None:
+def test_broken_hyperlink_is_detected(tmp_path: Path) -> None:
     (tmp_path / "b.md").write_text("# One two\n")
     document = tmp_path / "a.md"
     good = "[x](b.md) [x](b.md#one-two) [x](https://example.org/) `[x](c.md)`\n"
@@ -91,7 +91,7 @@ def test_each_decision_follows_the_template(repository_root: Path) -> None:
         assert {"Question", "Decision", "Consequences"} <= set(HEADING.findall(text)), path.name
 
 
-def test_each_dependency_has_its_line(repository_root: Path) -> None:
+def test_every_dependency_is_documented(repository_root: Path) -> None:
     project = tomllib.loads((repository_root / "pyproject.toml").read_text())["project"]
     wanted = set(project["dependencies"])
     wanted = wanted.union(*project["optional-dependencies"].values())

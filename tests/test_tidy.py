@@ -186,19 +186,19 @@ def sources(repository_root: Path) -> list[Source]:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
-def test_the_project_keeps_the_rule(rule: Rule, sources: list[Source]) -> None:
+def test_repository_passes_the_lint_rule(rule: Rule, sources: list[Source]) -> None:
     findings = [finding for source in sources for finding in rule(source)]
     remaining = [str(finding) for finding in findings if not _in_ratchet(finding)]
     assert not remaining, "\n".join(remaining)
 
 
 @pytest.mark.parametrize(("rule", "path", "text"), BAD)
-def test_the_rule_fires(rule: Rule, path: str, text: str) -> None:
+def test_lint_rule_flags_its_bad_sample(rule: Rule, path: str, text: str) -> None:
     assert len(list(rule(Source(path, text)))) == 1
 
 
 @pytest.mark.parametrize(("rule", "path", "text"), GOOD)
-def test_the_rule_stays_silent(rule: Rule, path: str, text: str) -> None:
+def test_lint_rule_accepts_its_good_sample(rule: Rule, path: str, text: str) -> None:
     assert list(rule(Source(path, text))) == []
 
 
@@ -206,7 +206,7 @@ def test_each_rule_has_samples() -> None:
     assert set(RULES) == {rule for rule, _, _ in BAD} == {rule for rule, _, _ in GOOD}
 
 
-def test_ratchet_holds_only_what_needs_it(sources: list[Source]) -> None:
+def test_size_exemptions_are_justified_and_still_needed(sources: list[Source]) -> None:
     sizes: dict[tuple[str, str], int] = {}
     for source in sources:
         for rule in (size_rules.file_length, size_rules.function_length):

@@ -6,7 +6,7 @@ from tests.bridge.campaign import run_campaign
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(900)]
 
 
-def test_each_payment_is_paid_once_or_given_back_once_whatever_goes_wrong(tmp_path):
+def test_each_payment_is_paid_or_returned_exactly_once_under_faults(tmp_path):
     done = run_campaign(tmp_path, 200, 3, copies=True)
     assert done.faults == []
     assert done.figures["audit: arrived"] == done.figures["paid"] > 350

@@ -25,7 +25,7 @@ def page(repository_root) -> str:
     return (repository_root / "docs/guides/cross-ledger.md").read_text(encoding="utf-8")
 
 
-def test_the_page_names_every_setting_and_metric(page):
+def test_guide_lists_every_setting_and_metric(page):
     sections = settings.Settings, settings.LedgerSettings, settings.RouteSettings
     names = {field.alias or name for it in sections for name, field in it.model_fields.items()}
     for name in (names - {"file", "ledgers", "routes"}) | {*metrics.GAUGES, *metrics.ALARMS}:
@@ -40,7 +40,7 @@ def _stop(name: str) -> None:
 @pytest.mark.cluster
 @pytest.mark.thorough
 @pytest.mark.usefixtures("cluster_directory")
-def test_the_day_runs_as_typed(run, page):
+def test_two_region_walkthrough_runs_as_documented(run, page):
     blocks = FENCE.findall(page.replace("127.0.0.1:8090", *free_addresses(1)))
     Path("bridge.toml").write_text(*(text for kind, text in blocks if kind == "toml"))
     said, numbers = [], {}

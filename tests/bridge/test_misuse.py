@@ -97,7 +97,7 @@ async def test_a_read_key_cannot_poison_the_history_with_a_malformed_transfer(sc
         assert (await ended(scene, hold)).delivered == sequence
 
 
-async def test_one_node_cannot_pass_off_a_hold_for_another_account(scene, monkeypatch):
+async def test_one_node_cannot_forge_a_hold_for_another_account(scene, monkeypatch):
     south, other = scene.south, scene.company.spares[0]
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
     await south.reserve(scene.payer, other, 105, named)
@@ -121,7 +121,7 @@ async def test_one_node_cannot_pass_off_a_hold_for_another_account(scene, monkey
     assert await scene.north.balance(scene.payee) == 7
 
 
-async def test_nonsense_of_one_node_neither_ends_nor_blocks_a_route(scene, monkeypatch):
+async def test_invalid_responses_from_one_node_do_not_stop_a_route(scene, monkeypatch):
     first = await scene.send()
     entry = await newest(scene.south, scene.payer)
     announce(monkeypatch, replace(entry, made=b""), replace(entry, data=entry.data[:2] * 64))
@@ -152,7 +152,7 @@ async def test_a_hold_that_appears_between_two_reads_keeps_its_destination(scene
         assert await ended(scene, hold) is not ReturnReason.NO_ROUTE
 
 
-async def test_a_payment_and_a_mark_count_after_their_references_are_forgotten(scene, monkeypatch):
+async def test_payment_and_return_marker_count_after_references_are_pruned(scene, monkeypatch):
     monkeypatch.setattr(limits, "REMEMBERED_S", 0)
     paid, marked = await scene.send(), await scene.send()
     sequence = await scene.pay_by_hand(paid)
@@ -163,7 +163,7 @@ async def test_a_payment_and_a_mark_count_after_their_references_are_forgotten(s
     assert await refusals(scene.north, scene.pool, Kind.TRANSFER) == 0  # it did not even try
 
 
-async def test_an_old_hold_that_waits_does_not_read_the_same_history_again(scene, monkeypatch):
+async def test_old_waiting_hold_does_not_reread_history(scene, monkeypatch):
     monkeypatch.setattr(limits, "REMEMBERED_S", 0)
     of, spans, honest = LimitOf.account(scene.pool.account), [], History.__call__
 
@@ -180,7 +180,7 @@ async def test_an_old_hold_that_waits_does_not_read_the_same_history_again(scene
     assert [since for since, _ in spans[1:3]] == [end for _, end in spans[:2]]
 
 
-async def test_a_payment_in_doubt_is_not_stuck_behind_one_that_does_not_fit(scene):
+async def test_in_doubt_payment_is_not_blocked_by_one_over_max_in_flight(scene):
     (status,) = await read_status(scene.company.settings(max_amount="7 CNY", max_in_flight="7 CNY"))
     carrier = PaymentWorker(status.route, RouteMetrics(Metrics(), "route"))
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
@@ -189,7 +189,7 @@ async def test_a_payment_in_doubt_is_not_stuck_behind_one_that_does_not_fit(scen
     assert carrier._within_in_flight_limit([older, in_doubt]) == [in_doubt]
 
 
-async def test_refunds_that_cannot_go_back_cost_one_attempt_for_each_payment(scene, monkeypatch):
+async def test_undeliverable_refunds_cost_one_attempt_per_payment(scene, monkeypatch):
     monkeypatch.setattr(limits, "RETRY_FIRST_S", 60)
     monkeypatch.setattr(limits, "RETRY_MAX_S", 60)
     south, north, honest = scene.south, scene.north, scene.payer
@@ -222,7 +222,7 @@ async def test_a_dispute_and_a_refund_together_return_no_more_than_the_payees_sh
     assert await scene.south.balance(scene.payer) == MONEY - 105 + 52
 
 
-async def test_refunds_of_other_payments_to_the_agent_are_kept_and_hold_up_nothing(scene):
+async def test_relayer_keeps_unrelated_refunds_without_blocking_others(scene):
     north, pool, payee = scene.north.client, scene.pool, scene.payee
     async with scene.agent() as agent:
         capture = await ended(scene, await scene.send())
@@ -246,7 +246,7 @@ async def test_a_competitor_cannot_use_up_the_reference_of_a_hold(scene):
         assert (await ended(scene, hold)).amount == 105
 
 
-async def test_the_port_tells_nothing_about_other_records(scene):
+async def test_relayer_returns_404_for_unrelated_records(scene):
     async with scene.agent() as agent:
         hold = await scene.send()
         paid = (await ended(scene, hold)).delivered
@@ -255,7 +255,7 @@ async def test_the_port_tells_nothing_about_other_records(scene):
         assert {(await get(f"{url}/{each}/{hold.hex()}"))[0] for each in others} == {404}
 
 
-async def test_idle_connections_do_not_use_up_the_agents_descriptors(scene, monkeypatch):
+async def test_idle_connections_do_not_exhaust_file_descriptors(scene, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 4)
     async with scene.agent() as agent, AsyncExitStack() as stack:
         await agent.ready()
@@ -294,7 +294,7 @@ async def test_a_deferred_unit_needs_a_spare_account_that_is_a_member(scene):
         assert await ended(scene, outsider) is ReturnReason.PAYEE_REFUSES
 
 
-async def test_marks_count_against_a_limit_of_the_paying_account(scene):
+async def test_return_markers_count_against_the_paying_accounts_limit(scene):
     of = LimitOf.account(scene.pool.account)
     await scene.north.client.limits.set(of, scene.north.unit, 700, signer=scene.pool.signer)
     async with scene.agent():
@@ -303,7 +303,7 @@ async def test_marks_count_against_a_limit_of_the_paying_account(scene):
     assert status.position.room == 699
 
 
-async def test_a_payee_cannot_hide_its_payment_behind_a_transfer_with_the_same_reference(scene):
+async def test_payee_cannot_hide_payment_by_reusing_its_reference(scene):
     hold, payee = await scene.send(), scene.payee
     sequence = await scene.pay_by_hand(hold)
     await scene.north.client.payments.transfer(
@@ -316,7 +316,7 @@ async def test_a_payee_cannot_hide_its_payment_behind_a_transfer_with_the_same_r
         assert (await ended(scene, hold)).delivered == sequence
 
 
-async def test_nothing_is_paid_on_a_ledger_that_forgets_references_too_soon(scene, monkeypatch):
+async def test_relayer_does_not_pay_if_the_idempotency_window_is_too_short(scene, monkeypatch):
     monkeypatch.setattr(limits, "MIN_REFERENCE_WINDOW_S", 401 * 86_400)
     paid, unpaid = await scene.send(), await scene.send()
     await scene.pay_by_hand(paid)

@@ -63,7 +63,7 @@ async def test_the_payee_is_paid_and_the_hold_captured(scene):
     assert await scene.south.balance(scene.payer) == MONEY - 207
 
 
-async def test_keys_that_can_do_no_more_than_needed_are_enough(scene):
+async def test_relayer_works_with_least_privilege_keys(scene):
     lines = scene.company.lines()
     lines["ledgers"]["south"]["key"] = await scene.south.key(scene.inbox.signer, Scope.METER)
     lines["ledgers"]["north"] |= {
@@ -74,7 +74,7 @@ async def test_keys_that_can_do_no_more_than_needed_are_enough(scene):
         assert (await scene.ended(await scene.send())).amount == 105
 
 
-async def test_what_cannot_be_paid_comes_back_with_its_reason_and_is_never_paid_later(scene):
+async def test_unpayable_hold_is_released_with_a_reason_and_never_paid_later(scene):
     north, signer = scene.north, scene.payee.signer
     frozen, closed = await north.account(signer), await north.account(signer)
     await north.client.accounts.freeze(frozen, signer=signer)
@@ -126,7 +126,7 @@ async def test_only_allowed_payers_and_payees_are_served(scene):
 @pytest.mark.parametrize(
     "terms", [{"open": False}, {"rate_until": datetime(2001, 1, 1, tzinfo=UTC)}]
 )
-async def test_a_closed_route_finishes_what_was_paid_and_gives_the_rest_back(scene, terms):
+async def test_closed_route_captures_paid_holds_and_releases_the_rest(scene, terms):
     paid, unpaid = await scene.send(), await scene.send()
     sequence = await scene.pay_by_hand(paid)
     async with scene.agent(**terms) as agent:
@@ -136,7 +136,7 @@ async def test_a_closed_route_finishes_what_was_paid_and_gives_the_rest_back(sce
     assert await scene.north.balance(scene.payee) == 700
 
 
-async def test_a_new_life_goes_on_where_the_last_one_died(scene):
+async def test_restarted_relayer_resumes_unfinished_payments(scene):
     paid, marked, framed = [await scene.send() for _ in range(3)]
     sequence = await scene.pay_by_hand(paid)
     await scene.pay_by_hand(marked, 1, scene.company.spares[1])
@@ -157,7 +157,7 @@ async def test_a_new_life_goes_on_where_the_last_one_died(scene):
     assert await scene.north.balance(scene.payee) == 1_400
 
 
-async def test_a_reference_that_paid_something_else_waits_for_a_person(scene, monkeypatch):
+async def test_reference_used_by_another_transfer_needs_manual_resolution(scene, monkeypatch):
     hold = await scene.send()
     await scene.pay_by_hand(hold, 699)
     async with scene.agent() as agent:
@@ -168,7 +168,7 @@ async def test_a_reference_that_paid_something_else_waits_for_a_person(scene, mo
     assert [item.needs_person for item in status.items] == [True]
 
 
-async def test_copies_with_different_terms_never_pay_and_give_back_the_same_hold(scene):
+async def test_relayers_with_different_terms_never_pay_and_release_the_same_hold(scene):
     async with scene.agent() as cheap, scene.agent(fee="0.06 USD") as expensive:
         await cheap.ready()
         await expensive.ready()
@@ -180,7 +180,7 @@ async def test_copies_with_different_terms_never_pay_and_give_back_the_same_hold
 
 
 @pytest.mark.parametrize("trouble", ["empty", "limit", "suspended", "frozen"])
-async def test_trouble_with_the_own_account_releases_nothing(scene, trouble):
+async def test_problem_with_the_relayers_account_releases_no_holds(scene, trouble):
     north, pool = scene.north.client, scene.pool
     account, own = pool.account, {"signer": pool.signer}
     of, spare = LimitOf.account(account), scene.company.spares[1]
@@ -214,7 +214,7 @@ async def test_trouble_with_the_own_account_releases_nothing(scene, trouble):
     assert await scene.north.balance(scene.payee) == 700
 
 
-async def test_a_payment_that_has_waited_too_long_goes_back(scene):
+async def test_payment_is_returned_after_waiting_too_long(scene):
     of = LimitOf.account(scene.pool.account)
     await scene.north.client.limits.set(of, scene.north.unit, 699, signer=scene.pool.signer)
     async with scene.agent(margin_hours=1) as agent:
@@ -237,7 +237,7 @@ async def test_a_suspension_on_the_payers_ledger_stops_the_route_at_once(scene):
     assert await scene.north.balance(scene.payee) == 700
 
 
-async def test_no_more_is_paid_and_not_captured_than_the_settings_allow(scene):
+async def test_uncaptured_payments_stay_within_max_in_flight(scene):
     holds = [await scene.send() for _ in range(5)]
     async with scene.agent(max_amount="7 CNY", max_in_flight="14 CNY"):
         for hold in holds:
@@ -254,7 +254,7 @@ async def test_no_more_is_paid_and_not_captured_than_the_settings_allow(scene):
     assert max(sum(changes[:end]) for end in range(11)) == 2
 
 
-async def test_strangers_cannot_use_up_the_agents_references(scene, monkeypatch):
+async def test_return_markers_for_dust_holds_are_rate_limited(scene, monkeypatch):
     monkeypatch.setattr(limits, "MARKS_AT_ONCE", 3)
     monkeypatch.setattr(limits, "MARKS_PER_S", 0)
     dust = [await scene.send(700, 1) for _ in range(6)]
@@ -266,7 +266,7 @@ async def test_strangers_cannot_use_up_the_agents_references(scene, monkeypatch)
     assert await scene.north.balance(scene.pool, scene.company.spares[1]) == 3
 
 
-async def test_a_process_that_was_stopped_after_its_decision_pays_nothing(scene):
+async def test_stalled_relayers_late_transfer_is_rejected(scene):
     ledger = Ledger(scene.company.settings(), "north")
     async with ledger.client:
         record = Transfer(scene.pool.account, scene.payee.account, 700)
@@ -288,7 +288,7 @@ async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     assert await until(items) == [(lost.hex(), "7.00 CNY")]
 
 
-async def test_refunds_find_their_way_back_once_in_proportion(scene):
+async def test_refunds_reach_the_payer_once_and_proportionally(scene):
     north = scene.north.client
 
     async def returned(amount):

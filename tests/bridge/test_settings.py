@@ -18,7 +18,7 @@ async def refusal(scene, lines) -> str:
     return caught.value.details
 
 
-def test_the_old_names_of_amounts_still_work():
+def test_old_names_of_amount_settings_still_work():
     accounts = {"from": "a@south", "to": "b@north", "spare": "c"}
     new = {"max_amount": "9 CNY", "min_amount": "1 CNY", "max_in_flight": "90 CNY"}
     old = {"most": "9 CNY", "least": "1 CNY", "most_under_way": "90 CNY"}
@@ -29,7 +29,7 @@ def test_the_old_names_of_amounts_still_work():
         validate_settings(RouteSettings, accounts | new | {"most": "8 CNY"}, "bridge.toml")
 
 
-async def test_each_wrong_line_of_a_route_is_named(scene):
+async def test_invalid_route_setting_is_named_in_the_error(scene):
     pool, payee = scene.pool.account.hex(), scene.payee.account.hex()
     for terms, words in [
         ({"max_amount": None}, "missing setting routes.south-north.max_amount"),
@@ -72,7 +72,7 @@ async def test_shared_accounts_and_weak_keys_are_refused(scene):
     assert "refer to the same ledger" in await refusal(scene, lines)
 
 
-async def test_the_port_answers_nothing_but_its_questions(scene):
+async def test_unknown_path_returns_404_and_busy_port_prevents_startup(scene):
     north = scene.north.client.ledger_id.hex()
     async with scene.agent() as agent:
         await agent.ready()

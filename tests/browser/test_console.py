@@ -61,7 +61,7 @@ def available(page) -> int:
     return steps(page.locator("dt:text-is('Available') + dd").inner_text())
 
 
-def test_from_the_first_login_to_a_refund(browser, dev, tmp_path):
+def test_console_works_from_first_login_to_refund(browser, dev, tmp_path):
     page, errors = with_key(browser, dev, dev.api_key), []
     page.on("console", lambda message: errors.append(message.text))
     page.on("pageerror", errors.append)
@@ -147,7 +147,7 @@ def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, de
         page.context.close()
 
 
-def test_no_page_has_a_serious_accessibility_finding_or_is_wider_than_a_phone(browser, tmp_path):
+def test_pages_are_accessible_and_fit_a_phone_screen(browser, tmp_path):
     from axe_playwright_python.sync_playwright import Axe  # noqa: PLC0415 - `make test` lacks it
 
     axe, findings, names = Axe(), [], set()

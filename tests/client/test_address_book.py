@@ -23,7 +23,7 @@ __all__ = ["cluster", "run"]  # fixtures
 ONE, TWO = bytes(range(16)), b"\xab" * 16
 
 
-def test_commands_at_the_same_time_lose_nothing(tmp_path: Path) -> None:
+def test_concurrent_saves_lose_no_entries(tmp_path: Path) -> None:
     first, second = load_book(tmp_path), load_book(tmp_path)
     first.accounts["till"] = AccountEntry(AccountId(ONE), "USD")
     first.save()
@@ -41,7 +41,7 @@ def test_commands_at_the_same_time_lose_nothing(tmp_path: Path) -> None:
     assert sorted(load_book(tmp_path).accounts) == ["shop"]
 
 
-def test_a_name_gets_another_meaning_only_if_asked(tmp_path: Path) -> None:
+def test_name_is_reassigned_only_with_replace(tmp_path: Path) -> None:
     book = AddressBook(tmp_path / "tallystick-book.json")
     book.accounts["shop"] = AccountEntry(AccountId(ONE), "USD")
     book.units["USD"] = UnitEntry(UnitId(ONE), 9)
@@ -66,7 +66,7 @@ def test_a_name_gets_another_meaning_only_if_asked(tmp_path: Path) -> None:
     assert load_book(tmp_path).accounts["shop"].id == TWO
 
 
-def test_ids_are_ids_in_capitals_and_with_spaces(tmp_path: Path) -> None:
+def test_ids_are_accepted_in_uppercase_and_with_whitespace(tmp_path: Path) -> None:
     text = {
         "accounts": {"shop": {"id": f" {TWO.hex().upper()}", "unit": " USD "}},
         "principals": {"al": TWO.hex()},
@@ -95,7 +95,9 @@ def test_ids_are_ids_in_capitals_and_with_spaces(tmp_path: Path) -> None:
         ("", "the file is empty"),
     ],
 )
-def test_a_damaged_book_says_where(tmp_path: Path, text: str, told: str) -> None:
+def test_corrupt_address_book_error_names_the_location(
+    tmp_path: Path, text: str, told: str
+) -> None:
     (tmp_path / "tallystick-book.json").write_text(text)
     with pytest.raises(ConfigurationError) as caught:
         load_book(tmp_path)
@@ -103,7 +105,7 @@ def test_a_damaged_book_says_where(tmp_path: Path, text: str, told: str) -> None
     assert "tallystick-book.json" in caught.value.message
 
 
-def test_what_cannot_be_a_name_is_said() -> None:
+def test_invalid_name_is_rejected_with_advice() -> None:
     assert require_name("alice.usd-2") == "alice.usd-2"
     with pytest.raises(InvalidArgument, match="is an id"):
         require_name(TWO.hex().upper())
@@ -114,7 +116,7 @@ def test_what_cannot_be_a_name_is_said() -> None:
 
 
 @pytest.mark.usefixtures("cluster")
-def test_commands_ask_before_they_replace(run: Run) -> None:
+def test_add_commands_need_replace_flag_to_overwrite_a_name(run: Run) -> None:
     for add in (["account", "add"], ["principal", "add"]):
         assert run(*add, "other", ONE.hex()).exit_code == 0
         assert run(*add, "other", ONE.hex()).exit_code == 0  # nothing changes
@@ -127,7 +129,7 @@ def test_commands_ask_before_they_replace(run: Run) -> None:
     assert run("unit", "add", "XYZ", ONE.hex(), "--exponent", "9", "--replace").exit_code == 0
 
 
-def test_nothing_is_registered_under_a_name_that_is_taken(cluster: FakeCluster, run: Run) -> None:
+def test_principal_is_not_registered_under_a_taken_name(cluster: FakeCluster, run: Run) -> None:
     assert run("principal", "add", "other", ONE.hex()).exit_code == 0
     before = len(cluster.ledger.state.principals)
     assert "already" in run("principal", "new", "other").err

@@ -43,7 +43,7 @@ UNITS = {"USD": 9, "TOKEN": 0, "EUR-2.X": 2, "1INCH": 4, "E3": 1, "100": 0}
         ("5.0 100", 5, "100"),
     ],
 )
-def test_amounts_are_read(text: str, steps: int, symbol: str) -> None:
+def test_valid_amounts_are_parsed(text: str, steps: int, symbol: str) -> None:
     assert parse_amount(text, UNITS) == ParsedAmount(steps, symbol)
 
 
@@ -74,7 +74,7 @@ def test_amounts_are_read(text: str, steps: int, symbol: str) -> None:
         "5 USD USD",
     ],
 )
-def test_what_is_not_an_amount_is_refused(text: str) -> None:
+def test_invalid_amounts_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument):
         parse_amount(text, UNITS)
 
@@ -108,7 +108,7 @@ def test_what_is_not_an_amount_is_refused(text: str) -> None:
         ("\x1b[2J5", "Invalid amount"),
     ],
 )
-def test_a_refusal_names_the_cause(text: str, cause: str) -> None:
+def test_invalid_amount_error_names_the_cause(text: str, cause: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_amount(text, UNITS, example="EUR")
     assert cause in str(caught.value)
@@ -116,14 +116,14 @@ def test_a_refusal_names_the_cause(text: str, cause: str) -> None:
     assert "\x1b" not in str(caught.value)
 
 
-def test_a_number_may_be_in_a_unit_that_stands_elsewhere() -> None:
+def test_bare_number_uses_the_unit_argument() -> None:
     for text in ("12.50", "12,50", "12.50 USD"):
         assert parse_amount(text, UNITS, unit="USD") == ParsedAmount(12_500_000_000, "USD")
     assert parse_amount("1000", UNITS, unit="USD").steps == 10**12
 
 
 @given(st.integers(0, 2**128 - 1), st.sampled_from(["USD", "EUR-2.X", "1INCH", "E3"]))
-def test_what_is_written_reads_as_it_was(steps: int, symbol: str) -> None:
+def test_amount_round_trips_through_format_and_parse(steps: int, symbol: str) -> None:
     written = format_amount(steps, symbol, UNITS[symbol])
     assert parse_amount(written, UNITS) == ParsedAmount(steps, symbol)
     if UNITS[symbol] > 0:
@@ -132,7 +132,7 @@ def test_what_is_written_reads_as_it_was(steps: int, symbol: str) -> None:
 
 
 @given(st.integers(0, 2**100), st.sampled_from(list(UNITS)[:5]), st.integers(0, 2**32))
-def test_every_spelling_reads_as_the_amount(steps: int, symbol: str, seed: int) -> None:
+def test_every_notation_parses_to_the_same_amount(steps: int, symbol: str, seed: int) -> None:
     words = spelled(random.Random(seed), steps, symbol, UNITS[symbol])
     assert parse_amount(" ".join(words), UNITS).steps == steps, words
 
@@ -149,5 +149,5 @@ def test_every_spelling_reads_as_the_amount(steps: int, symbol: str, seed: int) 
         (12_345_678, 0, "12345678 X"),
     ],
 )
-def test_amounts_are_written(steps: int, exponent: int, written: str) -> None:
+def test_format_amount_gives_the_expected_text(steps: int, exponent: int, written: str) -> None:
     assert format_amount(steps, "X", exponent) == written

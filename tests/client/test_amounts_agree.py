@@ -295,7 +295,7 @@ def _owe(world: World) -> None:
 
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.thorough)])
 @pytest.mark.thorough
-def test_typed_said_and_done_agree(worlds: Callable[[int], World], seed: int) -> None:
+def test_typed_printed_and_posted_amounts_agree(worlds: Callable[[int], World], seed: int) -> None:
     world = worlds(seed)
     own = next(iter(world.units))
     for name, case in CASES.items():
@@ -347,7 +347,7 @@ def _amounts(command: Any, path: str) -> Iterator[str]:
             yield f"{path} {param.opts[0]}" if is_option else path
 
 
-def test_every_amount_is_covered() -> None:
+def test_every_amount_parameter_has_a_test_case() -> None:
     # These pay no one, or have their tests in tests/gateway and tests/top_up.
     ours = entries().keys() - {"demo", "bench", "backup", "gateway", "top-up"}
     there = {each for name in ours for each in _amounts(load(name), name)}

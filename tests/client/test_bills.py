@@ -43,7 +43,7 @@ def charged(run: Run, monkeypatch: pytest.MonkeyPatch) -> str:
     return str(captured.json["receipt"]["sequence"])
 
 
-def test_both_sides_read_what_a_charge_was_for(run: Run, charged: str) -> None:
+def test_payer_and_payee_see_the_usage_of_a_charge(run: Run, charged: str) -> None:
     assert f"for {TOLD}" in run("show", charged, "-k", "bob").out
     assert f"-0.000243 USD\tshop, for {TOLD}" in run("show", charged, "-k", "alice").out
     for account, key in (("till", "alice"), ("shop", "bob")):
@@ -51,7 +51,7 @@ def test_both_sides_read_what_a_charge_was_for(run: Run, charged: str) -> None:
         assert [f"for {TOLD}" in line for line in lines if "CAPTURE" in line].count(True) == 1
 
 
-def test_a_charge_is_corrected_by_what_was_used(run: Run, charged: str) -> None:
+def test_reprice_corrects_a_charge_by_usage(run: Run, charged: str) -> None:
     again = run("reprice", charged, "--usage", "input=2,output=38", "-k", "bob")
     assert again.exit_code == 0, again.err
     assert "now costs 0.000231 USD; 0.000012 USD refunded" in again.out
@@ -60,7 +60,7 @@ def test_a_charge_is_corrected_by_what_was_used(run: Run, charged: str) -> None:
     assert run("reprice", charged, "1", "USD", "--usage", "input=1", "-k", "bob").exit_code == 2
 
 
-def test_a_history_says_that_there_is_more(run: Run, charged: str) -> None:
+def test_history_reports_when_more_records_exist(run: Run, charged: str) -> None:
     assert charged
     assert run("history", "till", "-n", "1", "-k", "alice").out.endswith(
         "The newest 1; more with -n.\n"
@@ -72,7 +72,7 @@ def test_a_history_says_that_there_is_more(run: Run, charged: str) -> None:
     assert said.endswith(f"{count} records.\n")
 
 
-def test_a_quote_names_what_it_prices(run: Run, charged: str) -> None:
+def test_quote_uses_registered_model_and_meter_names(run: Run, charged: str) -> None:
     assert charged
     make = ("quote", "make", "alice", "5", "USD", "-k", "bob", "--json", "--price")
     made = run(*make, "m-large:input=1.20")
@@ -93,7 +93,7 @@ def test_a_quote_names_what_it_prices(run: Run, charged: str) -> None:
         assert told in run("history", account, "-n", "2", "-k", key).out
 
 
-def test_an_unknown_provider_is_named(charged: str) -> None:
+def test_unknown_provider_is_named_in_the_error(charged: str) -> None:
     assert charged
     with Client.from_profile(Path(), key="alice") as client:
         listing = client.market("input=1", providers=["shop"])
@@ -117,7 +117,9 @@ def estimated(run: Run, charged: str) -> str:
     return str(priced.receipt.sequence)
 
 
-def test_only_estimates_are_marked(run: Run, charged: str, estimated: str) -> None:
+def test_only_estimated_charges_are_marked_as_estimated(
+    run: Run, charged: str, estimated: str
+) -> None:
     for key in ("alice", "bob"):
         assert "estimated usage" in run("show", estimated, "-k", key).out
         assert "estimate" not in run("show", charged, "-k", key).out
@@ -145,7 +147,7 @@ def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
         assert hint in run("bill", *seller, "-k", "alice").out
 
 
-def test_a_charge_is_explained_after_its_hold_is_forgotten(run: Run, charged: str, monkeypatch):
+def test_charge_usage_is_shown_after_its_hold_is_pruned(run: Run, charged: str, monkeypatch):
     monkeypatch.setattr(
         "tallystick.cli.support.charge_descriptions.Bills.load_terms", lambda *_: None
     )

@@ -48,7 +48,7 @@ def states(run: Run) -> dict[str, str]:
     }
 
 
-def test_a_changed_price_ends_the_card_that_had_it(run: Run) -> None:
+def test_price_change_supersedes_the_previous_card(run: Run) -> None:
     (first,) = publish(run, {"m": ACME})["cards"]
     (again,) = publish(run, {"m": ACME})["cards"]
     assert (again["card"], again["new"]) == (first["card"], False)
@@ -59,7 +59,7 @@ def test_a_changed_price_ends_the_card_that_had_it(run: Run) -> None:
     assert old["superseded_from_ns"] == second["effective_from_ns"]
 
 
-def test_a_card_that_prices_more_stays_and_is_named(run: Run) -> None:
+def test_card_with_more_models_stays_in_force_and_is_reported(run: Run) -> None:
     (both,) = publish(run, {"m": ACME, "n": ACME})["cards"]
     Path("book.json").write_text(json.dumps({"m": ACME | {"input_cost_per_token": 3e-6}}))
     said = run("card", "publish", "--from", "book.json", "--provider", "acme", "-k", "bob").out
@@ -68,7 +68,7 @@ def test_a_card_that_prices_more_stays_and_is_named(run: Run) -> None:
     assert set(states(run).values()) == {"later"}
 
 
-def test_what_is_to_be_superseded_is_never_ignored(run: Run) -> None:
+def test_supersedes_option_is_never_ignored(run: Run) -> None:
     (first,) = publish(run, {"m": ACME})["cards"]
     (other,) = publish(run, {"n": ACME})["cards"]
     assert f"does not supersede {first['card']}" in refused(
@@ -103,7 +103,7 @@ def test_a_card_can_be_withdrawn(run: Run) -> None:
     assert next_one["supersedes"] not in {None, made["card"]}
 
 
-def test_another_unit_needs_a_rate(run: Run) -> None:
+def test_publishing_in_another_unit_requires_an_exchange_rate(run: Run) -> None:
     assert run("unit", "new", "EUR", "--exponent", "9", "--issuer", "alice").exit_code == 0
     assert "in USD, not in EUR" in refused(run, {"m": ACME}, "--unit", "EUR")
     for rate in ("0", "-1", "x", "1e-12"):
@@ -113,28 +113,28 @@ def test_another_unit_needs_a_rate(run: Run) -> None:
     assert "m\tinput\tstandard\t*\t\t\t1.38 EUR" in shown
 
 
-def test_a_unit_of_cents_is_too_coarse(run: Run) -> None:
+def test_publishing_in_a_two_decimal_unit_is_rejected(run: Run) -> None:
     assert run("unit", "new", "CENTS", "--exponent", "2", "--issuer", "alice").exit_code == 0
     said = refused(run, {"m": ACME}, "--unit", "CENTS", "--rate", "1")
     assert "2 decimals are too few for m" in said
 
 
-def test_doubtful_prices_are_not_published_by_mistake(run: Run) -> None:
+def test_implausible_prices_require_the_doubtful_flag(run: Run) -> None:
     wrong = {"m": ACME | {"input_cost_per_token": 0.25}}
     assert "250000.00 USD for a million" in refused(run, wrong)
     assert publish(run, wrong, "--doubtful")["cards"][0]["new"]
 
 
-def test_a_name_like_a_formula_is_remarked(run: Run) -> None:
+def test_name_resembling_a_spreadsheet_formula_produces_a_warning(run: Run) -> None:
     assert "would read the name '=1+1' as a formula" in publish(run, {"=1+1": ACME})["notes"][0]
 
 
-def test_the_shortest_notice_can_be_asked_for(run: Run) -> None:
+def test_minimum_notice_is_accepted_and_shorter_notice_rejected(run: Run) -> None:
     assert publish(run, {"m": ACME}, "--in", "60")["cards"][0]["new"]
     assert "Pass --in 60" in refused(run, {"n": ACME}, "--in", "30")
 
 
-def test_cards_sold_under_two_names_are_told_apart(run: Run) -> None:
+def test_cards_under_different_provider_names_are_independent(run: Run) -> None:
     (first,) = publish(run, {"m": ACME}, "--as", "openai")["cards"]
     raised = {"m": ACME | {"input_cost_per_token": 3e-6}}
     (second,) = publish(run, raised, "--as", "acme")["cards"]
@@ -154,7 +154,7 @@ def test_cards_sold_under_two_names_are_told_apart(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("at_once")
-def test_a_bill_says_what_people_have_to_know(run: Run) -> None:
+def test_billing_reports_unstated_cache_tokens_and_model_mismatch(run: Run) -> None:
     cached = ACME | {"cache_read_input_token_cost": 1.5e-7}
     (card,) = publish(run, {"m": cached}, "--in", "0")["cards"]
     take = ("reserve", "till", "shop", "0.01", "USD", "--card", card["card"], "--model", "m")
@@ -168,7 +168,7 @@ def test_a_bill_says_what_people_have_to_know(run: Run) -> None:
     assert "note  the response is from other, but was priced as m" in said.out
 
 
-def test_no_cheapest_offer_has_a_reason(run: Run) -> None:
+def test_cheapest_offer_error_explains_why_none_is_priced(run: Run) -> None:
     publish(run, {"m": ACME})
     with Client.from_profile(Path(), key="alice") as client:  # noqa: SIM117 - two subjects
         with pytest.raises(InvalidArgument, match="the rate card is not in force at that time"):
@@ -195,7 +195,7 @@ def prices(run: Run, card: str) -> list[str]:
     return [each["price"] for each in shown if each["meter"] == "input"]
 
 
-def test_a_card_has_the_prices_of_the_day_on_which_it_begins(run: Run) -> None:
+def test_card_uses_catalog_prices_of_its_effective_date(run: Run) -> None:
     date = dated(10)
     said = run(*PUBLISH).json
     assert f"the catalog changes these prices on {date}: m." in said["notes"][0]
@@ -205,7 +205,7 @@ def test_a_card_has_the_prices_of_the_day_on_which_it_begins(run: Run) -> None:
     assert prices(run, said["cards"][0]["card"]) == [str(2 * 10**9)]
 
 
-def test_later_prices_can_be_published_now(run: Run) -> None:
+def test_future_prices_can_be_published_in_advance(run: Run) -> None:
     date = dated(10)
     first, then = run(*PUBLISH, "--later").json["cards"]
     assert [prices(run, each["card"]) for each in (first, then)] == [[str(10**9)], [str(2 * 10**9)]]
@@ -218,7 +218,7 @@ def test_later_prices_can_be_published_now(run: Run) -> None:
     assert sorted(states(run).values()) == ["later", "later"]
 
 
-def test_a_gap_in_the_prices_is_told_and_never_billed(run: Run) -> None:
+def test_publish_reports_price_gaps_as_unbillable(run: Run) -> None:
     bands = {"input_cost_per_token_above_200k_tokens": 3e-6, "input_cost_per_token_flex": 1e-6}
     (note,) = publish(run, {"m": ACME | bands})["notes"]
     assert "cannot be billed: m output standard above 200000, m input flex above 200000" in note

@@ -51,7 +51,7 @@ async def test_a_published_card_prices_a_hold(market: Market) -> None:
     assert await market.client.balance(market.payee_account, signer=market.payee) == 400
 
 
-async def test_a_superseded_card_is_agreed_to_no_more(market: Market) -> None:
+async def test_superseded_card_is_rejected_for_new_holds(market: Market) -> None:
     model, meter = await _names(market)
     first = await _card(market, model, meter, supersedes=NO_CARD)
     await _card(market, model, meter, supersedes=first)
@@ -61,7 +61,7 @@ async def test_a_superseded_card_is_agreed_to_no_more(market: Market) -> None:
     assert caught.value.code == "CARD_NOT_EFFECTIVE"
 
 
-async def test_a_card_is_published_whole_or_not_at_all(market: Market) -> None:
+async def test_card_publication_is_atomic(market: Market) -> None:
     model, meter = await _names(market)
     client, unit, payee = market.client, market.unit, market.payee
     lines = [Price(NO_CARD, model, meter, price) for price in (1, 2)]

@@ -22,7 +22,7 @@ def _voucher(cumulative: int = 1_250) -> Voucher:
     return Voucher.sign(KEY, LEDGER, CHANNEL, cumulative, commitment_to(b"usage"))
 
 
-def test_a_voucher_has_the_stated_layout() -> None:
+def test_voucher_encoding_has_the_specified_layout() -> None:
     voucher = _voucher()
     data = voucher.encode()
     assert len(data) == 160
@@ -64,12 +64,12 @@ def test_a_voucher_of_another_key_does_not_verify() -> None:
         _voucher().encode()[:56] + bytes(16) + _voucher().encode()[72:],
     ],
 )
-def test_what_is_no_voucher_is_refused(data: bytes) -> None:
+def test_malformed_voucher_is_rejected(data: bytes) -> None:
     with pytest.raises(errors.InvalidArgument):
         Voucher.decode(data)
 
 
-def test_a_voucher_of_impossible_values_is_not_made() -> None:
+def test_voucher_with_invalid_values_cannot_be_created() -> None:
     for cumulative in (0, -1, 1 << 128):
         with pytest.raises(errors.InvalidArgument):
             _voucher(cumulative)
@@ -97,7 +97,7 @@ async def _paid(market: Market) -> int:
     return await market.client.balance(market.payee_account, signer=market.payee)
 
 
-async def test_the_id_of_a_channel_is_known_without_an_answer(market: Market) -> None:
+async def test_channel_id_is_derivable_after_an_unknown_outcome(market: Market) -> None:
     await market.client.add_key(KEY, Scope.CHANNEL)
     for key, add_key in ((SigningKey(b"\x44" * 32), True), (KEY, False)):
         channel = await market.client.open_channel(
@@ -109,7 +109,7 @@ async def test_the_id_of_a_channel_is_known_without_an_answer(market: Market) ->
         assert id_in(unknown, market.client.ledger_id, add_key=add_key) == channel.id
 
 
-async def test_only_the_last_voucher_is_needed(market: Market) -> None:
+async def test_redeeming_the_last_voucher_pays_the_cumulative_amount(market: Market) -> None:
     channel = await _open(market)
     before = await market.client.balance(market.payer_account)
     vouchers = [channel.voucher(sum_so_far) for sum_so_far in (100, 250, 400)]
@@ -132,7 +132,7 @@ async def test_only_the_last_voucher_is_needed(market: Market) -> None:
         await market.client.redeem(channel.voucher(500), signer=market.payee)
 
 
-async def test_above_the_deposit_it_pays_up_to_it_and_the_rest_after_a_top_up(
+async def test_voucher_above_the_deposit_pays_the_rest_after_a_top_up(
     market: Market,
 ) -> None:
     channel = await _open(market, 300)
@@ -147,7 +147,7 @@ async def test_above_the_deposit_it_pays_up_to_it_and_the_rest_after_a_top_up(
     assert await _paid(market) == 400
 
 
-async def test_a_payer_closes_with_notice(market: Market) -> None:
+async def test_payer_closes_channel_after_a_notice_period(market: Market) -> None:
     channel = await market.client.open_channel(
         market.payer_account, market.payee_account, 100, KEY, add_key=True, challenge_s=10
     )
@@ -165,7 +165,7 @@ async def test_a_payer_closes_with_notice(market: Market) -> None:
     assert await market.client.balance(market.payer_account) == before + 70
 
 
-async def test_what_the_ledger_refuses_is_a_typed_error(market: Market) -> None:
+async def test_channel_rejections_raise_typed_errors(market: Market) -> None:
     channel = await _open(market)
     client, stranger = market.client, SigningKey(b"\x43" * 32)
     forged = Voucher.sign(stranger, client.ledger_id, channel.id, 10)
@@ -189,7 +189,7 @@ async def test_what_the_ledger_refuses_is_a_typed_error(market: Market) -> None:
     assert await _paid(market) == 0
 
 
-async def test_a_key_that_is_registered_serves_many_channels(market: Market) -> None:
+async def test_registered_key_can_be_reused_for_several_channels(market: Market) -> None:
     await market.client.add_key(KEY, Scope.CHANNEL)
     first, second = [
         await market.client.open_channel(market.payer_account, market.payee_account, 50, KEY)
@@ -201,7 +201,7 @@ async def test_a_key_that_is_registered_serves_many_channels(market: Market) -> 
         await market.client.redeem(moved, signer=market.payee)
 
 
-async def test_many_are_redeemed_by_the_last_of_each_channel(market: Market) -> None:
+async def test_redeem_many_uses_the_last_voucher_of_each_channel(market: Market) -> None:
     channels = [await _open(market, 100) for _ in range(3)]
     vouchers = [channel.voucher(amount) for amount in (10, 90, 40) for channel in channels]
     lost = replace(channels[0].voucher(5), channel=ChannelId(b"\x01" * 16))
@@ -217,7 +217,7 @@ async def test_many_are_redeemed_by_the_last_of_each_channel(market: Market) -> 
     assert await market.client.redeem_many([], signer=market.payee) == []
 
 
-async def test_more_vouchers_than_an_envelope_holds(market: Market) -> None:
+async def test_redeem_many_splits_vouchers_across_envelopes(market: Market) -> None:
     """Uses nonexistent channels, to save the time of opening them."""
     signature = _voucher().signature
     vouchers = [

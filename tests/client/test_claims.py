@@ -68,7 +68,7 @@ async def test_a_claim_is_waived_by_its_payee(market: Market) -> None:
         await market.client.waive_claim(HoldId(b"n" * 16), signer=market.payee)
 
 
-async def test_nobody_lists_what_another_owes_or_disputes(market: Market) -> None:
+async def test_listing_another_principals_claims_or_disputes_is_denied(market: Market) -> None:
     for read in (market.client.claims, market.client.disputes, market.client.mandates):
         with pytest.raises(errors.AccessDenied):
             await read(market.payee.principal, signer=market.payer)

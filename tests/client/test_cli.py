@@ -80,7 +80,7 @@ def market(cluster: FakeCluster, run: Run, tmp_path: Path, request: Any) -> Fake
     return cluster
 
 
-def test_help_is_there_for_every_subcommand(run: Run) -> None:
+def test_every_subcommand_has_help(run: Run) -> None:
     ran = run("--help")
     assert ran.exit_code == 0
     for name in entries():
@@ -105,21 +105,23 @@ def test_help_loads_neither_grpc_nor_pydantic() -> None:
     subprocess.run([sys.executable, "-c", program], check=True, stdout=subprocess.DEVNULL)
 
 
-def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "tallystick_cluster", None)
     monkeypatch.delitem(sys.modules, "tallystick_cluster.commands.cluster", raising=False)
     with pytest.raises(ConfigurationError, match=r"`tallystick cluster` needs tallystick_cluster"):
         load("cluster")
 
 
-def test_a_missing_module_of_our_own_is_no_missing_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_internal_module_is_not_reported_as_a_missing_extra(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(sys.modules, "tallystick.cli.commands.key", None)
     with pytest.raises(ModuleNotFoundError):
         load("key")
 
 
 @pytest.mark.usefixtures("market")
-def test_money_moves_and_the_last_line_says_so(run: Run) -> None:
+def test_payment_commands_move_money_and_print_a_summary(run: Run) -> None:
     ran = run("transfer", "till", "shop", "12.50", "USD", "-k", "alice")
     assert ran.exit_code == 0
     assert ran.out.splitlines()[-1].startswith("Paid 12.50 USD from till to shop;")
@@ -198,7 +200,9 @@ def test_no_connection_exits_5(
         ("nonsense", 2, ""),
     ],
 )
-def test_what_cannot_work_is_said(run: Run, line: str, exit_code: int, complaint: str) -> None:
+def test_invalid_command_prints_an_error_and_sets_the_exit_code(
+    run: Run, line: str, exit_code: int, complaint: str
+) -> None:
     ran = run(*line.split())
     assert ran.exit_code == exit_code, ran.err
     assert complaint in ran.err
@@ -214,7 +218,7 @@ def test_an_amount_of_another_unit_is_not_sent(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_holds(run: Run) -> None:
+def test_hold_commands_reserve_extend_and_capture(run: Run) -> None:
     hold = run(*["reserve", "till", "shop", "5", "USD", "-k", "alice", "--json"]).json["hold"]
     till = run("account", "show", "till", "-k", "alice", "--json").json
     assert till["debits_pending"] == "5000000000"
@@ -299,7 +303,7 @@ def _available(run: Run, account: str, owner: str) -> int:
 
 
 @pytest.mark.usefixtures("market")
-def test_limits_and_zones(run: Run, tmp_path: Path) -> None:
+def test_limit_commands_set_and_list_limits_with_time_zones(run: Run, tmp_path: Path) -> None:
     assert run("key", "new", str(tmp_path / "agent.key")).exit_code == 0
     agent = run("key", "show", str(tmp_path / "agent.key"), "--json").json["public_key"]
     table = str(tmp_path / "shanghai.json")
@@ -334,7 +338,7 @@ def test_limits_and_zones(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_further_keys(run: Run, tmp_path: Path) -> None:
+def test_key_commands_add_and_revoke_keys(run: Run, tmp_path: Path) -> None:
     added = run(
         *["key", "add", "agent", "--scope", "spend", "--days", "1", "-k", "alice", "--json"]
     ).json
@@ -351,7 +355,7 @@ def test_further_keys(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_recovery(run: Run, tmp_path: Path) -> None:
+def test_key_recovery_is_announced_and_vetoed(run: Run, tmp_path: Path) -> None:
     added = run(*["key", "add", "vault", "--scope", "recovery", "-k", "alice", "--json"]).json
     assert "No key recovery" in run(*["key", "recovery", "-k", "alice"]).out
     assert run(*["key", "veto", "-k", "alice"]).exit_code == 2
@@ -375,7 +379,7 @@ def test_recovery(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_channels(run: Run, tmp_path: Path) -> None:
+def test_channel_commands_open_redeem_and_close(run: Run, tmp_path: Path) -> None:
     opened = run(*OPEN).json
     channel, key = opened["channel"], opened["channel_key"]
     assert _available(run, "till", "alice") == 95_000_000_000
@@ -415,7 +419,7 @@ def test_channels(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_channel_takes_the_key_of_another(run: Run) -> None:
+def test_channel_open_can_reuse_another_channels_key(run: Run) -> None:
     first = run(*OPEN).json
     assert run("channel", "close", first["channel"], "-k", "bob").exit_code == 0
     before = run("key", "registered", "-k", "alice", "--json").json["keys"]
@@ -427,12 +431,12 @@ def test_a_channel_takes_the_key_of_another(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_the_key_of_a_channel_that_was_not_opened_is_not_kept(run: Run, tmp_path: Path) -> None:
+def test_channel_key_is_deleted_if_open_is_rejected(run: Run, tmp_path: Path) -> None:
     assert run("channel", "open", "till", "shop", "500", "USD", "-k", "alice").exit_code == 3
     assert list((tmp_path / "keys").glob("channel-*")) == []
 
 
-def test_the_key_of_a_channel_that_was_perhaps_opened_is_kept(
+def test_channel_key_is_kept_if_open_outcome_is_unknown(
     market: FakeCluster, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TALLYSTICK_VALID_FOR_S", "0.2")
@@ -468,7 +472,7 @@ def test_vouchers_of_many_channels_are_redeemed_from_stdin(
 
 
 @pytest.mark.usefixtures("market")
-def test_accounts_are_frozen_noted_and_closed(run: Run) -> None:
+def test_account_commands_freeze_add_and_close(run: Run) -> None:
     assert run("account", "freeze", "shop", "-k", "bob").exit_code == 0
     show = ("account", "show", "shop", "-k", "bob", "--json")
     assert "FROZEN" in run(*show).json["flags"]
@@ -481,7 +485,7 @@ def test_accounts_are_frozen_noted_and_closed(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_what_a_key_may_not_see_is_said_with_advice(run: Run) -> None:
+def test_unreadable_account_error_includes_advice(run: Run) -> None:
     foreign = run("account", "show", "till", "-k", "bob")
     absent = run("account", "show", "ab" * 16, "-k", "bob")
     assert (foreign.exit_code, absent.exit_code) == (1, 1)
@@ -493,7 +497,7 @@ def test_what_a_key_may_not_see_is_said_with_advice(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_the_unit_of_a_foreign_account_is_taken_from_the_book_or_the_line(
+def test_foreign_account_unit_comes_from_address_book_or_arguments(
     run: Run, tmp_path: Path
 ) -> None:
     opened = run("account", "open", "--unit", "USD", "--name", "bobs", "-k", "bob", "--json")
@@ -513,7 +517,7 @@ def test_the_unit_of_a_foreign_account_is_taken_from_the_book_or_the_line(
 
 
 @pytest.mark.usefixtures("market")
-def test_an_issuer_burns_its_own_and_lends(run: Run) -> None:
+def test_issuer_can_burn_own_funds_and_extend_credit(run: Run) -> None:
     ran = run("burn", "till", "40 USD", "-k", "alice")
     assert (ran.exit_code, "Burned 40.00 USD of till" in ran.out) == (0, True), ran.out
     assert run("burn", "till", "61 USD", "-k", "alice").exit_code == 3
@@ -528,7 +532,7 @@ def test_an_issuer_burns_its_own_and_lends(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_principal_gets_a_key_file_that_says_whose_it_is(run: Run, tmp_path: Path) -> None:
+def test_new_principals_key_file_records_the_principal(run: Run, tmp_path: Path) -> None:
     ran = run("principal", "new", "carol", "--type", "service", "--json")
     held = read_key_file(tmp_path / "keys" / "carol.key")
     assert held.principal is not None
@@ -551,7 +555,7 @@ def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
     assert "1 of 3 nodes respond, node 1 is their leader." in run("status").out
 
 
-def test_an_audit_is_told_of_two_signed_logs(tmp_path: Path) -> None:
+def test_audit_reports_conflicting_signed_logs(tmp_path: Path) -> None:
     files = [tmp_path / name for name in ("one", "same", "other")]
     for file, root in zip(files, (b"\x01", b"\x01", b"\x02"), strict=True):
         file.write_text(note((5, root * 32)).encode())
@@ -561,7 +565,7 @@ def test_an_audit_is_told_of_two_signed_logs(tmp_path: Path) -> None:
         signed_roots(read_signed(files, history))
 
 
-def test_keys_and_genesis_from_scratch(run: Run) -> None:
+def test_key_new_and_genesis_new_work_in_an_empty_directory(run: Run) -> None:
     assert run("key", "new", "op.key").exit_code == 0
     assert run("key", "new", "op.key").exit_code == 6
     shown = run("key", "show", "op.key", "--json").json

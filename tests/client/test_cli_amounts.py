@@ -57,7 +57,7 @@ def test_an_amount_of_another_unit_is_refused_everywhere(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_what_has_no_single_meaning_moves_nothing(run: Run) -> None:
+def test_ambiguous_amount_is_rejected_and_moves_no_money(run: Run) -> None:
     for typed in ("12.00", "12.50", "1,000", "-5", "$5", "1e3", "10 usd"):
         refused = run(*PAY, *typed.split())
         assert (refused.exit_code, refused.out) == (2, "")
@@ -66,7 +66,7 @@ def test_what_has_no_single_meaning_moves_nothing(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_an_option_beside_an_amount_is_in_its_unit(run: Run) -> None:
+def test_amount_option_defaults_to_the_unit_of_the_main_amount(run: Run) -> None:
     give, make = ["mandate", "give", "till", "bob"], ["grant", "make", "till", "bob"]
     for words in (["--each", "5"], ["--each", "5 USD"], ["--each", "5USD"], ["--each", "5", "USD"]):
         for amount in (["50", "USD"], ["50USD"]):
@@ -79,7 +79,7 @@ def test_an_option_beside_an_amount_is_in_its_unit(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_refusal_says_what_to_do(run: Run) -> None:
+def test_rejection_message_includes_advice(run: Run) -> None:
     paid = str(run(*PAY, "10 USD", "--json").json["receipt"]["sequence"])
     assert run("reserve", "till", "shop", "60 USD").exit_code == 0
     for line, said in (
@@ -98,7 +98,7 @@ def test_a_refusal_says_what_to_do(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_person_is_asked_what_a_bare_number_means(run: Run, person: Terminal) -> None:
+def test_bare_number_prompts_for_confirmation_on_a_terminal(run: Run, person: Terminal) -> None:
     person.write("n\ny\n")
     person.seek(0)
     refused = run(*PAY, "12")
@@ -128,14 +128,14 @@ ENDLESS = (
 
 
 @pytest.mark.usefixtures("market")
-def test_numbers_without_an_end_are_refused(run: Run) -> None:
+def test_huge_number_is_rejected_with_a_short_error(run: Run) -> None:
     for line in ENDLESS:
         refused = run(*line.split(), "-k", "alice")
         assert refused.exit_code == 2, refused.err
         assert len(refused.err) < 1_000
 
 
-def test_help_names_types_in_words() -> None:
+def test_help_shows_readable_type_names() -> None:
     labels = {each for name in entries() for each in _types(load(name))}
     assert {"<text>", "<number>", "<path>"} <= labels
     assert not [each for each in labels if re.match(r"<(list|str|int|float|%)", each)]

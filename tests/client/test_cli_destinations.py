@@ -34,7 +34,9 @@ def test_lists_and_envelopes_show_the_destination(run: Run, holds: list[tuple[st
     assert f"to pay {SAID}" in run("show", str(holds[0][1]), "-k", "alice").out
 
 
-def test_a_payee_captures_or_gives_back(run: Run, holds: list[tuple[str, int]]) -> None:
+def test_payee_captures_or_releases_a_cross_ledger_hold(
+    run: Run, holds: list[tuple[str, int]]
+) -> None:
     paid, back, plain = (hold for hold, _ in holds)
     assert (
         "no cross-ledger destination" in run("capture", plain, "1", "USD", "--delivered", "7").err

@@ -7,7 +7,7 @@ __all__ = ["cluster", "market", "run"]
 
 
 @pytest.mark.usefixtures("market")
-def test_a_grant_from_the_command_line(run: Run) -> None:
+def test_grant_commands_create_use_and_end_a_grant(run: Run) -> None:
     listed = run("list", "make", "alice", "bob", "-k", "alice", "--json").json["list"]
     make = ["grant", "make", "till", "bob", "40", "USD", "-k", "alice", "--providers", listed]
     ran = run(*make, "--ratio", "0.25", "--cap", "3", "--priority", "2", "--json")
@@ -34,7 +34,7 @@ def test_a_grant_from_the_command_line(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_relations_from_the_command_line(run: Run) -> None:
+def test_third_party_can_state_and_end_a_relation(run: Run) -> None:
     assert run("principal", "new", "registrar").exit_code == 0
     state = ["relation", "state", "alice", "bob", "-k", "registrar"]
     ran = run(*state)

@@ -13,7 +13,7 @@ __all__ = ["cluster", "market", "run"]
 pytestmark = pytest.mark.usefixtures("market")
 
 
-def test_the_key_of_the_accounts_owner_is_taken(run: Run) -> None:
+def test_account_owners_key_is_selected_by_default(run: Run) -> None:
     paid = run("transfer", "till", "shop", "5 USD")
     assert (paid.exit_code, paid.err) == (0, "Using the key alice.\n")
     assert "Paid 5.00 USD from till to shop" in paid.out
@@ -28,7 +28,7 @@ def test_the_key_of_the_accounts_owner_is_taken(run: Run) -> None:
     assert run("account", "list").out.endswith("2 accounts.\n")
 
 
-def test_a_key_that_is_named_wins(run: Run) -> None:
+def test_explicit_key_overrides_the_default(run: Run) -> None:
     for who in ("operator", "bob"):
         refused = run("transfer", "till", "shop", "5 USD", "-k", who)
         assert refused.exit_code == 3
@@ -37,7 +37,7 @@ def test_a_key_that_is_named_wins(run: Run) -> None:
         assert "Record 0" not in refused.err
 
 
-def test_without_the_owners_key_the_missing_one_is_named(run: Run, tmp_path: Path) -> None:
+def test_error_names_the_missing_owner_key(run: Run, tmp_path: Path) -> None:
     account = run("account", "open", "--unit", "USD", "-k", "alice").out.split()[-1]
     (tmp_path / "keys" / "alice.key").unlink()
     for name, owner in (("till", "NAME"), (account.rstrip("."), "alice")):
@@ -47,7 +47,7 @@ def test_without_the_owners_key_the_missing_one_is_named(run: Run, tmp_path: Pat
         assert f"Pass the owner's key: -k {owner}." in refused.err
 
 
-def test_keys_have_names_everywhere(run: Run) -> None:
+def test_commands_accept_and_show_key_names(run: Run) -> None:
     assert run(*["key", "add", "agent", "--scope", "spend", "-k", "alice"]).exit_code == 0
     shown = run("key", "show", "agent", "--json").json
     assert Path(shown["path"]) == Path("keys/agent.key")
@@ -66,38 +66,38 @@ def test_keys_have_names_everywhere(run: Run) -> None:
     assert (unknown.exit_code, "key list" in unknown.err) == (2, True)
 
 
-def test_a_misspelt_kind_is_told_from_the_right_ones(run: Run) -> None:
+def test_misspelled_record_kind_gets_a_suggestion(run: Run) -> None:
     refused = run("history", "till", "--kind", "transfr")
     assert "Unknown kind 'transfr'; did you mean TRANSFER?" in refused.err
     assert ", RESERVE," in refused.err
 
 
-def test_no_number_is_too_large_for_an_answer(run: Run) -> None:
+def test_huge_numeric_arguments_do_not_crash_commands(run: Run) -> None:
     huge = "9" * 40
     assert run("history", "till", "--limit", huge).exit_code == 0
     refused = run("receipt", "till", huge)
     assert (refused.exit_code, "less than or equal to" in refused.err) == (2, True)
 
 
-def test_a_sequence_number_is_not_hexadecimal(run: Run) -> None:
+def test_hexadecimal_sequence_number_is_rejected(run: Run) -> None:
     refused = run("show", "0x10")
     assert (refused.exit_code, "Invalid envelope ID or sequence" in refused.err) == (2, True)
 
 
-def test_a_terminal_of_another_encoding_gets_an_answer(run: Run) -> None:
+def test_non_utf8_argument_is_rejected(run: Run) -> None:
     for line in ("name add model zo\udceb -k bob", "name list model zo\udceb"):
         refused = run(*line.split())
         assert (refused.exit_code, "not valid UTF-8" in refused.err) == (2, True)
 
 
-def test_a_limit_of_an_owner_key_is_explained(run: Run) -> None:
+def test_limit_on_an_owner_key_is_rejected_with_advice(run: Run) -> None:
     refused = run("limit", "set", "3 USD", "--of-key", "alice")
     assert refused.exit_code == 3
     assert "Key limits apply to SPEND keys" in refused.err
     assert "tallystick key add NAME --scope spend" in refused.err
 
 
-def test_a_bare_seed_that_the_ledger_knows_is_enough(run: Run, tmp_path: Path) -> None:
+def test_bare_seed_key_file_works_once_registered(run: Run, tmp_path: Path) -> None:
     seed = "5a" * 32
     bare = tmp_path / "keys" / "carol.key"
     bare.write_text(seed)
@@ -111,7 +111,7 @@ def test_a_bare_seed_that_the_ledger_knows_is_enough(run: Run, tmp_path: Path) -
     )
 
 
-def test_a_unit_that_is_not_in_the_book_is_read_from_the_ledger(run: Run, tmp_path: Path) -> None:
+def test_unit_missing_from_address_book_is_read_from_the_ledger(run: Run, tmp_path: Path) -> None:
     """Its issuer may read the unit. Others see amounts in minor units."""
     wrong = run("unit", "list", "--json").json["units"][0]["unit"]
     book = json.loads((tmp_path / FILE_NAME).read_text())
@@ -146,7 +146,9 @@ def test_all_keys_of_a_principal_are_listed_with_their_state(run):
     ]
 
 
-def test_many_keys_are_told_in_time(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commands_warn_when_a_principal_has_many_keys(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     added = run("key", "add", "first", "--scope", "read", "-k", "alice")
     assert "including revoked and expired keys" not in added.out
     monkeypatch.setattr("tallystick.cli.support.session._MANY_KEYS", 3)

@@ -44,7 +44,7 @@ def offer(
     return Offer(card, model, meter)
 
 
-def test_a_usage_is_paid(run: Run, offer: Offer) -> None:
+def test_meter_command_pays_for_usage(run: Run, offer: Offer) -> None:
     card, model, meter = offer.card, offer.model, offer.meter
     terms = ["--card", card.hex(), "--model", model.hex()]
     line_of = ["meter", "till", "shop", "2", "USD", *terms, "-k", "alice"]
@@ -104,7 +104,7 @@ def test_a_payee_meters_under_a_mandate(run: Run, offer: Offer) -> None:
     assert listed["state"] == "ENDED"
 
 
-def test_a_charge_is_priced_again(run: Run, offer: Offer) -> None:
+def test_reprice_command_corrects_a_charge(run: Run, offer: Offer) -> None:
     paid = run("meter", "till", "shop", "2", "USD", *offer.terms(2), "-k", "alice", "--json").json
     cited = str(paid["receipt"]["sequence"])
     again = ["reprice", cited, "1", "USD", *offer.terms(1), "-k", "bob"]

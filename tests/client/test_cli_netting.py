@@ -26,7 +26,7 @@ def _join(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_window_is_netted(run: Run) -> None:
+def test_netting_commands_close_and_settle_a_window(run: Run) -> None:
     _join(run)
     _done(run, "transfer tab slate 30 IOU -k alice", "transfer slate tab 10 IOU -k bob")
     ran = run("netting", "show", "IOU", "--account", "tab", "-k", "alice")
@@ -46,7 +46,7 @@ def test_a_window_is_netted(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_member_without_money_is_failed(run: Run) -> None:
+def test_insolvent_member_can_be_marked_as_failed(run: Run) -> None:
     _join(run)
     _done(run, "transfer slate tab 10 IOU -k bob", "netting close IOU -k alice")
     refused = run("netting", "settle", "IOU", "-k", "alice")
@@ -59,5 +59,5 @@ def test_a_member_without_money_is_failed(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_what_is_not_deferred_has_nothing_to_show(run: Run) -> None:
+def test_netting_show_fails_for_a_non_deferred_unit(run: Run) -> None:
     assert run("netting", "show", "USD", "-k", "alice").exit_code == 1

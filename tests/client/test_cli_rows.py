@@ -7,7 +7,7 @@ __all__ = ["cluster", "market", "run"]
 
 
 @pytest.mark.usefixtures("market")
-def test_what_was_declared_is_listed_again(run: Run) -> None:
+def test_rows_command_shows_a_created_list(run: Run) -> None:
     made = run("list", "make", "alice", "bob", "-k", "alice", "--json").json["list"]
     (row,) = run("rows", "list", "-k", "alice", "--json").json["rows"]
     assert (row["list_id"], len(row["ids"])) == (made, 2)
@@ -18,7 +18,7 @@ def test_what_was_declared_is_listed_again(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_accounts_of_a_unit_for_its_issuer(run: Run) -> None:
+def test_issuer_can_list_all_accounts_of_its_unit(run: Run) -> None:
     shown = run("account", "show", "till", "-k", "alice", "--json").json
     (row,) = run("rows", "account", "till", "-k", "alice", "--json").json["rows"]
     assert row["account"] == shown["account"]
@@ -29,7 +29,7 @@ def test_accounts_of_a_unit_for_its_issuer(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_no_such_rows(run: Run) -> None:
+def test_invalid_row_kind_or_key_is_rejected(run: Run) -> None:
     assert run("rows", "thing").exit_code == 2
     assert run("rows", "account", "ab", "-k", "alice").exit_code == 2
     assert run("rows", "terms", "-k", "alice").exit_code != 0

@@ -59,7 +59,9 @@ def node(raft_id: int, applied: int = 5_000, not_ready: str = "", **details: obj
         ([node(1, backup_age_s=None), node(2, backup_age_s=DAY_S), node(3)], {1, 2, 3}, []),
     ],
 )
-def test_problems(probes: list[Probe], active: set[int], problems: list[str]) -> None:
+def test_health_summary_reports_each_problem(
+    probes: list[Probe], active: set[int], problems: list[str]
+) -> None:
     health = ClusterHealth(probes, None)
     assert (health.active, health.has_quorum) == (active, True)
     for found, expected in zip(health.problems(3_600), problems, strict=True):

@@ -65,7 +65,7 @@ async def relayed(request: pytest.FixtureRequest) -> AsyncIterator[tuple[Market,
         yield market, relays
 
 
-async def test_calls_find_a_way_past_dead_connections(
+async def test_calls_recover_from_dead_connections(
     relayed: tuple[Market, list[Relay]],
 ) -> None:
     market, relays = relayed
@@ -76,7 +76,7 @@ async def test_calls_find_a_way_past_dead_connections(
         assert await market.client.balance(market.payee_account, signer=market.payee) == paid
 
 
-async def test_what_ended_one_connection_is_taken_to_have_ended_all(
+async def test_one_dead_connection_resets_connections_to_all_nodes(
     relayed: tuple[Market, list[Relay]],
 ) -> None:
     """Otherwise each node would cost a separate timeout."""
@@ -98,7 +98,7 @@ async def test_a_short_deadline_leaves_time_for_another_connection(
     assert (await market.client.status(deadline_s=1)).raft_id == 1
 
 
-async def test_streams_find_a_way_past_dead_connections(
+async def test_streams_recover_from_dead_connections(
     relayed: tuple[Market, list[Relay]],
 ) -> None:
     market, relays = relayed
@@ -112,7 +112,7 @@ async def test_streams_find_a_way_past_dead_connections(
     assert await market.client.balance(market.payee_account, signer=market.payee) == 2
 
 
-async def test_a_watch_finds_a_way_past_a_dead_connection() -> None:
+async def test_watch_recovers_from_a_dead_connection() -> None:
     asked: asyncio.Queue[int] = asyncio.Queue()
 
     async def watch(request: bytes, context: object) -> AsyncIterator[bytes]:
@@ -138,7 +138,7 @@ async def test_a_watch_finds_a_way_past_a_dead_connection() -> None:
         await client.close()
 
 
-async def test_a_call_under_way_keeps_its_connection() -> None:
+async def test_in_flight_call_survives_connection_replacement() -> None:
     """Replacing a slow connection must not abort the calls still in flight on it."""
     release = asyncio.Event()
 
@@ -158,7 +158,7 @@ async def test_a_call_under_way_keeps_its_connection() -> None:
         await node.close()
 
 
-async def test_the_largest_answer_fits_and_a_larger_one_is_named() -> None:
+async def test_maximum_size_response_is_accepted_and_larger_one_rejected() -> None:
     sizes = iter((16 * 1024 * 1024 - 16, 17 * 1024 * 1024))
 
     async def envelope(_: bytes, context: object) -> bytes:
@@ -178,7 +178,7 @@ async def test_the_largest_answer_fits_and_a_larger_one_is_named() -> None:
         await client.close()
 
 
-def test_nodes_permit_so_many_pings() -> None:
+def test_keepalive_interval_respects_the_nodes_ping_limit() -> None:
     assert limits.KEEPALIVE_MS > CLIENT_PING_INTERVAL_MS
     assert limits.KEEPALIVE_MS > 10_000  # what nodes of version 0.1.0 permit
 
@@ -191,9 +191,7 @@ def test_nodes_permit_so_many_pings() -> None:
         *("[::1]", "::1", "[::ffff:127.0.0.1]", os.uname().nodename),
     ],
 )
-def test_this_machine_is_never_reached_through_a_proxy(
-    host: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_localhost_never_uses_a_proxy(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("https_proxy", "http://proxy.example:3128")
     assert is_this_machine(f"{host}:7401")
     assert not proxy_variable(f"{host}:7401")
@@ -213,7 +211,7 @@ def test_this_machine_is_never_reached_through_a_proxy(
         ({"https_proxy": "http://p:1", "no_proxy": "*", "no_grpc_proxy": ""}, "https_proxy"),
     ],
 )
-def test_the_proxy_of_the_environment_is_known(
+def test_proxy_environment_variable_is_detected(
     environment: dict[str, str], variable: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in environment.items():
@@ -223,7 +221,7 @@ def test_the_proxy_of_the_environment_is_known(
     assert (f"variable {variable} " in advice and "no_proxy" in advice) if variable else not advice
 
 
-def test_subnets_are_exceptions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_proxy_setting_supports_subnets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("https_proxy", "http://p:1")
     monkeypatch.setenv("no_proxy", "10.0.0.0/8, fd00::/8, 1.2.3.4/99")
     assert not proxy_variable("10.1.2.3:7401")
@@ -231,7 +229,7 @@ def test_subnets_are_exceptions(monkeypatch: pytest.MonkeyPatch) -> None:
     assert proxy_variable("11.1.2.3:7401") == "https_proxy"
 
 
-async def test_a_node_on_this_machine_is_dialled_past_the_proxy(
+async def test_connection_to_a_local_node_bypasses_the_proxy(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def refuse(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -251,7 +249,7 @@ async def test_a_node_on_this_machine_is_dialled_past_the_proxy(
     proxy.close()
 
 
-async def test_an_error_names_the_proxy_that_stood_between(
+async def test_connection_error_names_the_proxy_variable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("https_proxy", "http://user:secret@proxy.example:3128")

@@ -20,7 +20,7 @@ def reserve(market: Market, **options):
     return market.client.holds.reserve(*accounts, 100, destination=NORTH, **options)
 
 
-def test_records_keep_their_destination() -> None:
+def test_destination_round_trips_through_record_encoding() -> None:
     assert NORTH.encode() == b"p" * 16 + b"\x5a" + bytes(11) + b"nrth"
     assert NORTH.is_on(b"nrth" + b"x" * 28)
     assert not NORTH.is_on(b"nrtx" + bytes(28))
@@ -39,7 +39,7 @@ def test_records_keep_their_destination() -> None:
     [(bytes(4), b"p" * 16, 1), (bytes(32), bytes(16), 1), (bytes(32), "provider", 1)]
     + [(bytes(32), b"p" * 16, amount) for amount in (0, -1, 2**96, 1.0)],
 )
-def test_what_is_no_destination(values: tuple) -> None:
+def test_invalid_destination_is_rejected(values: tuple) -> None:
     with pytest.raises(LedgerError):
         Destination.of(*values)
 
@@ -59,7 +59,7 @@ async def test_both_sides_read_the_destination_and_the_delivery(market: Market) 
         assert found == [DestinationRow(hold.id, NORTH, 7), None]
 
 
-async def test_no_block_extends_or_ends_it(market: Market) -> None:
+async def test_context_manager_neither_renews_nor_ends_a_cross_ledger_hold(market: Market) -> None:
     async with reserve(market, payee=market.payee) as hold:
         assert hold._upkeep._timer is None
         with pytest.raises(InvalidArgument, match="destination"):
@@ -70,7 +70,7 @@ async def test_no_block_extends_or_ends_it(market: Market) -> None:
     assert row.is_open
 
 
-async def test_a_payee_that_serves_under_it_is_paid(market: Market) -> None:
+async def test_serving_a_cross_ledger_hold_pays_the_payee(market: Market) -> None:
     hold = await reserve(market)
     async with market.client.holds.serve(
         hold.id, 100, sizing=WorstCase(), ask_payer=None, signer=market.payee
@@ -81,7 +81,7 @@ async def test_a_payee_that_serves_under_it_is_paid(market: Market) -> None:
         reserve(market, sizing=WorstCase())
 
 
-async def test_older_rules_are_named_as_the_cause() -> None:
+async def test_destination_under_old_rules_reports_the_required_version() -> None:
     async with FakeCluster(genesis=make_genesis(3, rules_version=2)) as cluster:
         market = await populate(cluster)
         async with market.client as client:

@@ -7,7 +7,7 @@ from tallystick import errors, limits
 from tallystick_ledger.state_rows import DisputeStatus
 
 
-async def test_nobody_lists_what_another_disputes(market: Market) -> None:
+async def test_listing_another_principals_disputes_is_denied(market: Market) -> None:
     with pytest.raises(errors.AccessDenied):
         await market.client.disputes(market.payee.principal, signer=market.payer)
     assert await market.client.disputes(market.payee.principal, signer=market.payee) == []

@@ -24,7 +24,7 @@ def _as_with_several_processors(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SIGNED_EARLY_BYTES", 4096)
 
 
-def test_they_have_the_same_bytes() -> None:
+def test_early_signing_produces_identical_envelopes() -> None:
     made = [
         unsigned_fast_path(RECORD, LEDGER, SIGNER, 60, Environment()) for _ in range(2 * SOME + 1)
     ]
@@ -37,7 +37,7 @@ def test_they_have_the_same_bytes() -> None:
     assert [each.envelope for each in made] == expected
 
 
-def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
+def test_single_record_fast_path_matches_a_draft() -> None:
     def environment() -> Environment:
         return Environment(lambda: 10**18 + 7, random.Random(1).randbytes)
 
@@ -64,7 +64,9 @@ async def test_a_refusal_takes_no_more_random_bytes_than_a_payment(market: Marke
 
 
 @pytest.mark.parametrize("valid_for_s", [60.0, 1e12], ids=["no record", "no such time"])
-async def test_one_that_cannot_be_signed_fails_alone(market: Market, valid_for_s: float) -> None:
+async def test_signing_failure_affects_only_its_own_envelope(
+    market: Market, valid_for_s: float
+) -> None:
     connection, accounts = market.client._connection, (market.payer_account, market.payee_account)
     draft = connection.draft(valid_for_s=valid_for_s)
     if valid_for_s > 60:

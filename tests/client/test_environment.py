@@ -31,12 +31,12 @@ def made(directory: Path) -> list[bytes]:
     return [key.public_key, quote.encode(), exchange.encode(), draft.envelope_id, draft.nonces(16)]
 
 
-def test_the_same_environment_makes_the_same(tmp_path: Path) -> None:
+def test_same_environment_produces_identical_output(tmp_path: Path) -> None:
     one, other = made(tmp_path / "one"), made(tmp_path / "other")
     assert one == other
     assert len(set(one)) == len(one)
 
 
-def test_the_class_has_its_former_name() -> None:
+def test_surroundings_is_an_alias_of_environment() -> None:
     assert tallystick.Surroundings is Environment
     assert SigningKey(Environment().random_bytes(32))

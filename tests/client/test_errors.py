@@ -19,7 +19,7 @@ ID, WHOSE, AT = EnvelopeId(bytes(16)), PrincipalId(bytes(16)), TimestampNs(7)
 RECEIPT = Receipt(ID, SequenceNumber(1), AT, 2)
 
 
-def test_errors_are_named_by_where_programs_import_them_from() -> None:
+def test_error_classes_report_their_public_module() -> None:
     kinds = [each for each in vars(errors).values() if inspect.isclass(each)]
     ours = [each for each in kinds if issubclass(each, errors.TallystickError)]
     assert len(ours) > 60
@@ -43,7 +43,7 @@ def test_errors_are_named_by_where_programs_import_them_from() -> None:
     ],
     ids=lambda error: type(error).__name__,
 )
-def test_a_process_of_a_pool_can_raise_it(error: errors.TallystickError) -> None:
+def test_errors_survive_pickling(error: errors.TallystickError) -> None:
     arrived = ForkingPickler.loads(ForkingPickler.dumps(error))
     assert type(arrived) is type(error)
     assert (str(arrived), arrived.args) == (str(error), error.args)

@@ -33,11 +33,11 @@ from tallystick.texts.escaping import (
         ("[bold]x[/bold]", "[bold]x[/bold]"),
     ],
 )
-def test_a_terminal_gets_nothing_unseen(text: str, shown: str) -> None:
+def test_terminal_escaping_makes_control_characters_visible(text: str, shown: str) -> None:
     assert for_terminal(text) == shown
 
 
-def test_lines_stay_where_a_text_may_have_them() -> None:
+def test_terminal_escaping_can_keep_newlines() -> None:
     assert for_terminal("one\ntwo\r", keep="\n") == "one\ntwo\\r"
 
 
@@ -45,17 +45,17 @@ def test_lines_stay_where_a_text_may_have_them() -> None:
     "text",
     ["=1+1", "+1-2", "-2+3", "@SUM(A1)", "\t=1", "\r=1", " =1", "\u00a0=1", "\uff1d1+1", "-", "=5"],
 )
-def test_a_spreadsheet_gets_no_formula(text: str) -> None:
+def test_csv_escaping_neutralizes_formulas(text: str) -> None:
     assert for_csv(text) == f"'{text}"
 
 
 @pytest.mark.parametrize("text", ["m-large", "", "a b", "it's", "$(id)", "`id`; id", "a\nb"])
-def test_a_shell_gets_one_word(text: str) -> None:
+def test_shell_escaping_yields_a_single_argument(text: str) -> None:
     assert shlex.split(f"tallystick {for_shell(text)} x") == ["tallystick", text, "x"]
 
 
 @pytest.mark.parametrize("text", ["", "m-large", "-12.50", "-5", "+5", "0", "0.5", "1=1", "a@b"])
-def test_other_cells_stay_as_they_are(text: str) -> None:
+def test_csv_escaping_leaves_safe_cells_unchanged(text: str) -> None:
     assert for_csv(text) == text
 
 
@@ -70,12 +70,12 @@ def test_long_numbers_survive_a_spreadsheet(text: str) -> None:
     assert next(csv.reader(io.StringIO(cell))) == [cell]
 
 
-def test_fifteen_digits_are_kept() -> None:
+def test_spreadsheet_precision_limit_is_fifteen_digits() -> None:
     assert not is_changed_by_spreadsheet("9" * 15)
     assert is_changed_by_spreadsheet("1" + "0" * 15)
 
 
-def test_numbers_that_javascript_rounds_stand_beside_themselves_as_text() -> None:
+def test_json_adds_a_text_field_for_unsafe_javascript_integers() -> None:
     at_ns = 1_782_907_200_123_456_789
     data = {"receipt": {"timestamp_ns": Exact(at_ns)}, "list": [{"ends_at_ns": 0}], "count": 3}
     assert for_json(data) == {

@@ -66,7 +66,7 @@ class Desk:
         )
 
 
-async def test_a_quote_is_taken_until_it_is_used_up(market: Market) -> None:
+async def test_exchange_quote_is_usable_until_exhausted_or_expired(market: Market) -> None:
     desk, client = await Desk.of(market), market.client
     made = desk.quote(cap=50)
     quote = ExchangeQuote.from_hex(made.hex())
@@ -87,7 +87,7 @@ async def test_a_quote_is_taken_until_it_is_used_up(market: Market) -> None:
     assert late.value.code == "QUOTE_EXPIRED"
 
 
-async def test_others_and_forged_quotes_are_refused(market: Market) -> None:
+async def test_foreign_and_forged_quotes_are_rejected(market: Market) -> None:
     desk, client = await Desk.of(market), market.client
     data = bytearray(desk.quote().encode())
     data[120] ^= 1  # the amount given
@@ -106,7 +106,7 @@ async def test_others_and_forged_quotes_are_refused(market: Market) -> None:
     assert poor.value.retryable
 
 
-async def test_both_halves_are_booked_in_their_units(market: Market) -> None:
+async def test_each_exchange_leg_is_posted_in_its_own_unit(market: Market) -> None:
     desk = await Desk.of(market)
     quote = desk.quote()
     taken = records.Exchange(desk.wallet, 46, quote.signed)
@@ -144,7 +144,7 @@ async def test_both_halves_are_booked_in_their_units(market: Market) -> None:
     }
 
 
-def test_what_is_no_exchange_quote() -> None:
+def test_malformed_exchange_quote_is_rejected() -> None:
     for data in (b"", bytes(256), b"TSX1" + bytes(252), b"TSX1\1\0" + bytes(250)):
         with pytest.raises(errors.InvalidArgument):
             ExchangeQuote.decode(data)
@@ -153,7 +153,7 @@ def test_what_is_no_exchange_quote() -> None:
 
 
 @pytest.mark.usefixtures("market_of_cli")
-def test_on_the_command_line(run: Run) -> None:
+def test_exchange_commands_create_and_accept_a_quote(run: Run) -> None:
     for line in (
         "unit new TOK --exponent 2 --issuer bob",
         "account open --unit TOK --name stock -k bob",

@@ -12,7 +12,7 @@ from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_ledger.records import Transfer
 
 
-async def test_missing_money_is_named(market: Market, tmp_path: Path) -> None:
+async def test_insufficient_funds_error_states_the_amount(market: Market, tmp_path: Path) -> None:
     accounts = (market.payer_account, market.payee_account)
     with pytest.raises(errors.InsufficientFunds) as caught:
         await market.client.transfer(*accounts, 2_000_000)
@@ -54,7 +54,7 @@ async def test_missing_money_is_named(market: Market, tmp_path: Path) -> None:
         assert caught.value.needed == 2_000_000
 
 
-async def test_prices_tell_the_unit_of_an_account_that_nobody_has_named(
+async def test_error_uses_the_cards_unit_for_an_unnamed_account(
     market: Market, tmp_path: Path
 ) -> None:
     """This applies to a service's customers, since its address book only has units."""
@@ -84,7 +84,7 @@ async def test_prices_tell_the_unit_of_an_account_that_nobody_has_named(
                 await hold.observe_usage("input=6")
 
 
-async def test_a_record_is_named_by_its_number_only_among_others(market: Market) -> None:
+async def test_error_has_a_record_index_only_for_multi_record_envelopes(market: Market) -> None:
     accounts = (market.payer_account, market.payee_account)
     draft = market.client.draft()
     draft.add(Transfer(*accounts, 1))
@@ -97,7 +97,7 @@ async def test_a_record_is_named_by_its_number_only_among_others(market: Market)
     assert caught.value.message == caught.value.refusal.meaning
 
 
-async def test_no_address_and_no_id_is_shown_to_customers(market: Market) -> None:
+async def test_error_message_omits_node_addresses_and_envelope_ids(market: Market) -> None:
     accounts = (market.payer_account, market.payee_account)
     nodes = market.cluster.nodes
     for node in nodes:

@@ -45,7 +45,7 @@ async def balance(market: Market) -> int:
         Manner.NONSENSE,
     ],
 )
-async def test_one_failure_is_survived_and_pays_once(market: Market, manner: Manner) -> None:
+async def test_payment_is_made_once_despite_a_node_failure(market: Market, manner: Manner) -> None:
     for node in market.cluster.nodes:
         node.manners.append(manner)
     await pay(market, 5)
@@ -53,14 +53,14 @@ async def test_one_failure_is_survived_and_pays_once(market: Market, manner: Man
 
 
 @pytest.mark.parametrize("manner", [Manner.HANG, Manner.COMMIT_AND_HANG])
-async def test_a_node_that_hangs_is_given_up_for_another(market: Market, manner: Manner) -> None:
+async def test_client_fails_over_from_a_hanging_node(market: Market, manner: Manner) -> None:
     market.cluster.nodes[0].manners.append(manner)
     async with market.new_client(attempt_timeout_s=0.2) as client:
         await client.transfer(market.payer_account, market.payee_account, 5)
     assert await balance(market) == 5
 
 
-async def test_the_same_bytes_are_sent_again(market: Market) -> None:
+async def test_retry_resends_identical_bytes(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.DROP_ANSWER, Manner.BREAK, Manner.OVERLOADED])
     market.cluster.nodes[1].manners.extend([Manner.BREAK, Manner.OVERLOADED])
@@ -72,7 +72,7 @@ async def test_the_same_bytes_are_sent_again(market: Market) -> None:
 
 
 @pytest.mark.parametrize("hints", [True, False])
-async def test_the_leader_is_found(market: Market, hints: bool) -> None:
+async def test_client_finds_the_leader_with_or_without_hints(market: Market, hints: bool) -> None:
     cluster = market.cluster
     cluster.gives_hints = hints
     cluster.leader = cluster.nodes[2]
@@ -96,7 +96,7 @@ async def test_a_hint_to_a_node_that_was_not_configured_is_followed(market: Mark
         await stranger.stop()
 
 
-async def test_hints_in_a_circle_are_not_followed_without_a_pause(market: Market) -> None:
+async def test_circular_leader_hints_are_followed_with_backoff(market: Market) -> None:
     """Two nodes that name each other as leader must not get thousands of requests."""
     cluster = market.cluster
     cluster.leader = None
@@ -109,7 +109,7 @@ async def test_hints_in_a_circle_are_not_followed_without_a_pause(market: Market
     assert await balance(market) == 0
 
 
-async def test_a_dead_leader_is_left_for_the_next(market: Market) -> None:
+async def test_client_fails_over_to_the_new_leader(market: Market) -> None:
     cluster = market.cluster
     await pay(market)
     await cluster.nodes[0].stop()
@@ -122,7 +122,7 @@ async def test_a_dead_leader_is_left_for_the_next(market: Market) -> None:
     assert await balance(market) == 3
 
 
-async def test_many_under_way_when_the_leader_dies_are_each_paid_once(market: Market) -> None:
+async def test_in_flight_payments_are_paid_once_when_the_leader_dies(market: Market) -> None:
     cluster = market.cluster
     cluster.nodes[0].manners.extend([Manner.COMMIT_AND_HANG])
     calls = [asyncio.ensure_future(pay(market)) for _ in range(100)]
@@ -134,7 +134,7 @@ async def test_many_under_way_when_the_leader_dies_are_each_paid_once(market: Ma
     assert await balance(market) == 200
 
 
-async def test_nobody_there_means_nothing_was_sent(market: Market) -> None:
+async def test_unreachable_cluster_raises_connection_failed(market: Market) -> None:
     for node in market.cluster.nodes:
         await node.stop()
     accounts = (market.payer_account, market.payee_account)
@@ -149,7 +149,7 @@ async def test_nobody_there_means_nothing_was_sent(market: Market) -> None:
         await market.client.status(market.cluster.endpoints[0], deadline_s=0.2)
 
 
-async def test_overload_to_the_end_is_a_refusal_without_doubt(market: Market) -> None:
+async def test_overload_until_the_deadline_raises_retryable_overloaded(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.OVERLOADED] * 1000)
     with pytest.raises(errors.Overloaded) as caught:
@@ -158,7 +158,7 @@ async def test_overload_to_the_end_is_a_refusal_without_doubt(market: Market) ->
     assert await balance(market) == 0
 
 
-async def test_full_disks_are_said_soon(market: Market) -> None:
+async def test_full_disks_raise_storage_full_promptly(market: Market) -> None:
     """Freeing disk space may take hours, so the SDK only waits for a possible new leader."""
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.STORAGE_FULL] * 2)
@@ -170,7 +170,7 @@ async def test_full_disks_are_said_soon(market: Market) -> None:
     assert await balance(market) == 1
 
 
-async def test_a_full_disk_does_not_deny_what_was_ordered_before(market: Market) -> None:
+async def test_storage_full_on_retry_does_not_hide_a_committed_payment(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.DROP_ANSWER] + [Manner.STORAGE_FULL] * 1000)
     await pay(market, 2)
@@ -191,7 +191,7 @@ async def test_a_deadline_during_an_attempt_leaves_the_outcome_unknown(
     assert await balance(market) == 3
 
 
-async def test_an_unknown_outcome_is_said_and_can_be_resolved(market: Market) -> None:
+async def test_unknown_outcome_is_raised_and_can_be_resolved(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.DROP_ANSWER] + [Manner.BREAK] * 1000)
     with pytest.raises(OutcomeUnknown) as caught:
@@ -209,7 +209,7 @@ async def test_an_unknown_outcome_is_said_and_can_be_resolved(market: Market) ->
     assert await balance(market) == 9
 
 
-async def test_an_unknown_outcome_is_never_once_log_time_says_so(market: Market) -> None:
+async def test_unknown_outcome_resolves_to_never_after_envelope_expiry(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.BREAK] * 1000)
     with pytest.raises(OutcomeUnknown) as caught:
@@ -220,7 +220,7 @@ async def test_an_unknown_outcome_is_never_once_log_time_says_so(market: Market)
     assert (await market.client.resolve(caught.value)).presence is Presence.NEVER
 
 
-async def test_a_late_refusal_does_not_hide_that_the_first_attempt_was_ordered(
+async def test_too_late_on_retry_does_not_hide_a_committed_first_attempt(
     market: Market,
 ) -> None:
     """Committed, response lost, then TOO_LATE from a node without the id: the SDK looks it up."""
@@ -234,7 +234,7 @@ async def test_a_late_refusal_does_not_hide_that_the_first_attempt_was_ordered(
     assert await balance(market) == 4
 
 
-async def test_a_late_refusal_of_what_was_never_ordered_stays_undecided_until_log_time_passes(
+async def test_too_late_on_retry_is_inconclusive_until_envelope_expiry(
     market: Market,
 ) -> None:
     cluster = market.cluster
@@ -253,7 +253,7 @@ async def test_a_late_refusal_of_what_was_never_ordered_stays_undecided_until_lo
         await market.client.submit(stored, deadline_s=5)
 
 
-async def test_without_doubt_too_late_is_final(market: Market) -> None:
+async def test_too_late_on_the_first_attempt_is_final(market: Market) -> None:
     stored = stored_payment(market)
     market.cluster.clock.advance_s(61)
     with pytest.raises(errors.TooLate):
@@ -262,7 +262,7 @@ async def test_without_doubt_too_late_is_final(market: Market) -> None:
 
 
 @pytest.mark.parametrize("waited", [True, False])
-async def test_too_late_says_if_it_has_waited_for_room(market: Market, waited: bool) -> None:
+async def test_too_late_error_mentions_earlier_backpressure(market: Market, waited: bool) -> None:
     stored = stored_payment(market)
     market.cluster.clock.advance_s(61)
     market.cluster.nodes[0].manners.extend([Manner.OVERLOADED] * waited)
@@ -271,7 +271,7 @@ async def test_too_late_says_if_it_has_waited_for_room(market: Market, waited: b
     assert ("not accept the envelope in time" in str(caught.value)) == waited
 
 
-async def test_an_expired_envelope_is_told_the_same_way_each_time(market: Market) -> None:
+async def test_expired_envelope_consistently_reports_too_late(market: Market) -> None:
     """Committed just after its expiry: EXPIRED, and every resend is a DUPLICATE of that."""
     stored = stored_payment(market)
     market.cluster.clock.advance_s(61)
@@ -286,7 +286,7 @@ async def test_an_expired_envelope_is_told_the_same_way_each_time(market: Market
     assert isinstance(info.refusal, errors.TooLate)
 
 
-async def test_an_id_that_another_envelope_used_up(market: Market) -> None:
+async def test_reused_envelope_id_raises_id_conflict(market: Market) -> None:
     first = market.client.draft()
     first.add(Transfer(market.payer_account, market.payee_account, 1))
     second = market.client.draft()
@@ -298,7 +298,7 @@ async def test_an_id_that_another_envelope_used_up(market: Market) -> None:
     assert await balance(market) == 1
 
 
-async def test_denied_and_broken_envelopes_are_not_tried_again(market: Market) -> None:
+async def test_denied_and_malformed_envelopes_are_not_retried(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.manners.append(Manner.DENY)
     with pytest.raises(errors.AccessDenied):
@@ -317,7 +317,7 @@ async def test_denied_and_broken_envelopes_are_not_tried_again(market: Market) -
     assert len(node.messages) == 2
 
 
-async def test_a_broken_neighbour_in_a_message_harms_nobody(market: Market) -> None:
+async def test_malformed_envelope_does_not_affect_others_in_its_batch(market: Market) -> None:
     good = [stored_payment(market) for _ in range(5)]
     bad = bytearray(good[2].envelope)
     bad[6] = 0x80  # an unknown flag, at which the node stops parsing
@@ -330,7 +330,7 @@ async def test_a_broken_neighbour_in_a_message_harms_nobody(market: Market) -> N
     assert await balance(market) == 4
 
 
-async def test_part_of_a_message_is_taken_and_the_rest_sent_again(market: Market) -> None:
+async def test_unaccepted_part_of_a_batch_is_resent(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.OVERLOADED_LATER)
     outcomes = await market.client.submit_many([stored_payment(market) for _ in range(9)])
     assert all(not isinstance(outcome, Exception) for outcome in outcomes)
@@ -339,7 +339,7 @@ async def test_part_of_a_message_is_taken_and_the_rest_sent_again(market: Market
     assert await balance(market) == 9
 
 
-async def test_a_caller_that_goes_away_takes_its_envelope_out_of_the_queue(market: Market) -> None:
+async def test_cancelled_call_removes_its_envelope_from_the_queue(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.gate = asyncio.Event()
     first = []
@@ -356,7 +356,7 @@ async def test_a_caller_that_goes_away_takes_its_envelope_out_of_the_queue(marke
     assert await balance(market) == 3
 
 
-async def test_a_defect_in_signing_leaves_nobody_waiting(
+async def test_signing_bug_fails_callers_instead_of_hanging(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(_: object) -> None:
@@ -369,7 +369,7 @@ async def test_a_defect_in_signing_leaves_nobody_waiting(
     await pay(market)
 
 
-async def test_closing_tells_callers_what_is_known(market: Market) -> None:
+async def test_close_fails_pending_calls_as_unknown_or_unsent(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.HANG)
     client = market.new_client()
     waiting = asyncio.ensure_future(client.transfer(market.payer_account, market.payee_account, 1))
@@ -381,7 +381,7 @@ async def test_closing_tells_callers_what_is_known(market: Market) -> None:
         await client.transfer(market.payer_account, market.payee_account, 1)
 
 
-async def test_reads_ask_another_node(market: Market) -> None:
+async def test_reads_fail_over_to_another_node(market: Market) -> None:
     market.cluster.nodes[0].fail_reads = 1
     assert await balance(market) == 0
     assert [node.reads for node in market.cluster.nodes] == [1, 1, 0]
@@ -391,7 +391,7 @@ async def test_reads_ask_another_node(market: Market) -> None:
         await market.client.get_accounts([AccountId(b"x")])
 
 
-async def test_an_envelope_of_a_stranger_needs_its_principal_to_be_looked_up(
+async def test_lookup_of_a_foreign_envelope_requires_its_principal(
     market: Market,
 ) -> None:
     """Without the principal, only resending reveals the outcome, which is equally safe."""

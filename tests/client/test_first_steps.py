@@ -11,7 +11,9 @@ from tallystick_cluster.commands.cluster import _next_steps
 __all__ = ["cluster", "run"]  # fixtures
 
 
-def test_principals_and_accounts_are_made_together(cluster: FakeCluster, run: Run) -> None:
+def test_one_command_creates_several_principals_with_accounts(
+    cluster: FakeCluster, run: Run
+) -> None:
     made = run("principal", "new", "alice", "bob", "--json").json["principals"]
     assert [each["name"] for each in made] == ["alice", "bob"]
     assert run("unit", "new", "USD", "--issuer", "alice").exit_code == 0
@@ -38,13 +40,15 @@ def test_principals_and_accounts_are_made_together(cluster: FakeCluster, run: Ru
         (f"account open --unit {'ab' * 16}", "Missing account name"),
     ],
 )
-def test_what_does_not_go_together_is_said(run: Run, line: str, told: str) -> None:
+def test_conflicting_arguments_are_rejected(run: Run, line: str, told: str) -> None:
     ran = run(*line.split())
     assert ran.exit_code == 2
     assert told in ran.err
 
 
-def test_the_next_steps_fit_the_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_suggested_next_steps_depend_on_the_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr("sys.argv", ["tallystick"])

@@ -21,7 +21,7 @@ SECOND = SigningKey(b"\x02" * 32).public_key.hex()
 TEMPLATE = ("genesis", "new", "market", "--template", "marketplace")
 
 
-def test_a_template_takes_all_options(run: Run) -> None:
+def test_genesis_template_honors_all_options(run: Run) -> None:
     wanted = ("--quorum", "2", "--operator", SECOND, "--max-lifetime-s", "300", "--rules", "2")
     wanted += ("--reference-days", "400")
     made = run(*TEMPLATE, *wanted, "--origin", "example.org/x", "--json").json
@@ -45,7 +45,7 @@ def test_a_template_takes_all_options(run: Run) -> None:
         ("--reference-days", "0"),
     ],
 )
-def test_what_no_ledger_has_is_refused_before_anything_is_made(
+def test_invalid_genesis_options_create_no_files(
     run: Run, tmp_path: Path, wrong: tuple[str, str]
 ) -> None:
     refused = run(*TEMPLATE, *wrong)
@@ -53,7 +53,7 @@ def test_what_no_ledger_has_is_refused_before_anything_is_made(
     assert not list(tmp_path.iterdir())
 
 
-def test_a_cluster_keeps_what_it_was_made_with(run: Run, tmp_path: Path) -> None:
+def test_cluster_up_rejects_changed_genesis_options(run: Run, tmp_path: Path) -> None:
     create_cluster(tmp_path / "one", node_count=1, now_ns=time.time_ns())
     for option, there, other in (
         ("--nodes", 1, 3),
@@ -65,7 +65,7 @@ def test_a_cluster_keeps_what_it_was_made_with(run: Run, tmp_path: Path) -> None
         assert f"was created with {option} {there}, which cannot be changed" in refused.err
 
 
-def test_a_reference_outlives_a_quarter(run: Run, tmp_path: Path) -> None:
+def test_default_idempotency_window_is_100_days(run: Run, tmp_path: Path) -> None:
     """Holds with the defaults, even for a service that uses 12 references per second."""
     layout = create_cluster(tmp_path / "new", node_count=1, now_ns=time.time_ns())
     genesis = Genesis.decode(layout.genesis)
@@ -80,7 +80,7 @@ def test_a_reference_outlives_a_quarter(run: Run, tmp_path: Path) -> None:
     assert book.codes(book.alice.key, pay, at_ns=paid_ns + 101 * DAY_NS) == [Code.OK]
 
 
-def test_terms_without_a_choice_have_the_newest_rules(tmp_path: Path) -> None:
+def test_genesis_defaults_to_the_newest_rules(tmp_path: Path) -> None:
     layout = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns(), origin="example.org/y")
     genesis = Genesis.decode(layout.genesis)
     assert (genesis.rules_version, genesis.origin) == (3, "example.org/y")

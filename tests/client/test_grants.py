@@ -30,7 +30,7 @@ async def _granted(market: Market, ratio: str = "0.4") -> tuple[AccountId, Grant
     return pool, made.id
 
 
-async def test_a_grant_pays_its_share_and_gets_back_its_part(market: Market) -> None:
+async def test_grant_pays_its_share_and_receives_its_share_of_refunds(market: Market) -> None:
     client, sponsor = market.client, market.payee
     pool, grant = await _granted(market)
     before = await client.balance(market.payer_account)
@@ -79,7 +79,7 @@ async def test_grants_are_listed_to_both_sides_in_pages(
         await client.grants(sponsor.principal, signer=market.payer)
 
 
-async def test_what_a_grant_refuses(market: Market) -> None:
+async def test_invalid_grant_operations_raise_typed_errors(market: Market) -> None:
     client, sponsor = market.client, market.payee
     pool, grant = await _granted(market)
     with pytest.raises(errors.GrantRefused):  # the key is already in use
@@ -98,7 +98,9 @@ async def test_what_a_grant_refuses(market: Market) -> None:
             await _granted(market, ratio)
 
 
-async def test_lists_and_relations(market: Market) -> None:
+async def test_grant_accepts_known_list_and_invalid_list_or_relation_is_rejected(
+    market: Market,
+) -> None:
     client = market.client
     pair = (market.payer.principal, market.payee.principal)
     made = await client.make_list([pair[1], pair[0], pair[1]])

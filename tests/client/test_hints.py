@@ -31,7 +31,7 @@ async def pay(market: Market, *endpoints: str) -> AsyncClient:
 
 
 @pytest.mark.parametrize("hinted", [None, 0, 1])
-async def test_a_useless_hint_does_not_hide_an_endpoint(
+async def test_unusable_leader_hint_does_not_hide_a_configured_endpoint(
     market: Market, monkeypatch: pytest.MonkeyPatch, hinted: int | None
 ) -> None:
     endpoints = tuple(node.address for node in market.cluster.nodes)
@@ -40,7 +40,7 @@ async def test_a_useless_hint_does_not_hide_an_endpoint(
 
 
 @pytest.mark.parametrize("is_advertised", [False, True])
-async def test_a_load_balancer_is_asked_for_another_node(
+async def test_client_reconnects_through_load_balancer_to_find_the_leader(
     market: Market, monkeypatch: pytest.MonkeyPatch, is_advertised: bool
 ) -> None:
     async with Relay(*(node.address for node in market.cluster.nodes)) as balancer:
@@ -74,7 +74,7 @@ async def test_endpoints_that_confirm_rejections_keep_their_connections(
     assert not market.cluster.nodes[2].messages
 
 
-async def test_a_node_that_hints_at_its_own_alias_does_not_hold_the_client(
+async def test_node_hinting_at_its_own_alias_does_not_trap_the_client(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hostile, _, leader = (node.address for node in market.cluster.nodes)

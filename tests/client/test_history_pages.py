@@ -48,7 +48,7 @@ def answer(entries: list[HistoryRecord], *, with_conts: bool) -> pb.ListRecordsR
     return pb.ListRecordsResponse(records=rows, effects=effects, conts=conts, next_sequence=9)
 
 
-def test_pages_with_and_without_conts() -> None:
+def test_pages_decode_with_and_without_continuation_records() -> None:
     kinds = set()
     for entries in random_ledger(7, 60).histories.values():
         whole = decode_page(answer(entries, with_conts=True), with_conts=True).records
@@ -74,18 +74,18 @@ def test_pages_with_and_without_conts() -> None:
     assert {Kind.RESERVE, Kind.CAPTURE, Kind.METER} <= kinds
 
 
-def test_a_watch_has_them_too() -> None:
+def test_watch_responses_include_continuation_records() -> None:
     of_page = answer(entries_with_conts(), with_conts=True)
     told = pb.WatchResponse(records=of_page.records, effects=of_page.effects, conts=of_page.conts)
     assert list(decode_records(told, with_conts=True)) == entries_with_conts()
 
 
-def test_conts_that_nobody_asked_for_are_no_answer() -> None:
+def test_unrequested_continuation_records_are_rejected() -> None:
     with pytest.raises(ProtocolError, match="more continuation"):
         decode_page(answer(entries_with_conts(), with_conts=True), with_conts=False)
 
 
-def test_an_answer_of_a_node_that_knows_no_conts_is_refused() -> None:
+def test_page_missing_requested_continuation_records_is_rejected() -> None:
     """Otherwise a statement would silently omit usage."""
     with pytest.raises(ProtocolError, match="records are missing"):
         decode_page(answer(entries_with_conts(), with_conts=False), with_conts=True)
@@ -93,7 +93,7 @@ def test_an_answer_of_a_node_that_knows_no_conts_is_refused() -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(seed=st.integers(0, 2**32))
-def test_damaged_conts_are_refused(seed: int) -> None:
+def test_corrupt_continuation_records_are_rejected(seed: int) -> None:
     """A head commits to its CONTs, so any changed bit or missing byte is detected."""
     rng, damaged = Random(seed), answer(entries_with_conts(), with_conts=True)
     conts = bytearray(damaged.conts)
@@ -111,7 +111,7 @@ def test_damaged_conts_are_refused(seed: int) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(seed=st.integers(0, 2**32))
-def test_damaged_rows_are_read_or_refused(seed: int) -> None:
+def test_corrupt_rows_decode_or_raise_protocol_error(seed: int) -> None:
     rng, damaged = Random(seed), answer(entries_with_conts(), with_conts=True)
     for field in ("records", "effects"):
         data = bytearray(getattr(damaged, field))
@@ -125,7 +125,9 @@ def test_damaged_rows_are_read_or_refused(seed: int) -> None:
 
 
 @given(rows=st.binary(max_size=500), effects=st.binary(max_size=300), conts=st.binary(max_size=300))
-def test_random_bytes_are_read_or_refused(rows: bytes, effects: bytes, conts: bytes) -> None:
+def test_random_bytes_decode_or_raise_protocol_error(
+    rows: bytes, effects: bytes, conts: bytes
+) -> None:
     made = pb.ListRecordsResponse(records=rows, effects=effects, conts=conts)
     try:
         decode_page(made, with_conts=True)

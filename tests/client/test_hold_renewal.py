@@ -37,7 +37,7 @@ async def pass_time(market: Market, hold: Hold, seconds: float) -> None:
         await asyncio.wait(tasks)
 
 
-async def test_an_answer_may_be_silent_for_minutes(
+async def test_hold_is_renewed_through_minutes_without_usage(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
     async with reserve() as hold:
@@ -53,7 +53,7 @@ async def test_an_answer_may_be_silent_for_minutes(
 
 
 @pytest.mark.thorough
-async def test_a_real_timer_keeps_the_hold(
+async def test_hold_is_renewed_by_the_real_timer(
     market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(type(market.cluster.clock), "__call__", lambda _: time.time_ns())
@@ -63,7 +63,7 @@ async def test_a_real_timer_keeps_the_hold(
     assert (await row_of(market, hold)).captured == 30
 
 
-async def test_what_was_served_is_paid_while_it_runs(
+async def test_observed_usage_is_captured_periodically(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
     """A crashed process then loses only the last 30 seconds, not the whole response."""
@@ -77,7 +77,7 @@ async def test_what_was_served_is_paid_while_it_runs(
         assert (await row_of(market, hold)).captured == 40
 
 
-async def test_a_forgotten_block_gives_its_hold_up(
+async def test_abandoned_context_manager_stops_renewing_its_hold(
     market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HOLD_IDLE_S", -1)
@@ -90,7 +90,7 @@ async def test_a_forgotten_block_gives_its_hold_up(
         assert row.expires_at_ns == expires_at_ns
 
 
-async def test_a_hold_without_a_block_is_charged_before_it_expires(
+async def test_hold_without_context_manager_is_captured_before_expiry(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
     hold = await reserve()
@@ -105,7 +105,7 @@ async def test_a_hold_without_a_block_is_charged_before_it_expires(
     assert (await row_of(market, hold)).captured == 32
 
 
-async def test_a_payer_alone_keeps_its_hold_until_the_payee_ends_it(
+async def test_payer_renews_hold_until_the_payee_ends_it(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
     async with reserve(payee=None) as hold:
@@ -117,7 +117,7 @@ async def test_a_payer_alone_keeps_its_hold_until_the_payee_ends_it(
     assert hold._upkeep._timer is None
 
 
-async def test_an_outage_is_tried_again_while_there_is_time(
+async def test_renewal_is_retried_after_an_outage(
     market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with reserve() as hold:
@@ -133,7 +133,7 @@ async def test_an_outage_is_tried_again_while_there_is_time(
         assert hold.left_s() == pytest.approx(60)
 
 
-async def test_closing_the_client_gives_open_holds_back(
+async def test_closing_the_client_releases_open_holds(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
     async with reserve() as hold:
@@ -145,7 +145,7 @@ async def test_closing_the_client_gives_open_holds_back(
     assert row.status is HoldStatus.RELEASED
 
 
-def test_a_blocking_program_has_it_as_well() -> None:
+def test_blocking_hold_starts_renewal_on_enter() -> None:
     class Twin:
         kept = False
 

@@ -46,7 +46,7 @@ DAY = 1_798_675_200 * S  # 2026-12-31T00:00:00Z
         ("9999-12-31", LAST_NS),
     ],
 )
-def test_all_spellings_mean_the_same(text: str, wanted: int) -> None:
+def test_equivalent_date_formats_parse_to_the_same_instant(text: str, wanted: int) -> None:
     assert parse_instant(text) == wanted
 
 
@@ -72,7 +72,7 @@ def test_all_spellings_mean_the_same(text: str, wanted: int) -> None:
         "٢٠٢٦-12-31",
     ],
 )
-def test_what_is_no_date_is_refused_with_examples_that_work(text: str) -> None:
+def test_invalid_date_is_rejected_with_valid_examples(text: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_instant(text)
     assert repr(text) in caught.value.message
@@ -84,7 +84,7 @@ def test_what_is_no_date_is_refused_with_examples_that_work(text: str) -> None:
     ]
 
 
-def test_a_day_is_that_of_the_zone() -> None:
+def test_date_is_interpreted_in_the_given_time_zone() -> None:
     assert parse_instant("2026-07-01", BERLIN) == parse_instant("2026-06-30T22:00Z")
     assert parse_instant("2026-12-01", BERLIN) == parse_instant("2026-11-30T23:00Z")
     assert parse_instant("2026-12-01T00:00Z", BERLIN) == parse_instant("2026-12-01")
@@ -96,7 +96,7 @@ def test_a_day_is_that_of_the_zone() -> None:
     assert format_instant(parse_instant("2026-04-24", cairo), cairo) == "2026-04-24 01:00:00"
 
 
-def test_a_time_that_happens_twice_or_never_is_refused() -> None:
+def test_ambiguous_or_nonexistent_local_time_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="twice") as caught:
         parse_instant("2026-10-25 02:30", BERLIN)
     first, second = (word.strip(".") for word in caught.value.advice.split() if word[0] == "2")
@@ -105,7 +105,7 @@ def test_a_time_that_happens_twice_or_never_is_refused() -> None:
         parse_instant("2026-03-29 02:30", BERLIN)
 
 
-def test_months_are_those_of_the_zone() -> None:
+def test_month_boundaries_follow_the_time_zone() -> None:
     last_of_june = parse_instant("2026-06-30T23:00Z")
     assert month_of(last_of_june) == (parse_instant("2026-06-01"), parse_instant("2026-07-01"))
     assert month_of(last_of_june, BERLIN) == (
@@ -115,7 +115,7 @@ def test_months_are_those_of_the_zone() -> None:
 
 
 @pytest.mark.parametrize("name", ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kathmandu"])
-def test_what_is_printed_can_be_typed(name: str) -> None:
+def test_instant_round_trips_through_format_and_parse(name: str) -> None:
     zone: tzinfo = parse_zone(name)
     random_ = random.Random(name)
     for _ in range(200):

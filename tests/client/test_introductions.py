@@ -49,7 +49,7 @@ def introduce(home: Path, introduction: Introduction, *more: str, exit_code: int
     return tallystick("introduce", home / "file", *more, "-p", home, exit_code=exit_code)
 
 
-def test_a_sum_buys_the_most_that_it_can() -> None:
+def test_offer_gives_the_largest_amount_affordable_at_a_price() -> None:
     chance = random.Random(1)
     for _ in range(2_000):
         numbers = {name: chance.randint(1, 999) for name in ("pays", "gets", "fee")}
@@ -72,7 +72,7 @@ def test_a_sum_buys_the_most_that_it_can() -> None:
         {"x": 1},
     ],
 )
-def test_offers_are_read_strictly(changes: dict) -> None:
+def test_invalid_offers_are_rejected(changes: dict) -> None:
     text = route_offers.sign_offers([OFFER], KEY)
     assert route_offers.read_offers(text, KEY.public_key) == [OFFER]
     wrong = signed_anew(text, offers=[json.loads(text)["offers"][0] | changes])
@@ -106,12 +106,12 @@ def test_each_field_of_an_introduction_is_signed() -> None:
         {"url": "file:///x"},
     ],
 )
-def test_its_signer_cannot_put_just_anything_into_one(changes: dict) -> None:
+def test_signed_introduction_with_invalid_fields_is_rejected(changes: dict) -> None:
     with pytest.raises(InvalidArgument):
         Introduction.parse(signed_anew(made().text, **changes))
 
 
-def test_a_name_keeps_its_meaning(home: Path) -> None:
+def test_introduction_cannot_reassign_an_existing_name(home: Path) -> None:
     first = made()
     said = introduce(home, first)
     assert f"fingerprint {first.fingerprint} Added shop@north." in said
@@ -132,7 +132,7 @@ def test_a_name_keeps_its_meaning(home: Path) -> None:
     assert not (home / FILE_NAME).exists()  # which earlier releases read
 
 
-def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
+def test_relayer_must_be_on_the_local_ledger_and_payee_on_another(home: Path) -> None:
     units, accounts = {"CNY": UnitEntry(b"u" * 16, 2)}, {"taken": AccountEntry(b"t" * 16)}
     AddressBook(home / FILE_NAME, units, accounts).save()
     for introduction, name, why in (
@@ -156,7 +156,7 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
         RemoteAddressBook(home).relayers()
 
 
-def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
+def test_introduction_stores_the_ledgers_membership_history(story: Story, home: Path) -> None:
     ledger, file, *_ = story
     RemoteAddressBook(home).add("a@old", made(ledger.genesis))
     ((name, history),) = known_histories(home).items()
@@ -165,7 +165,7 @@ def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
     assert known_histories(home)["old"].newest == file.verify(ledger.genesis).newest
 
 
-def test_former_nodes_cannot_introduce_another_past(story: Story, home: Path) -> None:
+def test_conflicting_membership_history_is_rejected(story: Story, home: Path) -> None:
     _, file, *_ = story
     forged = Ledger()
     forged.invite(9)
@@ -176,13 +176,13 @@ def test_former_nodes_cannot_introduce_another_past(story: Story, home: Path) ->
         assert "different nodes" in introduce(home, other, "--as", name, exit_code=2)
 
 
-def test_a_unit_has_one_symbol_and_one_count_of_decimals(home: Path) -> None:
+def test_conflicting_unit_definition_is_rejected(home: Path) -> None:
     introduce(home, made())
     said = introduce(home, made(account=b"b" * 16, exponent=4), "--as", "b@north", exit_code=2)
     assert "CNY with 4 decimals, but shop@north defines it as CNY with 2" in said
 
 
-def test_ledgers_that_a_hold_cannot_tell_apart(home: Path) -> None:
+def test_ledger_with_a_colliding_id_prefix_is_rejected(home: Path) -> None:
     one, twin = (replace(THERE, random_bytes=each.to_bytes(32)) for each in TWINS)
     assert one.ledger_id[:4] == twin.ledger_id[:4]
     introduce(home, made(one))
@@ -192,5 +192,5 @@ def test_ledgers_that_a_hold_cannot_tell_apart(home: Path) -> None:
     assert "same prefix as your own" in introduce(home, made(one), exit_code=2)
 
 
-def test_a_text_as_read_from_a_file_of_windows() -> None:
+def test_introduction_with_bom_and_crlf_is_parsed() -> None:
     assert Introduction.parse("\ufeff" + made().text.replace("\n", "\r\n")) == made()

@@ -45,7 +45,7 @@ def nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             monkeypatch.delenv(name)
 
 
-def test_a_key_file_is_secret_and_comes_back(tmp_path: Path) -> None:
+def test_key_file_is_owner_only_and_round_trips(tmp_path: Path) -> None:
     path = tmp_path / "alice.key"
     write_key_file(path, new_key_file(SEED, 'al"ice\n', PRINCIPAL))
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
@@ -126,14 +126,14 @@ def test_a_bare_seed_is_a_key_without_principal() -> None:
         ('seed = "', "a = " + "[" * 5_000),
     ],
 )
-def test_a_damaged_key_file_is_noticed(old: str, new: str) -> None:
+def test_corrupt_key_file_is_rejected(old: str, new: str) -> None:
     text = new_key_file(SEED, "a", PRINCIPAL).encode()
     assert KeyFile.decode(text).principal == PRINCIPAL
     with pytest.raises(errors.ConfigurationError):
         KeyFile.decode(text.replace(old, new))
 
 
-def test_a_missing_key_file_and_a_binary_one(tmp_path: Path) -> None:
+def test_missing_or_binary_key_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(errors.ConfigurationError, match="No such file"):
         read_key_file(tmp_path / "none.key")
     binary = tmp_path / "binary.key"
@@ -143,7 +143,7 @@ def test_a_missing_key_file_and_a_binary_one(tmp_path: Path) -> None:
         read_key_file(binary)
 
 
-def test_a_key_file_is_read_as_people_save_it(tmp_path: Path) -> None:
+def test_key_file_tolerates_editor_formatting(tmp_path: Path) -> None:
     path = tmp_path / "alice.key"
     path.touch(mode=0o600)
     held = new_key_file(SEED, "alice", PRINCIPAL)
@@ -158,7 +158,9 @@ def test_a_key_file_is_read_as_people_save_it(tmp_path: Path) -> None:
         read_key_file(path)
 
 
-def test_two_commands_make_one_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_key_creation_yields_one_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "keys" / "alice.key"
     first = existing_or_new(path, "alice")
     looks = iter([False])  # the second command checks before the first has written
@@ -177,7 +179,7 @@ def write_ledger(directory: Path) -> None:
     write_key_file(directory / "keys" / "alice.key", new_key_file(SEED, "alice", PRINCIPAL))
 
 
-def test_a_profile_is_found_and_its_paths_are_its_own(tmp_path: Path) -> None:
+def test_profile_paths_are_relative_to_the_profile(tmp_path: Path) -> None:
     ledger = tmp_path / "ledger"
     write_ledger(ledger)
     write_profile(
@@ -207,7 +209,7 @@ def test_an_operators_principal_follows_from_the_genesis(tmp_path: Path) -> None
         load_signer(tmp_path / "keys" / "operator.key", None)
 
 
-def test_the_environment_wins_and_is_enough(
+def test_environment_variables_override_or_replace_the_profile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write_ledger(tmp_path)
@@ -228,7 +230,7 @@ def test_the_environment_wins_and_is_enough(
     assert profile.read_ledger_id() == b"\xab" * 32
 
 
-def test_a_profile_is_looked_for_in_this_order(
+def test_profile_lookup_follows_the_search_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(errors.ConfigurationError, match="No profile found") as caught:
@@ -252,7 +254,7 @@ def test_a_profile_is_looked_for_in_this_order(
     assert find_profile(places[1]) == places[1] / "tallystick.toml"
 
 
-def test_an_authority_is_read_as_people_save_it(tmp_path: Path) -> None:
+def test_ca_file_tolerates_editor_formatting_but_not_truncation(tmp_path: Path) -> None:
     write_ledger(tmp_path)
     write_profile(tmp_path / "tallystick.toml", endpoints=("a.example:1",))
     ca = tmp_path / "ca.pem"
@@ -277,7 +279,7 @@ def test_a_misspelt_variable_is_an_error(monkeypatch: pytest.MonkeyPatch) -> Non
         load_profile()
 
 
-def test_all_variables_are_known() -> None:
+def test_known_environment_variables_match_profile_settings() -> None:
     names = {name.upper() for name in Profile.model_fields}
     assert names | {"PROFILE", "CLUSTER"} == CLIENT_VARIABLES
 
@@ -299,13 +301,13 @@ def test_all_variables_are_known() -> None:
         ("endpoints = " + "[" * 5_000, "Invalid profile"),
     ],
 )
-def test_a_wrong_profile_says_which_line(tmp_path: Path, line: str, complaint: str) -> None:
+def test_invalid_profile_error_names_the_setting(tmp_path: Path, line: str, complaint: str) -> None:
     (tmp_path / "tallystick.toml").write_text(line)
     with pytest.raises(errors.ConfigurationError, match=complaint):
         load_profile()
 
 
-def test_a_genesis_of_another_ledger(tmp_path: Path) -> None:
+def test_foreign_or_invalid_genesis_file_is_rejected(tmp_path: Path) -> None:
     write_ledger(tmp_path)
     (tmp_path / "tallystick.toml").write_text(
         f'endpoints = ["a:1"]\nca = "ca.pem"\ngenesis = "genesis.bin"\nledger_id = "{"ab" * 32}"\n'
@@ -318,19 +320,19 @@ def test_a_genesis_of_another_ledger(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("endpoint", ["", "a", "a:", ":1", "a:0", "a:65536", "a:b", "a:1\u0661"])
-def test_endpoints_are_checked(endpoint: str) -> None:
+def test_invalid_endpoints_are_rejected(endpoint: str) -> None:
     with pytest.raises(errors.ConfigurationError):
         AsyncClient([endpoint], b"\x01" * 32, tls=None)
 
 
-def test_an_endpoint_may_have_spaces_around_but_is_no_url() -> None:
+def test_endpoint_is_trimmed_and_url_is_rejected() -> None:
     client = AsyncClient([" a:1 ", "a:1"], b"\x01" * 32, tls=None)
     assert client.endpoints == ("a:1",)
     with pytest.raises(errors.ConfigurationError, match=r"Write it as host:port: a\.example:1\."):
         AsyncClient(["https://a.example:1/"], b"\x01" * 32, tls=None)
 
 
-def test_clients_that_cannot_work_are_refused() -> None:
+def test_invalid_client_configuration_is_rejected() -> None:
     genesis = make_genesis(max_lifetime_ns=5_000_000_000)
     with pytest.raises(errors.ConfigurationError):
         AsyncClient([], genesis, tls=None)
@@ -345,7 +347,7 @@ def test_clients_that_cannot_work_are_refused() -> None:
         client.draft()
 
 
-async def test_tls_is_checked_against_the_authority() -> None:
+async def test_server_certificate_is_verified_against_the_ca() -> None:
     now_ns = time.time_ns()
     authority, stranger = pki.make_ca(now_ns=now_ns), pki.make_ca(now_ns=now_ns)
     credentials = pki.issue_node_certificate(authority, 1, now_ns=now_ns)

@@ -27,7 +27,7 @@ def run_ahead(market: Market) -> None:
     state.min_timestamp_ns = type(state.min_timestamp_ns)(market.cluster.clock() + HOUR_NS)
 
 
-async def test_payments_go_on_by_the_ledgers_time(market: Market) -> None:
+async def test_payments_succeed_when_ledger_time_is_ahead(market: Market) -> None:
     """The SDK rebuilds the envelope, whichever call comes first."""
     run_ahead(market)
     ahead_ns = market.cluster.clock() + HOUR_NS
@@ -51,7 +51,7 @@ async def test_payments_go_on_by_the_ledgers_time(market: Market) -> None:
 
 
 @pytest.mark.parametrize("records_an_envelope", [8_190, 9])
-async def test_a_card_is_published_by_the_ledgers_time(
+async def test_card_is_published_when_ledger_time_is_ahead(
     market: Market, monkeypatch: pytest.MonkeyPatch, records_an_envelope: int
 ) -> None:
     """Covers one envelope and several. Log time may jump ahead before each."""
@@ -89,7 +89,7 @@ async def test_envelopes_of_one_call_share_its_deadline(
     assert len(given) == 5
 
 
-async def test_an_envelope_of_ones_own_is_too_late_and_the_next_is_not(market: Market) -> None:
+async def test_prebuilt_envelope_is_too_late_once_when_ledger_time_is_ahead(market: Market) -> None:
     run_ahead(market)
 
     def payment() -> Stored:
@@ -104,7 +104,7 @@ async def test_an_envelope_of_ones_own_is_too_late_and_the_next_is_not(market: M
     await market.client.submit(payment())
 
 
-async def test_who_has_written_enough_for_today_hears_when_to_come_back(market: Market) -> None:
+async def test_daily_quota_error_reports_the_reset_time_immediately(market: Market) -> None:
     """The error comes immediately, not at the deadline."""
     loop = asyncio.get_running_loop()
     stored = market.client.draft()

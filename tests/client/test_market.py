@@ -101,7 +101,7 @@ async def test_names_are_listed_by_kind_and_prefix_and_registered_once(market: M
         await client.names(NameKind.MODEL, "x" * 300)
 
 
-async def test_names_of_others_are_taken_where_they_are_named(market: Market) -> None:
+async def test_ensure_names_reuses_names_of_the_given_principals(market: Market) -> None:
     shop = await Shop.open(market)
     client, wanted = market.client, [(NameKind.METER, "input"), (NameKind.METER, "own")]
     found = await client.ensure_names(wanted, of=[market.payee.principal])
@@ -112,14 +112,14 @@ async def test_names_of_others_are_taken_where_they_are_named(market: Market) ->
     assert alone[NameKind.METER, "input"] != shop.name(NameKind.METER, "input")
 
 
-async def test_more_names_than_are_asked_for_one_by_one(market: Market) -> None:
+async def test_ensure_names_handles_large_batches(market: Market) -> None:
     wanted = [(NameKind.LABEL, f"label {number:03}") for number in range(40)]
     first = await market.client.ensure_names(wanted)
     assert await market.client.ensure_names(wanted) == first
     assert len(await market.client.names(NameKind.LABEL, "label 01")) == 10
 
 
-async def test_a_card_is_read_back_with_its_words(market: Market) -> None:
+async def test_card_is_read_back_with_resolved_names(market: Market) -> None:
     shop = await Shop.open(market)
     card = await _small_card(shop)
     listed = await market.client.card(card)
@@ -133,7 +133,7 @@ async def test_a_card_is_read_back_with_its_words(market: Market) -> None:
     assert await market.client.card(CardId(b"\x01" * 16)) is None
 
 
-async def test_drafts_are_their_owners(market: Market) -> None:
+async def test_draft_cards_are_visible_only_to_their_owner(market: Market) -> None:
     shop = await Shop.open(market)
     lines = [shop.line("m-small", "input", 1 + number, above=number) for number in range(3)]
     lines = [*lines * 1_400][:4_095]
@@ -148,7 +148,7 @@ async def _listed(market: Market, card: CardId) -> ListedCard:
     return listed
 
 
-async def test_a_card_prices_what_was_served(market: Market) -> None:
+async def test_card_prices_usage_by_tier_and_region(market: Market) -> None:
     shop = await Shop.open(market)
     listed = await _listed(market, await _small_card(shop))
     model, now_ns = listed.model("m-small"), market.cluster.clock.now_ns
@@ -173,7 +173,7 @@ async def test_a_card_prices_what_was_served(market: Market) -> None:
         listed.model("m-large")
 
 
-async def test_a_card_takes_a_model_by_its_name(market: Market) -> None:
+async def test_card_accepts_a_model_name_or_id(market: Market) -> None:
     listed = await _listed(market, await _small_card(await Shop.open(market)))
     model, now_ns = listed.model("m-small"), market.cluster.clock.now_ns
     usage = listed.served("m-small", parse_usage("input=1000"))
@@ -183,7 +183,7 @@ async def test_a_card_takes_a_model_by_its_name(market: Market) -> None:
         listed.terms("m-large")
 
 
-async def test_one_text_is_a_list_of_one_and_not_its_letters(market: Market) -> None:
+async def test_string_argument_is_treated_as_a_one_item_list(market: Market) -> None:
     shop = await Shop.open(market)
     listed = await _listed(market, await _small_card(shop))
     assert listed.terms("m-small", tiers="batch") == listed.terms("m-small", tiers=["batch"])
@@ -192,7 +192,7 @@ async def test_one_text_is_a_list_of_one_and_not_its_letters(market: Market) -> 
         assert [offer.model_text for offer in found.offers] == ["m-small"]
 
 
-async def test_two_meters_of_one_name_are_no_price(market: Market) -> None:
+async def test_duplicate_meter_names_make_the_price_ambiguous(market: Market) -> None:
     shop = await Shop.open(market)
     other = await market.client.register_name(NameKind.METER, "output")
     expensive = Price(NO_CARD, shop.name(NameKind.MODEL, "m-small"), other.id, 90_000_000)
@@ -230,7 +230,7 @@ async def test_offers_are_compared_by_the_price_of_a_usage(market: Market) -> No
     assert [offer.amount for offer in (await client.market()).offers] == [None, None]
 
 
-async def test_a_deadline_is_that_of_each_question(
+async def test_deadline_is_passed_to_every_read_request(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop = await Shop.open(market)
@@ -254,7 +254,7 @@ async def test_a_deadline_is_that_of_each_question(
     assert set(given) == {7}
 
 
-async def test_superseded_cards_are_gone_and_later_ones_not_priced_yet(market: Market) -> None:
+async def test_market_omits_superseded_cards_and_does_not_price_future_ones(market: Market) -> None:
     shop = await Shop.open(market)
     first = await shop.publish([shop.line("m-small", "input", 1_000_000)])
     begun_ns = TimestampNs(market.cluster.clock.now_ns)
@@ -269,7 +269,7 @@ async def test_superseded_cards_are_gone_and_later_ones_not_priced_yet(market: M
     assert [(offer.card.row.card, offer.amount) for offer in after.offers] == [(second, 20)]
 
 
-async def test_a_usage_bills_a_hold_by_the_card_that_it_is_bound_to(market: Market) -> None:
+async def test_usage_is_billed_at_the_holds_rate_card(market: Market) -> None:
     shop = await Shop.open(market)
     await _small_card(shop)
     client = market.client
@@ -330,7 +330,7 @@ def _only_once(send: Callable[..., Awaitable[Receipt]]) -> Callable[..., Awaitab
 
 
 @pytest.mark.parametrize("fails", [False, True])
-async def test_a_card_of_several_envelopes_goes_on_where_it_stopped(
+async def test_interrupted_multi_envelope_card_publication_resumes(
     market: Market, monkeypatch: pytest.MonkeyPatch, fails: bool
 ) -> None:
     monkeypatch.setattr("tallystick.resources.cards.MAX_RECORDS", 100)

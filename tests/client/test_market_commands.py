@@ -67,7 +67,7 @@ def test_names_are_added_once_and_listed(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_card_is_published_out_of_a_book_once(run: Run) -> None:
+def test_publishing_a_card_from_a_catalog_is_idempotent(run: Run) -> None:
     card = _published(run, "gpt-5-mini", "gpt-5-nano")
     again = run(
         *PUBLISH, "--provider", "openai", "--model", "gpt-5-nano", "--model", "gpt-5-mini", "--json"
@@ -88,7 +88,7 @@ def test_a_card_is_published_out_of_a_book_once(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_what_cannot_be_published_is_said(run: Run) -> None:
+def test_invalid_card_publication_reports_the_reason(run: Run) -> None:
     unknown = run(*PUBLISH, "--provider", "openai", "--model", "no-such-model")
     assert (unknown.exit_code, "no openai prices for no-such-model" in unknown.err) == (2, True)
     assert run(*PUBLISH, "--provider", "nobody").exit_code == 1
@@ -99,7 +99,7 @@ def test_what_cannot_be_published_is_said(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market", "at_once")
-def test_a_command_to_copy_runs_nothing_that_a_seller_wrote(run: Run, tmp_path: Path) -> None:
+def test_suggested_command_shell_quotes_seller_supplied_names(run: Run, tmp_path: Path) -> None:
     name = "it's $(id); x"
     price = {"litellm_provider": "acme", "mode": "chat", "input_cost_per_token": 1e-6}
     (tmp_path / "prices.json").write_text(json.dumps({name: price}))
@@ -112,7 +112,7 @@ def test_a_command_to_copy_runs_nothing_that_a_seller_wrote(run: Run, tmp_path: 
 
 
 @pytest.mark.usefixtures("market", "at_once")
-def test_an_answer_is_compared_reserved_and_billed(run: Run, tmp_path: Path) -> None:
+def test_commands_compare_offers_reserve_and_bill_a_response(run: Run, tmp_path: Path) -> None:
     card = _published(run, "gpt-5-mini", "gpt-5-nano", "gpt-5", seconds=0)
     (tmp_path / "answer.json").write_text(json.dumps(BODY))
     asked = ["market", "--answer", "answer.json", "-k", "alice"]
@@ -140,7 +140,7 @@ def test_an_answer_is_compared_reserved_and_billed(run: Run, tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("market", "at_once")
-def test_a_hold_is_billed_on_debt(run: Run, tmp_path: Path) -> None:
+def test_hold_with_a_debt_limit_can_be_billed_above_its_maximum(run: Run, tmp_path: Path) -> None:
     card = _published(run, "gpt-5-mini", seconds=0)
     (tmp_path / "answer.json").write_text(json.dumps(BODY))
     reserve = ["reserve", "till", "shop", "0.0001", "USD", "--card", card, "--model", "gpt-5-mini"]
@@ -159,7 +159,7 @@ def test_a_hold_is_billed_on_debt(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_offers_say_why_they_have_no_price(run: Run) -> None:
+def test_unpriced_offers_include_the_reason(run: Run) -> None:
     _published(run, "gpt-5-nano")
     asked = ["market", "--usage", "input=10,web_search=1", "-k", "alice"]
     (early,) = run(*asked, "--json").json["offers"]
@@ -186,7 +186,7 @@ def page(repository_root: Path) -> str:
 
 
 @pytest.mark.usefixtures("market", "at_once")
-def test_the_commands_of_the_page_run_as_they_stand(run: Run, page: str) -> None:
+def test_guide_commands_run_unchanged(run: Run, page: str) -> None:
     words: dict[str, str] = {}
     lines = re.findall(r"^\$ tallystick (.*)$", page, re.MULTILINE)
     assert len(lines) == 6
@@ -218,7 +218,7 @@ client = Client.from_profile(here, key="alice")
 
 
 @pytest.mark.usefixtures("market", "at_once")
-def test_the_program_of_the_page_runs_as_it_stands(run: Run, page: str, tmp_path: Path) -> None:
+def test_guide_program_runs_unchanged(run: Run, page: str, tmp_path: Path) -> None:
     _published(run, "gpt-5-mini", "gpt-5-nano", seconds=0)
     (program,) = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     subprocess.run([sys.executable, "-c", PREAMBLE + program], cwd=tmp_path, check=True)

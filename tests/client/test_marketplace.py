@@ -42,7 +42,7 @@ def plan(cluster: FakeCluster, tmp_path: Path) -> Path:
     return path
 
 
-def test_the_template_is_a_plan(tmp_path: Path) -> None:
+def test_template_parses_as_a_valid_plan(tmp_path: Path) -> None:
     path = tmp_path / PLAN_FILE
     path.write_text(TEMPLATE)
     read = read_plan(path)
@@ -86,7 +86,7 @@ def test_the_template_is_a_plan(tmp_path: Path) -> None:
         (SMALL, "", "units is missing"),
     ],
 )
-def test_what_is_no_plan_is_said(tmp_path: Path, old: str, new: str, told: str) -> None:
+def test_invalid_plan_error_names_the_file(tmp_path: Path, old: str, new: str, told: str) -> None:
     path = tmp_path / PLAN_FILE
     path.write_text(SMALL.replace(old, new))
     with pytest.raises(ConfigurationError) as caught:
@@ -96,7 +96,7 @@ def test_what_is_no_plan_is_said(tmp_path: Path, old: str, new: str, told: str) 
     assert ".." not in str(caught.value)
 
 
-def test_a_plan_is_read_as_people_save_it(tmp_path: Path) -> None:
+def test_plan_file_tolerates_editor_formatting(tmp_path: Path) -> None:
     path = tmp_path / PLAN_FILE
     path.write_text(SMALL)
     plan = read_plan(path)
@@ -110,7 +110,7 @@ def test_a_plan_is_read_as_people_save_it(tmp_path: Path) -> None:
     assert read_plan(path).budgets == {"USD": 105_000}
 
 
-def test_a_unit_keeps_its_decimals(run: Run, plan: Path, cluster: FakeCluster) -> None:
+def test_plan_cannot_change_a_units_decimals(run: Run, plan: Path, cluster: FakeCluster) -> None:
     assert run("marketplace", "set-up").exit_code == 0
     more = SMALL.replace("decimals = 2", "decimals = 9").replace('["buyer"]', '["buyer", "late"]')
     plan.write_text(more)
@@ -125,7 +125,7 @@ def test_a_unit_keeps_its_decimals(run: Run, plan: Path, cluster: FakeCluster) -
 
 
 @pytest.mark.usefixtures("plan")
-def test_a_plan_takes_no_name_from_others(run: Run, cluster: FakeCluster) -> None:
+def test_plan_cannot_reuse_an_address_book_name(run: Run, cluster: FakeCluster) -> None:
     assert run("account", "add", "lab.USD", "ab" * 16).exit_code == 0
     before = len(cluster.ledger.state.principals)
     refused = run("marketplace", "set-up")
@@ -135,7 +135,7 @@ def test_a_plan_takes_no_name_from_others(run: Run, cluster: FakeCluster) -> Non
 
 
 @pytest.mark.usefixtures("plan")
-def test_a_plan_is_done_once(run: Run) -> None:
+def test_setup_is_idempotent(run: Run) -> None:
     first = run("marketplace", "set-up", "--json")
     assert first.exit_code == 0, first.err
     assert len(first.json["made"]) == STEPS
@@ -150,7 +150,7 @@ def test_a_plan_is_done_once(run: Run) -> None:
     assert paid.exit_code == 0, paid.err
 
 
-def test_a_plan_grows(run: Run, plan: Path) -> None:
+def test_extended_plan_creates_only_the_additions(run: Run, plan: Path) -> None:
     before = run("marketplace", "set-up", "--json").json
     plan.write_text(SMALL.replace('["buyer"]', '["buyer", "second"]'))
     after = run("marketplace", "set-up", "--json").json
@@ -187,7 +187,7 @@ class Cut:
 
 @pytest.mark.parametrize("arrives", [False, True])
 @pytest.mark.usefixtures("plan")
-def test_it_goes_on_wherever_it_was_cut_and_does_nothing_twice(
+def test_interrupted_setup_resumes_without_duplicates(
     cluster: FakeCluster, run: Run, monkeypatch: pytest.MonkeyPatch, arrives: bool
 ) -> None:
     failures = 0
@@ -209,7 +209,7 @@ def test_it_goes_on_wherever_it_was_cut_and_does_nothing_twice(
 
 
 @pytest.mark.usefixtures("plan")
-def test_what_came_too_late_is_done_anew(
+def test_expired_setup_step_is_resubmitted(
     cluster: FakeCluster, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TALLYSTICK_VALID_FOR_S", "0.2")
@@ -225,18 +225,18 @@ def test_what_came_too_late_is_done_anew(
     assert len(ran.json["made"]) == STEPS
 
 
-def test_a_journal_is_for_its_owner_alone(tmp_path: Path) -> None:
+def test_journal_file_is_owner_only(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "journal")
     journal.note("issue", b"envelope", b"", done=False)
     assert journal.path.stat().st_mode & 0o077 == 0
 
 
-def test_a_damaged_journal_is_not_begun_anew(run: Run, plan: Path) -> None:
+def test_corrupt_journal_stops_setup(run: Run, plan: Path) -> None:
     plan.with_name("marketplace.journal.json").write_text("{")
     assert run("marketplace", "set-up").exit_code == 6
 
 
-def test_a_genesis_comes_with_its_plan(run: Run, tmp_path: Path) -> None:
+def test_marketplace_template_creates_genesis_and_plan(run: Run, tmp_path: Path) -> None:
     made = run("genesis", "new", "market", "--template", "marketplace", "--json")
     assert made.exit_code == 0, made.err
     assert (tmp_path / "market" / PLAN_FILE).read_text() == TEMPLATE

@@ -96,7 +96,7 @@ def client_of(
     return pool, MembershipTracker(genesis, pool, Environment(jitter=lambda: chance), path)
 
 
-async def test_a_profile_finds_the_nodes_of_today(story: Story, tmp_path: Path) -> None:
+async def test_refresh_discovers_the_current_membership(story: Story, tmp_path: Path) -> None:
     ledger, file, *_ = story
     tellers = [Teller(raft_id, file.steps) for raft_id in (3, 4, 5)]
     removed = Teller(1, file.steps[:2])  # still running, but not trusted to confirm payments
@@ -119,7 +119,7 @@ async def test_a_profile_finds_the_nodes_of_today(story: Story, tmp_path: Path) 
         await pool.close()
 
 
-async def test_nobody_takes_the_place_of_others(story: Story) -> None:
+async def test_node_cannot_claim_the_addresses_of_other_nodes(story: Story) -> None:
     """A lying node gives its own address for all nodes, so that it could confirm payments alone."""
     ledger, file, *_ = story
     liar = Teller(3, file.steps)
@@ -132,7 +132,7 @@ async def test_nobody_takes_the_place_of_others(story: Story) -> None:
         await pool.close()
 
 
-async def test_one_node_cannot_hide_the_news(story: Story) -> None:
+async def test_one_node_cannot_hide_a_membership_change(story: Story) -> None:
     ledger, file, *_ = story
     liar, honest = Teller(3), Teller(4, file.steps)
     async with telling(liar, honest):
@@ -143,7 +143,7 @@ async def test_one_node_cannot_hide_the_news(story: Story) -> None:
         await pool.close()
 
 
-async def test_one_node_has_no_client_dial_half_the_world(story: Story) -> None:
+async def test_one_node_cannot_make_clients_dial_many_addresses(story: Story) -> None:
     """Otherwise one node could make all clients flood a third party."""
     ledger, file, *_ = story
     liar, visited = Teller(3, file.steps), Teller(4, file.steps)
@@ -155,7 +155,7 @@ async def test_one_node_has_no_client_dial_half_the_world(story: Story) -> None:
         await pool.close()
 
 
-async def test_a_step_that_was_left_out_comes_later(story: Story, tmp_path: Path) -> None:
+async def test_omitted_ca_change_is_learned_from_another_node(story: Story, tmp_path: Path) -> None:
     """A lying node omits the TLS authority changes. They are still learned from another node."""
     ledger, file, *_ = story
     liar, honest = Teller(3, file.steps[1:-1]), Teller(4, file.steps)
@@ -170,7 +170,7 @@ async def test_a_step_that_was_left_out_comes_later(story: Story, tmp_path: Path
         await pool.close()
 
 
-async def test_what_is_known_is_never_taken_back(story: Story, tmp_path: Path) -> None:
+async def test_known_membership_history_is_never_rolled_back(story: Story, tmp_path: Path) -> None:
     """A removed node also cannot extend the history, whatever keys it still has."""
     ledger, file, *_ = story
     teller = Teller(3, file.steps)
@@ -188,7 +188,7 @@ async def test_what_is_known_is_never_taken_back(story: Story, tmp_path: Path) -
         await pool.close()
 
 
-async def test_nobody_adds_a_tls_authority(story: Story) -> None:
+async def test_node_cannot_add_an_unapproved_ca(story: Story) -> None:
     ledger, file, *_ = story
     teller = Teller(3, file.steps, certificates=(b"a stranger's", CERTIFICATE))
     async with telling(teller):
@@ -198,7 +198,7 @@ async def test_nobody_adds_a_tls_authority(story: Story) -> None:
         await pool.close()
 
 
-def test_a_kept_file_that_is_none(story: Story, tmp_path: Path) -> None:
+def test_invalid_cached_members_file_is_rejected(story: Story, tmp_path: Path) -> None:
     ledger, file, *_ = story
     path = tmp_path / file_name(ledger.genesis.ledger_id)
     other = replace(file, steps=file.steps[2:])
@@ -208,7 +208,7 @@ def test_a_kept_file_that_is_none(story: Story, tmp_path: Path) -> None:
             client_of(ledger.genesis, DEAD, home=tmp_path)
 
 
-async def test_a_client_follows_to_another_tls_authority(tmp_path: Path) -> None:
+async def test_client_follows_a_ca_rotation(tmp_path: Path) -> None:
     """Operators add a new authority, nodes get its certificates, and the old one is retired."""
     ledger, later = Ledger(), pki.make_ca(now_ns=time.time_ns())
     old, new = (
@@ -237,7 +237,7 @@ async def test_a_client_follows_to_another_tls_authority(tmp_path: Path) -> None
         await pool.close()
 
 
-async def test_no_process_writes_over_what_another_has_learned(
+async def test_stale_process_does_not_overwrite_a_newer_members_file(
     story: Story, tmp_path: Path
 ) -> None:
     ledger, file, *_ = story
@@ -250,7 +250,7 @@ async def test_no_process_writes_over_what_another_has_learned(
         await pool.close()
 
 
-def test_a_client_never_trusts_the_authorities_of_its_machine() -> None:
+def test_client_never_falls_back_to_system_cas() -> None:
     """gRPC falls back to the system's CAs if given none, and this ledger has retired all its
     own.
     """

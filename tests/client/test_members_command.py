@@ -30,7 +30,7 @@ def write(path: Path, file: MembersFile) -> Path:
     return path
 
 
-def test_a_profile_takes_a_file_and_never_goes_back(story: Story, home: Path) -> None:
+def test_members_take_updates_the_profile_and_never_rolls_back(story: Story, home: Path) -> None:
     ledger, file, *_ = story
     newest = write(home / "newest", file)
     older = write(home / "older", MembersFile(file.genesis, file.steps[:3]))
@@ -42,7 +42,7 @@ def test_a_profile_takes_a_file_and_never_goes_back(story: Story, home: Path) ->
     assert kept.read_text() == file.encode()
 
 
-def test_a_profile_takes_nobody_s_other_past(story: Story, home: Path) -> None:
+def test_members_take_rejects_a_conflicting_history(story: Story, home: Path) -> None:
     """A known membership history is kept, even against one signed by a majority of former nodes."""
     ledger, file, *_ = story
     run(home, "members", "take", write(home / "newest", file))
@@ -57,7 +57,7 @@ def test_a_profile_takes_nobody_s_other_past(story: Story, home: Path) -> None:
         assert "Invalid members file" in said
 
 
-def test_receipts_of_later_nodes(story: Story, home: Path) -> None:
+def test_receipt_from_later_nodes_verifies_with_a_members_file(story: Story, home: Path) -> None:
     _, file, first, last = story
     receipts = home / "first", home / "last"
     for path, receipt in zip(receipts, (first, last), strict=True):

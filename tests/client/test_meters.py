@@ -34,7 +34,7 @@ async def _card(market: Market) -> tuple[CardId, NameId, NameId]:
     return created.id, model.id, meter.id
 
 
-async def test_a_usage_is_paid_at_once(market: Market) -> None:
+async def test_metered_usage_is_paid_immediately(market: Market) -> None:
     card, model, meter = await _card(market)
     usage = ServedUsage(lines=((meter, 10),))
     accounts = (market.payer_account, market.payee_account)
@@ -98,7 +98,7 @@ async def test_a_payee_meters_under_a_mandate(market: Market) -> None:
     assert await client.balance(market.payee_account, signer=payee) == 15
 
 
-async def test_a_charge_is_priced_again(market: Market) -> None:
+async def test_metered_charge_can_be_repriced(market: Market) -> None:
     card, model, meter = await _card(market)
     client, payee = market.client, market.payee
     accounts = (market.payer_account, market.payee_account)
@@ -146,7 +146,7 @@ async def test_mandates_are_listed_to_both_sides_in_pages(
     assert [row.mandate for row in rows if row.ended_at_ns] == [given[2].id]
 
 
-async def test_no_other_amount_and_no_other_card(market: Market) -> None:
+async def test_meter_rejects_wrong_amount_and_unknown_card(market: Market) -> None:
     card, model, meter = await _card(market)
     accounts = (market.payer_account, market.payee_account)
     usage, unknown = (ServedUsage(lines=((each, 10),)) for each in (meter, model))

@@ -49,7 +49,7 @@ def commands(text: str) -> list[list[str]]:
 
 
 @pytest.mark.usefixtures("copy")
-def test_each_absent_package_of_an_extra_is_named() -> None:
+def test_install_advice_lists_each_missing_package() -> None:
     assert commands(advice()) == [["install", "absent-one<0.4,>=0.3.29", "absent_two"]]
     assert commands(advice("node")) == [["install", "absent-one<0.4,>=0.3.29"]]
 
@@ -66,7 +66,7 @@ def test_each_absent_package_of_an_extra_is_named() -> None:
         ({"url": "https://host/tallystick-9.0.tar.gz"}, ["https://host/tallystick-9.0.tar.gz"]),
     ],
 )
-def test_the_core_comes_from_where_this_copy_came_from(
+def test_core_install_advice_uses_the_original_install_source(
     origin: dict[str, Any], source: list[str], copy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "tallystick_core._core", None)
@@ -77,7 +77,7 @@ def test_the_core_comes_from_where_this_copy_came_from(
     assert core == ["install", "--force-reinstall", "--no-deps", "--no-cache-dir", *source]
 
 
-def test_the_same_wheel_would_not_bring_the_core(
+def test_wheel_without_core_advises_installing_from_source(
     copy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "tallystick_core._core", None)
@@ -87,7 +87,7 @@ def test_the_same_wheel_would_not_bring_the_core(
 
 
 @pytest.mark.thorough
-def test_commands_of_a_node_need_no_package_of_another_extra() -> None:
+def test_node_commands_need_only_the_node_extra() -> None:
     """A machine that only runs a node has just `tallystick[node]` installed."""
     program = (
         "import sys\n"

@@ -18,7 +18,7 @@ from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import AccountFlags, HoldStatus
 
 
-async def test_transfer_moves_money_and_tells_where_it_stands(market: Market) -> None:
+async def test_transfer_moves_money_and_returns_a_receipt(market: Market) -> None:
     receipt = await market.client.transfer(market.payer_account, market.payee_account, 250)
     assert receipt.ok
     assert receipt.record_count == 1
@@ -32,7 +32,7 @@ async def test_transfer_moves_money_and_tells_where_it_stands(market: Market) ->
 
 
 @pytest.mark.parametrize("amount", [1.0, True, "1", None])
-async def test_an_amount_that_is_no_int_is_a_type_error(
+async def test_non_integer_amount_raises_type_error(
     market: Market,
     amount: Any,
 ) -> None:
@@ -55,7 +55,7 @@ async def test_an_amount_out_of_range_is_not_sent(market: Market, amount: int, c
     assert market.cluster.nodes[0].messages == []
 
 
-async def test_more_than_there_is_and_more_than_is_free_are_told_apart(market: Market) -> None:
+async def test_insufficient_funds_and_held_funds_raise_different_errors(market: Market) -> None:
     with pytest.raises(errors.InsufficientFunds) as caught:
         await market.client.transfer(market.payer_account, market.payee_account, 1_000_001)
     error = caught.value
@@ -68,7 +68,7 @@ async def test_more_than_there_is_and_more_than_is_free_are_told_apart(market: M
     assert held.value.retryable
 
 
-async def test_unknown_and_foreign_accounts(market: Market) -> None:
+async def test_unknown_and_foreign_accounts_raise_errors(market: Market) -> None:
     nobody = AccountId(b"\x09" * 16)
     with pytest.raises(errors.AccountNotFound):
         await market.client.transfer(nobody, market.payee_account, 1)
@@ -84,7 +84,7 @@ async def test_unknown_and_foreign_accounts(market: Market) -> None:
         await market.client.balance(nobody)
 
 
-async def test_unique_reference_is_taken_once(market: Market) -> None:
+async def test_unique_reference_cannot_be_reused(market: Market) -> None:
     pair = (market.payer_account, market.payee_account)
     await market.client.transfer(*pair, 5, reference=77, unique=True)
     with pytest.raises(errors.ReferenceUsed):
@@ -190,7 +190,7 @@ async def test_keys_are_added_rotated_and_revoked(market: Market) -> None:
         await client.add_key(spend, Scope.SPEND)
 
 
-async def test_names(market: Market) -> None:
+async def test_duplicate_or_invalid_name_registration_is_rejected(market: Market) -> None:
     long = "модель-" * 19
     created = await market.client.register_name(NameKind.MODEL, long)
     assert created.receipt.record_count > 1
@@ -219,7 +219,7 @@ async def test_a_hold_is_captured_cumulatively_and_released_at_the_end(market: M
     assert await client.balance(market.payer_account) == 998_750
 
 
-async def test_a_journal_knows_a_hold_before_the_ledger_does(market: Market) -> None:
+async def test_hold_is_journaled_before_submission(market: Market) -> None:
     """The hold can then be released after a crash or a lost response."""
     client, accounts = market.client, (market.payer_account, market.payee_account)
     noted: list[HoldId] = []
@@ -242,7 +242,9 @@ async def test_a_journal_knows_a_hold_before_the_ledger_does(market: Market) -> 
     assert row.status is HoldStatus.RELEASED
 
 
-async def test_each_smaller_try_is_noted_and_a_full_journal_stops_it(market: Market) -> None:
+async def test_each_smaller_retry_is_journaled_and_full_journal_aborts_reserve(
+    market: Market,
+) -> None:
     client, accounts = market.client, (market.payer_account, market.payee_account)
     noted: list[HoldId] = []
     past = PastCaptures()
@@ -260,7 +262,7 @@ async def test_each_smaller_try_is_noted_and_a_full_journal_stops_it(market: Mar
     ]
 
 
-async def test_a_reserve_can_be_made_for_a_short_time_only(market: Market) -> None:
+async def test_reserve_envelope_validity_can_be_shorter_than_the_hold(market: Market) -> None:
     accounts = (market.payer_account, market.payee_account)
     hold = await market.client.holds.reserve(*accounts, 1, valid_for_s=5)
     header = Envelope.parse(market.cluster.ledger.log[-1].envelope).header
@@ -308,7 +310,7 @@ async def test_a_final_capture_ends_a_hold(market: Market) -> None:
         await client.capture(hold.id, 50, signer=market.payee)
 
 
-async def test_a_payer_leaves_a_hold_to_its_expiry(market: Market) -> None:
+async def test_hold_without_a_payee_key_is_left_to_expire(market: Market) -> None:
     client = market.client
     async with client.reserve(
         market.payer_account, market.payee_account, 100, expires_in_s=2
@@ -324,7 +326,7 @@ async def test_a_payer_leaves_a_hold_to_its_expiry(market: Market) -> None:
         await client.release(HoldId(b"\x05" * 16), signer=market.payee)
 
 
-async def test_an_expired_hold_is_no_error_at_the_end_of_its_block(market: Market) -> None:
+async def test_context_manager_exit_ignores_an_expired_hold(market: Market) -> None:
     client = market.client
     async with client.reserve(
         market.payer_account, market.payee_account, 100, expires_in_s=2, payee=market.payee

@@ -37,7 +37,7 @@ async def client(market: Market, tmp_path: Path) -> AsyncIterator[AsyncClient]:
         yield made
 
 
-def test_each_method_takes_texts_where_it_takes_ids() -> None:
+def test_every_id_parameter_accepts_a_string() -> None:
     seen, missing = 0, []
     for name, method in inspect.getmembers(AsyncClient, inspect.isfunction):
         if name.startswith("_"):
@@ -53,7 +53,7 @@ def test_each_method_takes_texts_where_it_takes_ids() -> None:
     assert not missing
 
 
-async def test_names_and_digits_are_as_good_as_bytes(market: Market, client: AsyncClient) -> None:
+async def test_ids_can_be_names_hex_or_bytes(market: Market, client: AsyncClient) -> None:
     payee = market.payee_account.hex().upper()
     await client.transfer("payer.token", payee, 5)
     await client.transfers(["payer.token"] * 2, [payee, market.payee_account], [1, 1])
@@ -69,7 +69,7 @@ async def test_names_and_digits_are_as_good_as_bytes(market: Market, client: Asy
     assert [row is None for row in await client.get_holds([hold.id.hex().upper()])] == [False]
 
 
-async def test_the_book_means_what_it_says_now(
+async def test_client_sees_address_book_changes(
     market: Market, client: AsyncClient, tmp_path: Path
 ) -> None:
     with pytest.raises(
@@ -86,7 +86,7 @@ async def test_the_book_means_what_it_says_now(
     assert await client.balance("shop") == 1_000_000 - 5
 
 
-async def test_without_a_book_only_ids_are_known(market: Market) -> None:
+async def test_names_are_rejected_without_an_address_book(market: Market) -> None:
     with pytest.raises(errors.InvalidArgument, match="not an account in the address book"):
         await market.client.get_account("payer.token")
     with pytest.raises(errors.InvalidArgument, match="Invalid id"):
@@ -94,7 +94,7 @@ async def test_without_a_book_only_ids_are_known(market: Market) -> None:
     assert await market.client.get_account(market.payer_account.hex()) is not None
 
 
-async def test_amounts_are_read_and_written_when_asked_to(
+async def test_amount_strings_require_explicit_conversion(
     market: Market, client: AsyncClient
 ) -> None:
     assert client.read_amount("12.5 TOKEN") == 12_500

@@ -41,6 +41,6 @@ def test_a_name_that_looks_like_another_is_refused(text: str, cause: str) -> Non
     assert cause in str(caught.value)
 
 
-def test_half_a_character_is_no_name() -> None:
+def test_name_with_a_lone_surrogate_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="not valid UTF-8"):
         require_name_size("zo\udceb")

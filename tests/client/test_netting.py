@@ -63,7 +63,7 @@ async def test_a_window_is_closed_and_settled(market: Market) -> None:
     assert await client.balance(market.payee_account, signer=market.payee) == 180
 
 
-async def test_who_cannot_pay_is_named_and_failed(market: Market) -> None:
+async def test_insolvent_member_is_reported_and_can_be_marked_as_failed(market: Market) -> None:
     client, ring = market.client, await _ring(market)
     await client.transfer(ring.theirs, ring.mine, 200, signer=market.payee)
     await client.close_window(ring.unit)
@@ -84,7 +84,7 @@ async def test_who_cannot_pay_is_named_and_failed(market: Market) -> None:
         await client.join_netting(ring.theirs, market.payee_account, 500, signer=market.payee)
 
 
-async def test_what_is_not_deferred_has_no_netting(market: Market) -> None:
+async def test_non_deferred_unit_rejects_netting(market: Market) -> None:
     assert await market.client.get_netting(market.unit) is None
     with pytest.raises(errors.InvalidArgument, match=r"Deferred unit .* not found"):
         await market.client.close_window(market.unit)
@@ -94,7 +94,7 @@ async def test_what_is_not_deferred_has_no_netting(market: Market) -> None:
         await market.client.join_netting(market.payer_account, market.payee_account, 2**81)
 
 
-async def test_nobody_issues_debts(market: Market) -> None:
+async def test_deferred_unit_cannot_be_issued(market: Market) -> None:
     client, ring = market.client, await _ring(market)
     with pytest.raises(errors.NettingRefused) as caught:
         await client.issue(ring.unit, ring.mine, 5)
@@ -104,7 +104,7 @@ async def test_nobody_issues_debts(market: Market) -> None:
         await client.transfer(ring.mine, outsider, 5)
 
 
-async def test_the_issuer_admits_where_it_has_a_say(market: Market) -> None:
+async def test_joining_needs_issuer_admission_except_under_rules_version_1(market: Market) -> None:
     client, ring = market.client, await _ring(market)
     with pytest.raises(errors.NettingRefused) as caught:
         await client.join_netting(ring.mine, market.payer_account, 501)

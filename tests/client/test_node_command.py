@@ -9,7 +9,7 @@ from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_node.config import CONFIG_FILE, NodeConfig, PeerAddress
 
 
-def test_the_written_settings_are_read(tmp_path: Path) -> None:
+def test_node_loads_the_settings_written_by_init(tmp_path: Path) -> None:
     hosts = ["1=node1.example.org", "2=[2001:db8::2]:9401:9501"]
     for raft_id, ports in ((1, ("7401", "7501")), (2, ("9401", "9501"))):
         (tmp_path / CONFIG_FILE).write_text(settings(raft_id, read_places(hosts, [1, 2])))
@@ -55,6 +55,6 @@ def test_all_ports_are_fixed_and_differ_on_one_host(
         (["1=a"], "has the nodes 1, 2, but --host names 1"),
     ],
 )
-def test_a_wrong_host_is_said(hosts: list[str], told: str) -> None:
+def test_invalid_host_is_rejected(hosts: list[str], told: str) -> None:
     with pytest.raises(InvalidArgument, match=told):
         read_places(hosts, [1, 2])

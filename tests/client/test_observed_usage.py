@@ -57,7 +57,7 @@ async def row_of(market: Market, hold: Hold) -> HoldRow:
     return row
 
 
-async def test_a_stream_is_charged_what_its_last_usage_costs(
+async def test_stream_is_charged_for_its_last_observed_usage(
     market: Market, reserve: Reserve
 ) -> None:
     async with reserve(1_000) as hold:
@@ -70,7 +70,7 @@ async def test_a_stream_is_charged_what_its_last_usage_costs(
     assert await market.client.balance(market.payee_account, signer=market.payee) == 378
 
 
-async def test_the_ledger_notes_who_counted(market: Market, reserve: Reserve) -> None:
+async def test_capture_records_the_usage_source(market: Market, reserve: Reserve) -> None:
     async with reserve(1_000) as hold:
         await hold.observe_usage("input=5,output=19", source=CaptureSource.GATEWAY_COUNTED)
     record = decode(Envelope.parse(market.cluster.ledger.log[-1].envelope).records)
@@ -105,7 +105,7 @@ async def test_a_card_of_a_provider_without_a_name_is_read_once(market: Market) 
         assert [node.reads for node in cluster.nodes] == reads
 
 
-async def test_the_receipt_of_the_charge_is_there_before_the_block_ends(
+async def test_capture_receipt_is_available_before_context_manager_exit(
     market: Market, reserve: Reserve
 ) -> None:
     past = PastCaptures()
@@ -148,7 +148,9 @@ async def test_a_tier_that_was_not_agreed_is_refused_at_once(market: Market) -> 
     assert hold.captured == 36
 
 
-async def test_who_hangs_up_pays_for_what_was_served(market: Market, reserve: Reserve) -> None:
+async def test_disconnected_customer_is_charged_for_observed_usage(
+    market: Market, reserve: Reserve
+) -> None:
     """Frameworks cancel repeatedly until the task ends. Closing waits for the charge."""
     served: asyncio.Future[Hold] = asyncio.get_running_loop().create_future()
 
@@ -168,7 +170,9 @@ async def test_who_hangs_up_pays_for_what_was_served(market: Market, reserve: Re
     assert (await row_of(market, hold)).captured == 378
 
 
-async def test_what_is_captured_in_finally_is_charged_too(market: Market, reserve: Reserve) -> None:
+async def test_capture_in_finally_succeeds_in_a_cancelled_task(
+    market: Market, reserve: Reserve
+) -> None:
     """Covers the most obvious way to write it, in a task that is cancelled."""
     hold = await reserve(1_000)
     used = asyncio.Event()
@@ -205,7 +209,7 @@ async def test_a_cancellation_while_the_card_is_read_loses_nothing(
     assert (await row_of(market, hold)).captured == 16
 
 
-async def test_a_hold_whose_caller_went_away_while_it_was_made_is_given_back(
+async def test_hold_is_released_if_caller_is_cancelled_during_reserve(
     market: Market, reserve: Reserve
 ) -> None:
     node = market.cluster.nodes[0]
@@ -221,7 +225,7 @@ async def test_a_hold_whose_caller_went_away_while_it_was_made_is_given_back(
     assert await market.client.balance(market.payer_account) == 1_000_000
 
 
-async def test_closing_charges_what_a_forgotten_block_has_served(
+async def test_client_close_captures_usage_of_an_abandoned_hold(
     market: Market, reserve: Reserve
 ) -> None:
     """Python may finalise an abandoned generator only after the client has closed."""
@@ -235,7 +239,7 @@ async def test_closing_charges_what_a_forgotten_block_has_served(
     await hold.end()  # nothing is left to do
 
 
-async def test_what_does_not_fit_is_not_charged(market: Market, reserve: Reserve) -> None:
+async def test_usage_beyond_the_hold_is_not_charged(market: Market, reserve: Reserve) -> None:
     async with reserve(100) as hold:
         await hold.observe_usage("output=12")
         with pytest.raises(errors.HoldExhausted) as caught:
@@ -258,7 +262,9 @@ async def test_an_overrun_that_was_agreed_is_charged(
     assert await market.client.balance(market.payee_account, signer=market.payee) == charged
 
 
-async def test_a_taken_up_hold_is_billed_by_usage(market: Market, reserve: Reserve) -> None:
+async def test_hold_served_by_its_payee_is_billed_by_usage(
+    market: Market, reserve: Reserve
+) -> None:
     hold = await reserve(1_000)
 
     async def nothing_more(*_: object) -> None:
@@ -272,7 +278,9 @@ async def test_a_taken_up_hold_is_billed_by_usage(market: Market, reserve: Reser
     assert (await row_of(market, hold)).captured == 40
 
 
-async def test_each_kind_of_hold_says_how_it_is_observed(market: Market, reserve: Reserve) -> None:
+async def test_invalid_observe_call_raises_an_explanatory_error(
+    market: Market, reserve: Reserve
+) -> None:
     flat = await market.client.reserve(market.payer_account, market.payee_account, 10)
     with pytest.raises(errors.InvalidArgument, match=r"observe\(amount\)"):
         await flat.observe_usage("input=1")
@@ -286,7 +294,7 @@ async def test_each_kind_of_hold_says_how_it_is_observed(market: Market, reserve
         await hold.observe_usage("input=1")
 
 
-async def test_a_charge_that_fails_unseen_is_logged(
+async def test_failed_background_capture_is_logged(
     market: Market,
     reserve: Reserve,
     caplog: pytest.LogCaptureFixture,
@@ -320,7 +328,7 @@ async def test_a_charge_that_fails_when_a_generator_is_closed_is_logged(
     assert f"Charging the hold {hold.id.hex()} failed" in caplog.text
 
 
-def test_a_new_event_loop_owes_nothing_of_the_last() -> None:
+def test_background_tasks_of_a_previous_event_loop_are_discarded() -> None:
     finisher = BackgroundTasks()
 
     async def stay() -> None:
@@ -331,7 +339,9 @@ def test_a_new_event_loop_owes_nothing_of_the_last() -> None:
     asyncio.run(finisher.close(0))
 
 
-async def test_a_kept_card_has_the_row_of_now(market: Market, reserve: Reserve) -> None:
+async def test_cached_card_reuses_lines_but_refreshes_its_row(
+    market: Market, reserve: Reserve
+) -> None:
     """A cached card's lines never change, but its row shows when it is superseded."""
     del reserve
     shop = await Shop.open(market)

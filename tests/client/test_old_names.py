@@ -29,19 +29,19 @@ def uses(root: Path) -> Iterator[str]:
                 yield from (f"{place}: {each[0]}" for each in USES.finditer(path.read_text()))
 
 
-def test_both_clients_have_the_old_names() -> None:
+def test_sync_and_async_clients_keep_the_old_method_names() -> None:
     assert len(NAMES) > 70
     blocking = {name for name in vars(BlockingOldNames) if not name.startswith("_")}
     assert set(NAMES) == blocking
 
 
 @pytest.mark.parametrize("kind", [AsyncClient, Client])
-def test_each_calls_a_method_of_a_group(kind: type[AsyncClient] | type[Client]) -> None:
+def test_each_old_name_maps_to_a_resource_method(kind: type[AsyncClient] | type[Client]) -> None:
     for name in NAMES:
         group, method = vars(getattr(kind, name))["of_group"]
         assert hasattr(kind._groups[group]._kind, method), name
 
 
-def test_nothing_of_ours_uses_them(repository_root: Path) -> None:
+def test_repository_does_not_use_old_method_names(repository_root: Path) -> None:
     assert USES.search("await self._client.transfer(mine, theirs, 1)")
     assert not list(uses(repository_root))

@@ -42,7 +42,7 @@ def said(customer: Customer) -> tuple[bytes, bytes, bytes]:
     return customer.account, spender.principal, spender.public_key
 
 
-async def test_statements_know_a_customer_by_name(
+async def test_onboarding_adds_the_customer_to_the_address_book(
     market: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(type(market.cluster.clock), "__call__", lambda _: time.time_ns())
@@ -88,7 +88,7 @@ async def test_a_customer_can_pay_within_its_limit(
     assert said(Customer.load(str(directory))) == said(customer)
 
 
-def test_loading_signs_nobody_up(tmp_path: Path) -> None:
+def test_loading_a_missing_customer_creates_nothing(tmp_path: Path) -> None:
     """A typo in a path creates neither a customer nor a directory."""
     with pytest.raises(errors.ConfigurationError, match=r"No onboarded customer found in .*alcie"):
         Customer.load(tmp_path / "alcie")
@@ -99,7 +99,7 @@ def test_loading_signs_nobody_up(tmp_path: Path) -> None:
 @pytest.mark.parametrize("manner", [Manner.COMMIT_AND_HANG, Manner.HANG], ids=["done", "not done"])
 @pytest.mark.parametrize("hours_later", [0, 1])
 @pytest.mark.thorough
-async def test_a_crash_at_any_point_is_mended_by_the_next_call(
+async def test_onboarding_resumes_after_a_crash_at_any_point(
     market: Market,
     operator: AsyncClient,
     tmp_path: Path,

@@ -140,7 +140,7 @@ LIES = {code.name: refusal(code) for code in Code if 0 < code < 64} | {
 
 @pytest.mark.parametrize("orders_at_once", [False, True], ids=["later", "at once"])
 @pytest.mark.parametrize("lie", LIES.values(), ids=LIES)
-async def test_whatever_it_says_the_payer_pays_once(
+async def test_payer_pays_once_for_every_false_response(
     market: Market, lie: Callable[[bytes], wire.SubmitResponse], orders_at_once: bool
 ) -> None:
     node = liar(market)
@@ -156,7 +156,7 @@ async def test_whatever_it_says_the_payer_pays_once(
 
 @pytest.mark.parametrize("off_s", [-40, 120], ids=["slow clock", "fast clock"])
 @pytest.mark.parametrize("name", ["TOO_LATE", "INSUFFICIENT_FUNDS", "KEY_REVOKED", "EXPIRED"])
-async def test_a_wrong_clock_does_not_make_it_believed(
+async def test_client_with_clock_skew_does_not_trust_a_false_rejection(
     market: Market, name: str, off_s: int
 ) -> None:
     """Honest nodes then reject the query, because its token is expired or not yet valid."""
@@ -168,7 +168,7 @@ async def test_a_wrong_clock_does_not_make_it_believed(
             await client.transfer(market.payer_account, market.payee_account, 100, deadline_s=1)
 
 
-async def test_an_envelope_that_is_made_anew_pays_once(market: Market) -> None:
+async def test_rebuilt_envelope_pays_once(market: Market) -> None:
     """Log time really is ahead, and the liar reports the second envelope as late too."""
     ledger, node = market.cluster.ledger, liar(market)
     ledger.state.min_timestamp_ns = TimestampNs(market.cluster.clock() + 3_600 * 10**9)
@@ -179,7 +179,7 @@ async def test_an_envelope_that_is_made_anew_pays_once(market: Market) -> None:
     assert ledger.state.accounts[market.payee_account].credits_posted == 100
 
 
-async def test_a_slow_node_hides_no_refusal(market: Market) -> None:
+async def test_rejection_is_confirmed_despite_a_slow_node(market: Market) -> None:
     """Another node confirms the rejection, and is queried first from then on."""
     node = liar(market)
     node.is_silent = True
@@ -191,7 +191,7 @@ async def test_a_slow_node_hides_no_refusal(market: Market) -> None:
     assert node.reads == 1
 
 
-async def test_it_cannot_date_an_envelope(market: Market) -> None:
+async def test_hostile_node_cannot_advance_envelope_timestamps(market: Market) -> None:
     """The liar claims that the ledger is a year ahead, which would keep an envelope valid."""
     node, clock = liar(market), market.cluster.clock
     node.time_lie_ns = YEAR_NS
@@ -203,7 +203,9 @@ async def test_it_cannot_date_an_envelope(market: Market) -> None:
 
 
 @pytest.mark.parametrize("lie", [Presence.NEVER, Presence.NOT_YOURS])
-async def test_it_cannot_say_that_nothing_was_paid(market: Market, lie: Presence) -> None:
+async def test_resolve_needs_a_second_node_to_confirm_non_payment(
+    market: Market, lie: Presence
+) -> None:
     """`resolve` queries the liar first, and believes it only if another node agrees."""
     node = liar(market)
     node.envelope_lie = pb.GetEnvelopeResponse(
@@ -224,7 +226,7 @@ async def test_it_cannot_say_that_nothing_was_paid(market: Market, lie: Presence
         market.client._connection.pool._target = 0
 
 
-async def test_it_cannot_keep_others_from_saying_what_was_paid(market: Market) -> None:
+async def test_hostile_node_cannot_block_resolve_through_other_nodes(market: Market) -> None:
     """The liar acts like a lagging node that does not know the key yet."""
     liar(market).denies = True
     pool = market.client._connection.pool
@@ -244,14 +246,14 @@ async def test_it_cannot_keep_others_from_saying_what_was_paid(market: Market) -
     assert (await market.client.resolve(never)).presence is Presence.NEVER
 
 
-async def test_a_key_that_all_deny_hears_it(market: Market) -> None:
+async def test_key_denied_by_all_nodes_raises_access_denied(market: Market) -> None:
     draft = market.client.draft()
     draft.add(Transfer(market.payer_account, market.payee_account, 100))
     with pytest.raises(errors.AccessDenied):
         await market.client.resolve(draft.seal(), signer=market.payee)
 
 
-async def test_it_cannot_deny_what_is_paid_on_a_stream(market: Market) -> None:
+async def test_unconfirmed_rejection_on_a_stream_raises_outcome_unknown(market: Market) -> None:
     node = liar(market)
     node.lies, node.orders_at_once = [ordered_in_vain(Code.INSUFFICIENT_FUNDS)], True
     draft = market.client.draft()
@@ -261,7 +263,7 @@ async def test_it_cannot_deny_what_is_paid_on_a_stream(market: Market) -> None:
             await (await stream.send(draft.seal().envelope))
 
 
-async def test_a_true_refusal_takes_one_more_question(market: Market) -> None:
+async def test_genuine_rejection_costs_one_confirmation_read(market: Market) -> None:
     """A successful payment needs no extra query."""
     others = market.cluster.nodes[1:]
     await market.client.transfer(market.payer_account, market.payee_account, 100)
@@ -274,7 +276,7 @@ async def test_a_true_refusal_takes_one_more_question(market: Market) -> None:
         await market.client.transfer(market.payer_account, market.payee_account, 10**9)
 
 
-async def test_it_cannot_invent_the_decimals_of_a_unit(market: Market) -> None:
+async def test_hostile_node_cannot_falsify_unit_decimals(market: Market) -> None:
     """Otherwise `12.50 TOKEN` would mean a different amount."""
     reader = market.client._connection.reader
     honest = reader.ask_once

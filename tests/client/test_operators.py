@@ -78,7 +78,7 @@ def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> 
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
+def test_ledger_upgrades_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
     assert "all nodes support version 3" in run("rules", "show").out
     first = run("rules", "upgrade", FILE, "--draft")  # accepted but ignored
     assert f"`tallystick rules upgrade {FILE}`" in first.out
@@ -97,7 +97,7 @@ def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluste
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_revoked_key_approves_only_beside_operators_in_office(
+def test_revoked_key_approval_also_needs_current_operators(
     run: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
     """Revoked keys still count, so that a ledger can upgrade after its first operators change
@@ -124,9 +124,7 @@ def test_a_revoked_key_approves_only_beside_operators_in_office(
 
 
 @pytest.mark.parametrize("cluster", [3], indirect=True)
-def test_operators_change_how_long_references_are_remembered(
-    run: Run, cluster: FakeCluster
-) -> None:
+def test_operators_can_change_the_idempotency_window(run: Run, cluster: FakeCluster) -> None:
     assert "Not in force yet" in run("rules", "references", "100").out
     (order,) = run("proposal", "list", "--json").json["orders"]
     assert order["what"] == "keep idempotency keys for 100 days, cap 100,000,000"
@@ -137,7 +135,7 @@ def test_operators_change_how_long_references_are_remembered(
 
 
 @pytest.mark.parametrize("cluster", [3], indirect=True)
-def test_operators_see_which_node_they_invite(run: Run, cluster: FakeCluster) -> None:
+def test_invitation_proposal_shows_the_invited_node(run: Run, cluster: FakeCluster) -> None:
     keys = SigningKey(b"l" * 32), SigningKey(b"c" * 32)
     details = NodeDetails.prove(
         cluster.ledger.state.ledger_id, 4, b"t" * 32, keys, "n4:7001 n4:7002"
@@ -163,7 +161,7 @@ def test_operators_see_which_node_they_invite(run: Run, cluster: FakeCluster) ->
 
 
 @pytest.mark.thorough
-def test_a_node_that_is_away_or_old_is_named(
+def test_upgrade_reports_unreachable_or_outdated_nodes(
     run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     profile = tmp_path / "tallystick.toml"
@@ -180,7 +178,7 @@ def test_a_node_that_is_away_or_old_is_named(
 
 
 @pytest.mark.thorough
-def test_a_lost_node_is_named_by_as_many_as_change_the_rules(
+def test_declaring_a_node_lost_requires_the_upgrade_quorum(
     run: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
     profile = tmp_path / "tallystick.toml"
@@ -211,7 +209,7 @@ def test_a_lost_node_is_named_by_as_many_as_change_the_rules(
         ("operator {key}", "operator {second}", "has an invalid signature"),
     ],
 )
-def test_a_wrong_approval_is_named(
+def test_invalid_approval_is_reported_with_its_line(
     run: Run, cluster: FakeCluster, tmp_path: Path, old: str, new: str, told: str
 ) -> None:
     run("rules", "upgrade", FILE)
@@ -230,7 +228,9 @@ def test_a_wrong_approval_is_named(
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_what_waits_is_listed_and_signed(run: Run, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_pending_proposal_is_listed_and_signed(
+    run: Run, cluster: FakeCluster, tmp_path: Path
+) -> None:
     added = run("key", "add", "auditor", "--scope", "audit")
     assert "Not in force yet: 1 more operator has to sign it." in added.out
     auditor = read_key_file(tmp_path / "keys" / "auditor.key").key.public_key
@@ -251,7 +251,7 @@ def test_what_waits_is_listed_and_signed(run: Run, cluster: FakeCluster, tmp_pat
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_new_operator_takes_part(run: Run, cluster: FakeCluster) -> None:
+def test_new_operator_can_sign_proposals(run: Run, cluster: FakeCluster) -> None:
     def sign(key: str) -> str:
         (order,) = run("proposal", "list", "--json").json["orders"]
         return run("proposal", "sign", str(order["number"]), "-k", key).out
@@ -269,7 +269,7 @@ def test_a_new_operator_takes_part(run: Run, cluster: FakeCluster) -> None:
 
 @pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_suspension_waits_too(run: Run) -> None:
+def test_suspension_requires_operator_quorum(run: Run) -> None:
     for line in (
         "principal new alice",
         "unit new USD --exponent 2 --issuer alice",
@@ -311,7 +311,7 @@ def swapped(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Callable[[
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_one_node_cannot_swap_an_order(
+def test_one_node_cannot_substitute_a_proposal(
     run: Run, cluster: FakeCluster, swapped: Callable[[range], bytes]
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")
@@ -323,7 +323,7 @@ def test_one_node_cannot_swap_an_order(
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_what_was_listed_is_signed_or_nothing(
+def test_only_a_previously_listed_proposal_can_be_signed(
     run: Run, cluster: FakeCluster, swapped: Callable[[range], bytes]
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")
@@ -349,7 +349,7 @@ def test_what_was_listed_is_signed_or_nothing(
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_person_types_the_fingerprint(
+def test_interactive_signing_requires_the_correct_fingerprint(
     run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")
@@ -368,7 +368,7 @@ def test_a_person_types_the_fingerprint(
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_script_needs_two_nodes_or_the_fingerprint(
+def test_scripted_signing_needs_two_nodes_or_the_fingerprint(
     run: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")

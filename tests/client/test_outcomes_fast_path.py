@@ -32,7 +32,7 @@ def interpreted(rows):
 
 
 @pytest.mark.parametrize("rows", list(itertools.product(ROWS, repeat=2)))
-async def test_both_paths_agree(rows, monkeypatch):
+async def test_fast_path_outcomes_match_the_general_path(rows, monkeypatch):
     fast = interpreted(rows)
     monkeypatch.setattr(submit_outcomes, "_succeed_fast_path", lambda *_: False)
     assert interpreted(rows) == fast

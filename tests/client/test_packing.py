@@ -13,14 +13,14 @@ def counts(market: Market) -> list[int]:
     return [len(list(split(message))) for message in market.cluster.nodes[0].messages]
 
 
-async def test_callers_of_one_turn_share_a_message(market: Market) -> None:
+async def test_calls_in_one_event_loop_iteration_are_batched(market: Market) -> None:
     await asyncio.gather(
         *(market.client.transfer(market.payer_account, market.payee_account, 1) for _ in range(64))
     )
     assert counts(market) == [64]
 
 
-async def test_callers_in_a_loop_keep_sharing(market: Market) -> None:
+async def test_looping_callers_stay_batched(market: Market) -> None:
     async def caller() -> None:
         for _ in range(5):
             await market.client.transfer(market.payer_account, market.payee_account, 1)
@@ -30,7 +30,7 @@ async def test_callers_in_a_loop_keep_sharing(market: Market) -> None:
     assert len(counts(market)) < 40
 
 
-async def test_while_messages_are_out_the_rest_waits_and_then_leaves_together(
+async def test_calls_beyond_the_in_flight_limit_are_queued_and_batched(
     market: Market,
 ) -> None:
     node = market.cluster.nodes[0]

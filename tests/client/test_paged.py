@@ -38,7 +38,7 @@ class BlockingNumbers(Blocking[Numbers]):
     __call__ = iterates(Numbers.__call__)
 
 
-def test_a_program_without_an_event_loop_gets_each_item_before_the_error() -> None:
+def test_sync_iterator_yields_all_items_before_an_error() -> None:
     numbers = Numbers()
     items = BlockingNumbers(numbers)()
     found = [next(items) for _ in range(3)]
@@ -48,7 +48,7 @@ def test_a_program_without_an_event_loop_gets_each_item_before_the_error() -> No
     assert numbers.steps == [(1, 2), (), (3,), "closed"]
 
 
-def test_it_may_end_early() -> None:
+def test_sync_iterator_fetches_lazily_and_can_close_early() -> None:
     numbers = Numbers()
     with closing(BlockingNumbers(numbers)()) as items:
         assert next(items) == 1
@@ -56,7 +56,7 @@ def test_it_may_end_early() -> None:
     assert numbers.steps == [(1, 2), "closed"]
 
 
-async def test_a_program_with_one_sees_the_same() -> None:
+async def test_async_iterator_behaves_like_the_sync_iterator() -> None:
     numbers = Numbers()
     items = numbers()
     found = [await anext(items) for _ in range(3)]

@@ -16,7 +16,7 @@ async def _pay(market: Market) -> None:
     await market.client.transfer(market.payer_account, market.payee_account, 1)
 
 
-async def test_payments_in_a_row_share_a_call_that_ends_by_itself(
+async def test_consecutive_payments_share_a_stream_that_closes_when_idle(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
@@ -35,7 +35,7 @@ async def test_payments_in_a_row_share_a_call_that_ends_by_itself(
     assert await market.client.balance(market.payee_account, signer=market.payee) == 4
 
 
-async def test_a_payment_on_a_call_that_breaks_is_made_once(
+async def test_payment_on_a_broken_stream_is_made_once(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
@@ -50,7 +50,7 @@ async def test_a_payment_on_a_call_that_breaks_is_made_once(
     assert await market.client.balance(market.payee_account, signer=market.payee) == 5
 
 
-async def test_a_node_without_streams_gets_calls() -> None:
+async def test_client_falls_back_to_unary_calls_without_stream_support() -> None:
     answered: list[bytes] = []
 
     async def submit(request: bytes, context: object) -> bytes:
@@ -67,7 +67,7 @@ async def test_a_node_without_streams_gets_calls() -> None:
         await node.close()
 
 
-async def test_a_payment_that_is_not_answered_goes_elsewhere(
+async def test_unanswered_payment_is_retried_and_paid_once(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
@@ -79,7 +79,7 @@ async def test_a_payment_that_is_not_answered_goes_elsewhere(
     assert await market.client.balance(market.payee_account, signer=market.payee) == 5
 
 
-async def test_a_payment_under_way_survives_the_end_of_its_connection_for_others(
+async def test_in_flight_payment_survives_connection_replacement(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A timeout replaces the connection, but requests in flight on the old one may still finish."""

@@ -35,7 +35,7 @@ def test_a_price_list_is_published_in_one_call(shop: Client) -> None:
     assert (one.models, [each.row.card for each in one.beside]) == (["m"], [more.card])
 
 
-def test_what_looks_wrong_is_not_published(shop: Client) -> None:
+def test_implausible_prices_are_not_published_by_default(shop: Client) -> None:
     Path("prices.json").write_text(json.dumps({"m": ACME | {"input_cost_per_token": 0.25}}))
     with pytest.raises(
         errors.InvalidArgument, match=r"250000\.00 USD for a million.*doubtful=True"
@@ -48,7 +48,7 @@ def test_what_looks_wrong_is_not_published(shop: Client) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_a_table_is_in_the_unit_that_it_names_or_is_published_in(run: Run) -> None:
+def test_table_uses_its_declared_currency_or_the_publication_unit(run: Run) -> None:
     assert run("unit", "new", "EUR", "--issuer", "alice").exit_code == 0
     Path("prices.csv").write_text("model;input\nm;1,50\n")
     Path("dollars.csv").write_text("model;input USD\nm;1,50\n")

@@ -155,7 +155,7 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
 
 
 @pytest.mark.thorough
-async def test_a_fork_during_a_call_is_told_to_the_child(cluster: FakeCluster) -> None:
+async def test_fork_during_a_call_raises_an_error_in_the_child(cluster: FakeCluster) -> None:
     node = cluster.nodes[0]
     node.gate = asyncio.Event()
     process = await run(cluster, FORKING + DURING_A_CALL)

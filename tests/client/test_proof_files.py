@@ -50,7 +50,7 @@ WAYS: dict[str, Callable[[str], bytes]] = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_what_arrives_is_what_was_sent(way: str) -> None:
+def test_receipts_and_checkpoints_survive_editors_and_email(way: str) -> None:
     sent = receipt()
     assert parse_sent(WAYS[way](sent.encode()), SignedReceipt.parse) == sent
     checkpoint = note((3, b"\x05" * 32))
@@ -64,7 +64,7 @@ def genesis_file(tmp_path: Path) -> str:
     return str(path)
 
 
-def test_a_receipt_says_who_paid_whom(run: Run, tmp_path: Path, genesis_file: str) -> None:
+def test_verify_shows_payer_and_payee(run: Run, tmp_path: Path, genesis_file: str) -> None:
     """Uses names from the profile's address book, or ids if there is no address book."""
     file = tmp_path / "2.tlog-proof"
     file.write_bytes(receipt(0).encode().replace("\n", "\r\n").encode())
@@ -83,7 +83,9 @@ def test_a_receipt_says_who_paid_whom(run: Run, tmp_path: Path, genesis_file: st
     assert data["timestamp_ns_text"] == str(data["timestamp_ns"])
 
 
-def test_a_signed_majority_is_explained(run: Run, tmp_path: Path, genesis_file: str) -> None:
+def test_receipt_signed_by_only_a_majority_needs_the_quorum_option(
+    run: Run, tmp_path: Path, genesis_file: str
+) -> None:
     whole, file = receipt(), tmp_path / "2.tlog-proof"
     signatures = whole.checkpoint.signatures
     per_node = len(signatures) // 3
@@ -95,7 +97,9 @@ def test_a_signed_majority_is_explained(run: Run, tmp_path: Path, genesis_file: 
     assert run("verify", str(file), "--genesis", genesis_file, "--quorum", "2").exit_code == 0
 
 
-def test_only_a_false_receipt_proves_nothing(run: Run, tmp_path: Path, genesis_file: str) -> None:
+def test_verify_distinguishes_forged_receipts_from_unusable_input(
+    run: Run, tmp_path: Path, genesis_file: str
+) -> None:
     text, file = receipt().encode(), tmp_path / "2.tlog-proof"
     cases = {
         text.replace("index 1", "index 0"): "failed verification",
@@ -114,6 +118,6 @@ def test_only_a_false_receipt_proves_nothing(run: Run, tmp_path: Path, genesis_f
     assert "of an unknown ledger" in run("verify", str(file), "--genesis", genesis_file).err
 
 
-def test_the_ledgers_own_reader_stays_strict() -> None:
+def test_ledger_parser_rejects_reformatted_proofs() -> None:
     with pytest.raises(ProofError):
         SignedReceipt.parse(receipt().encode().replace("\n", "\r\n"))

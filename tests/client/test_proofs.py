@@ -134,7 +134,7 @@ def proof(raft_id: int) -> bytes:
     return replace(RECEIPT, checkpoint=alone(raft_id)).encode().encode()
 
 
-async def test_a_receipt_comes_with_the_signatures_of_all() -> None:
+async def test_receipt_is_cosigned_by_all_nodes() -> None:
     tellers = [Teller(alone(raft_id), proof(raft_id)) for raft_id in (1, 2, 3)]
     async with asked(*tellers) as client:
         found = await client.signed_receipt(MINE, RECEIPT.sequence)
@@ -144,7 +144,7 @@ async def test_a_receipt_comes_with_the_signatures_of_all() -> None:
             await client.signed_receipt(MINE, RECEIPT.sequence + 1)
 
 
-async def test_a_node_that_says_nothing_of_use_is_not_counted() -> None:
+async def test_node_with_an_invalid_response_is_not_counted_as_cosigner() -> None:
     for useless in (Teller(None), Teller(BROKEN), Teller(alone(3, FORKED).text.encode())):
         async with asked(Teller(alone(1)), Teller(alone(2)), useless) as client:
             signed = await client.signed_checkpoint(quorum=2)
@@ -153,7 +153,7 @@ async def test_a_node_that_says_nothing_of_use_is_not_counted() -> None:
                 await client.signed_checkpoint(deadline_s=2)
 
 
-async def test_two_signed_pasts_are_a_fork() -> None:
+async def test_conflicting_signed_checkpoints_raise_ledger_forked() -> None:
     async with asked(Teller(alone(1)), Teller(alone(2, FORKED)), Teller(alone(3))) as client:
         with pytest.raises(errors.LedgerForked) as caught:
             await client.signed_checkpoint()
@@ -162,14 +162,14 @@ async def test_two_signed_pasts_are_a_fork() -> None:
         assert one.checkpoint.root != other.checkpoint.root
 
 
-async def test_a_node_that_signs_another_size_accuses_nobody() -> None:
+async def test_checkpoint_of_a_different_size_is_not_reported_as_a_fork() -> None:
     older = note((2, b"\x07" * 32), (3,))
     async with asked(Teller(alone(1)), Teller(alone(2)), Teller(older)) as client:
         with pytest.raises(errors.ConnectionFailed, match="a different tree size than requested"):
             await client.signed_checkpoint(deadline_s=5)
 
 
-async def test_a_false_proof_that_the_log_goes_on_is_no_fork() -> None:
+async def test_invalid_consistency_proof_is_not_reported_as_a_fork() -> None:
     async with asked(*(Teller(alone(raft_id)) for raft_id in (1, 2, 3))) as client:
         with pytest.raises(
             errors.ProtocolError, match="invalid consistency proof for the earlier checkpoint"
@@ -180,7 +180,7 @@ async def test_a_false_proof_that_the_log_goes_on_is_no_fork() -> None:
 
 
 @pytest.mark.parametrize("grown", ["abcdeXYZ", "abcdeX"])
-async def test_a_restored_log_is_not_called_forked(grown: str) -> None:
+async def test_restored_log_is_not_reported_as_a_fork(grown: str) -> None:
     """Holds for any new log size, including one smaller than before."""
     before, after = note(tree_of(leaves_of("abcdefg"))), Restored(leaves_of(grown), cut("abcde"))
     async with asked(after) as client:
@@ -213,7 +213,7 @@ async def test_one_node_does_not_decide_whether_a_ledger_was_restored() -> None:
         ("abcdeXYZ", cut("abcde", at_ns=TIME_NS - 10**9)),  # it was signed after the restoration
     ],
 )
-async def test_no_restoration_excuses_a_fork(grown: str, decision: Note) -> None:
+async def test_restore_decision_does_not_mask_a_real_fork(grown: str, decision: Note) -> None:
     before = note(tree_of(leaves_of("abcdefg")))
     async with asked(Restored(leaves_of(grown), decision)) as client:
         with pytest.raises(errors.LedgerForked) as caught:
@@ -221,7 +221,7 @@ async def test_no_restoration_excuses_a_fork(grown: str, decision: Note) -> None
         assert not isinstance(caught.value, errors.LedgerRestored)
 
 
-async def test_nodes_cannot_restore_a_ledger_by_themselves() -> None:
+async def test_restore_decision_without_operator_approval_is_rejected() -> None:
     before, good = note(tree_of(leaves_of("abcdefg"))), cut("abcde")
     forged = Note(good.text, alone(1).signatures)
     async with asked(Restored(leaves_of("abcdeXYZ"), forged)) as client:
@@ -229,7 +229,7 @@ async def test_nodes_cannot_restore_a_ledger_by_themselves() -> None:
             await client.proofs.checkpoint(since=before)
 
 
-async def test_lines_of_strangers_are_not_kept() -> None:
+async def test_signatures_of_unknown_signers_are_dropped() -> None:
     strangers = [NoteSignature(f"stranger-{number}", b"1234", bytes(4_000)) for number in range(20)]
     padded = alone(2).with_signatures(strangers)
     async with asked(Teller(padded), Teller(padded), Teller(alone(3))) as client:
@@ -239,13 +239,13 @@ async def test_lines_of_strangers_are_not_kept() -> None:
 
 
 @pytest.mark.parametrize("said", [b"\xff", b"no receipt", proof(1).replace(b"index 1", b"index 0")])
-async def test_a_receipt_that_proves_nothing_is_an_error(said: bytes) -> None:
+async def test_unverifiable_receipt_raises_protocol_error(said: bytes) -> None:
     async with asked(Teller(alone(1), said)) as client:
         with pytest.raises(errors.ProtocolError, match="failed verification"):
             await client.signed_receipt(MINE, RECEIPT.sequence)
 
 
-async def test_without_a_genesis_nothing_can_be_proved() -> None:
+async def test_proofs_require_the_genesis() -> None:
     async with AsyncClient(["127.0.0.1:1"], GENESIS.ledger_id, tls=None) as client:
         with pytest.raises(errors.ConfigurationError, match="but needs the genesis"):
             await client.signed_checkpoint()

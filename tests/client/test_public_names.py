@@ -23,7 +23,7 @@ OTHERS = {
 }
 
 
-def test_editors_and_python_know_the_same_names(repository_root: Path) -> None:
+def test_type_stub_matches_runtime_exports(repository_root: Path) -> None:
     stub = ast.parse((repository_root / "client/tallystick/__init__.pyi").read_text())
     listed = {
         alias.name: node.module
@@ -55,7 +55,7 @@ def test_every_error_is_public() -> None:
 @pytest.mark.parametrize(
     "kind", [tallystick.AsyncClient, tallystick.Client, Hold, BlockingHold], ids=str
 )
-def test_whatever_a_signature_names_is_public(kind: type) -> None:
+def test_types_in_public_signatures_are_exported(kind: type) -> None:
     signatures = [
         inspect.signature(method)
         for name, method in inspect.getmembers(kind, inspect.isfunction)
@@ -73,7 +73,7 @@ def test_whatever_a_signature_names_is_public(kind: type) -> None:
     assert named - OTHERS <= set(tallystick.__all__)
 
 
-def test_importing_the_package_loads_none_of_it() -> None:
+def test_package_import_loads_submodules_lazily() -> None:
     program = (
         "import sys, tallystick; print([n for n in sys.modules if n.startswith('tallystick')])"
     )

@@ -56,7 +56,7 @@ async def test_a_quote_prices_holds_and_usage(market: Market) -> None:
     assert late.value.code == "QUOTE_EXPIRED"
 
 
-async def test_a_stream_under_a_quote_is_priced_without_asking(market: Market) -> None:
+async def test_stream_under_a_quote_is_priced_without_ledger_reads(market: Market) -> None:
     quote, model, _ = await _quote(market)
     client, accounts = market.client, (market.payer_account, market.payee_account)
     terms = quote.terms(model)
@@ -75,7 +75,7 @@ async def test_a_stream_under_a_quote_is_priced_without_asking(market: Market) -
         await known.observe_usage("input=10")
 
 
-async def test_others_and_forged_quotes_are_refused(market: Market) -> None:
+async def test_foreign_and_forged_quotes_are_rejected(market: Market) -> None:
     quote, model, meter = await _quote(market)
     client, usage = market.client, ServedUsage(lines=((meter, 10),))
     data = bytearray(quote.encode())
@@ -107,7 +107,7 @@ async def test_others_and_forged_quotes_are_refused(market: Market) -> None:
         quote.price(meter, usage)
 
 
-def test_what_is_no_quote() -> None:
+def test_malformed_quote_is_rejected() -> None:
     for data in (b"", bytes(288), b"TSQ1" + bytes(284), b"TSQ1\1\0" + bytes(282)):
         with pytest.raises(errors.InvalidArgument):
             Quote.decode(data)

@@ -67,7 +67,7 @@ def accounts(layout: ClusterLayout) -> tuple[Signer, Signer, AccountId, AccountI
 Accounts = tuple[Signer, Signer, AccountId, AccountId]
 
 
-def test_what_is_issued_can_be_lent_and_burned(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_issuer_can_issue_lend_and_burn(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
         row = client.get_account(till)
@@ -90,7 +90,7 @@ def test_what_is_issued_can_be_lent_and_burned(layout: ClusterLayout, accounts: 
             client.burn(unit, own, 1, signer=bob)
 
 
-def test_a_hold_from_reserve_to_release(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_hold_is_reserved_captured_and_released(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
         before = client.balance(shop, signer=bob)
@@ -104,7 +104,7 @@ def test_a_hold_from_reserve_to_release(layout: ClusterLayout, accounts: Account
         assert client.balance(shop, signer=bob) == before + 21_400
 
 
-def test_what_is_on_hold_is_listed_with_its_age(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_open_holds_are_listed_with_their_age(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
         assert client.open_holds(till) == []
@@ -129,7 +129,7 @@ def test_what_is_on_hold_is_listed_with_its_age(layout: ClusterLayout, accounts:
             hold.release(signer=bob)
 
 
-def test_a_channel_from_its_opening_to_its_close(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_channel_is_opened_redeemed_and_closed(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     with (
         Client.from_profile(layout.directory, key=alice) as payer,
@@ -169,7 +169,9 @@ def test_a_channel_from_its_opening_to_its_close(layout: ClusterLayout, accounts
             payee.redeem(channel.voucher(1_300))
 
 
-def test_one_message_of_every_kind_of_outcome(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_mixed_outcomes_in_a_batch_match_their_envelopes(
+    layout: ClusterLayout, accounts: Accounts
+) -> None:
     """Each outcome in a node's response is matched to the right envelope."""
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
@@ -206,7 +208,9 @@ def test_one_message_of_every_kind_of_outcome(layout: ClusterLayout, accounts: A
         assert client.balance(shop, signer=bob) == before + 1 + 2 + 3 + 6
 
 
-def test_what_became_of_an_id(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_unsent_envelope_resolves_to_not_yet_or_never(
+    layout: ClusterLayout, accounts: Accounts
+) -> None:
     alice, _, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
         new = client.draft()
@@ -228,9 +232,7 @@ def test_what_became_of_an_id(layout: ClusterLayout, accounts: Accounts) -> None
             client.submit(old.seal())
 
 
-def test_a_slow_clock_does_not_keep_anybody_from_paying(
-    layout: ClusterLayout, accounts: Accounts
-) -> None:
+def test_client_with_a_slow_clock_can_pay(layout: ClusterLayout, accounts: Accounts) -> None:
     """The nodes agree on a later time, and the SDK uses it."""
     alice, bob, till, shop = accounts
     slow = Environment(now_ns=lambda: time.time_ns() - 3_600_000_000_000)
@@ -259,7 +261,7 @@ def test_the_example_of_the_readme_runs(layout: ClusterLayout, repository_root: 
     assert ran.stdout.split()[1:] == ["7250", "2750"]
 
 
-def test_who_looked_at_an_account_is_listed_from_all_nodes(
+def test_audit_log_lists_account_reads_from_all_nodes(
     layout: ClusterLayout, accounts: Accounts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, _, till, shop = accounts
@@ -288,7 +290,7 @@ def test_who_looked_at_an_account_is_listed_from_all_nodes(
     assert count.endswith(" records.")
 
 
-def test_auditors_read_what_happened_to_anybody(layout: ClusterLayout, accounts: Accounts) -> None:
+def test_auditor_can_read_any_accounts_history(layout: ClusterLayout, accounts: Accounts) -> None:
     alice, bob, till, shop = accounts
     auditor = SigningKey(b"\x56" * 32)
     with Client.from_profile(layout.directory) as client:

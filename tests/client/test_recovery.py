@@ -16,7 +16,7 @@ async def _vault(market: Market) -> Signer:
     return Signer(VAULT, market.payer.principal)
 
 
-async def test_a_recovery_is_announced_and_vetoed(market: Market) -> None:
+async def test_key_recovery_is_announced_and_vetoed(market: Market) -> None:
     client, vault = market.client, await _vault(market)
     assert await client.pending_recovery() is None
     receipt = await client.recover(HEIR, signer=vault)
@@ -39,7 +39,7 @@ async def test_a_recovery_is_announced_and_vetoed(market: Market) -> None:
         await client.recover(HEIR, signer=vault)
 
 
-async def test_what_cannot_be_announced(market: Market) -> None:
+async def test_invalid_key_recovery_announcement_is_rejected(market: Market) -> None:
     client, vault = market.client, await _vault(market)
     with pytest.raises(errors.AlreadyExists):
         await client.recover(VAULT, signer=vault)
@@ -52,7 +52,7 @@ async def test_what_cannot_be_announced(market: Market) -> None:
         await client.rotate_key(HEIR, signer=vault)
 
 
-async def test_what_is_pending_is_for_its_principal(market: Market) -> None:
+async def test_pending_key_recovery_is_hidden_from_other_principals(market: Market) -> None:
     client, vault = market.client, await _vault(market)
     await client.recover(HEIR, signer=vault)
     stranger = market.payee

@@ -15,7 +15,7 @@ __all__ = ["cluster", "market", "run"]  # fixtures
 PI_3NX = 0xE45E1FF84D5C8CBB76D2DB13602C90E0
 
 
-def test_the_mapping_never_changes():
+def test_text_to_reference_number_mapping_is_stable():
     assert reference_number("pi_3Nx") == reference_number(" pi_3Nx\n") == PI_3NX
     assert reference_number("pi_3nx") != PI_3NX
     assert reference_number("\u00e9") == reference_number("e\u0301")

@@ -15,7 +15,7 @@ def forget(cluster: FakeCluster) -> None:
         references.remove(row.sequence_number)
 
 
-def test_what_was_paid_again_is_listed_with_all_its_payments(run: Run, market: FakeCluster) -> None:
+def test_reused_reference_is_listed_with_all_its_payments(run: Run, market: FakeCluster) -> None:
     for line in (
         "account open --unit USD --name spare -k alice",
         "transfer till spare 20 USD --reference 1 -k alice",
@@ -44,7 +44,7 @@ def test_what_was_paid_again_is_listed_with_all_its_payments(run: Run, market: F
     assert [use.sequence for use in same.uses] == [use["sequence"] for use in found["uses"]]
 
 
-def test_top_ups_that_came_twice(run: Run, market: FakeCluster) -> None:
+def test_duplicate_top_ups_are_listed(run: Run, market: FakeCluster) -> None:
     top_up = ["issue", "till", "50", "USD", "--reference", "9", "--unique", "-k", "alice"]
     assert run(*top_up).exit_code == 0
     assert run(*top_up).exit_code == 3

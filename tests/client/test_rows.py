@@ -15,7 +15,7 @@ from tallystick_ledger.state_rows import (
 )
 
 
-async def test_what_was_registered_can_be_read_back(market: Market) -> None:
+async def test_registered_rows_can_be_read_back(market: Market) -> None:
     client, payee = market.client, market.payee
     ids = sorted((market.payer.principal, payee.principal))
     lists = [(await client.grants.make_list(part)).id for part in (ids, ids[:1])]
@@ -33,7 +33,7 @@ async def test_what_was_registered_can_be_read_back(market: Market) -> None:
     assert [row async for row in client.rows(RelationRow)] == []
 
 
-async def test_a_row_is_found_by_a_number(market: Market) -> None:
+async def test_row_is_found_by_sequence_number(market: Market) -> None:
     client = market.client
     paid = await client.transfer(market.payer_account, market.payee_account, 10)
     await client.refund(paid.sequence, 4, signer=market.payee)
@@ -58,7 +58,7 @@ async def test_an_issuer_lists_the_accounts_of_its_unit(
     assert [row.account for row in own] == [market.payee_account]
 
 
-async def test_questions_that_make_no_sense_are_refused(market: Market) -> None:
+async def test_invalid_row_queries_are_rejected(market: Market) -> None:
     with pytest.raises(errors.InvalidArgument, match="The key of a HoldRow must be 16 bytes"):
         await market.client.rows.get(HoldRow, [b"short"])
     with pytest.raises(errors.ProtocolError, match="no such list"):

@@ -143,7 +143,7 @@ async def earned(market: Market) -> int:
     return int(row.credits_posted)
 
 
-async def test_the_endpoint_charges_what_an_answer_used(
+async def test_example_endpoint_charges_for_response_usage(
     served: tuple[Any, Service, Market],
 ) -> None:
     example, service, market = served
@@ -155,7 +155,7 @@ async def test_the_endpoint_charges_what_an_answer_used(
     assert await earned(market) == 5 * 2 + 2 * 8
 
 
-async def test_who_hangs_up_is_charged_before_the_service_has_stopped(
+async def test_disconnected_customer_is_charged_before_shutdown(
     served: tuple[Any, Service, Market],
 ) -> None:
     example, service, market = served
@@ -164,7 +164,7 @@ async def test_who_hangs_up_is_charged_before_the_service_has_stopped(
     assert await earned(market) == 5 * 2 + 1 * 8
 
 
-async def test_a_customer_without_money_gets_an_answer(
+async def test_customer_without_funds_gets_402(
     served: tuple[Any, Service, Market],
 ) -> None:
     example, service, _ = served
@@ -176,7 +176,9 @@ async def test_a_customer_without_money_gets_an_answer(
     assert not service.spoken.is_set()
 
 
-async def test_an_answer_ends_where_the_money_does(served: tuple[Any, Service, Market]) -> None:
+async def test_response_is_truncated_when_funds_run_out(
+    served: tuple[Any, Service, Market],
+) -> None:
     example, service, market = served
     example.MAX = 20
     service.goes_on.set()
@@ -187,7 +189,7 @@ async def test_an_answer_ends_where_the_money_does(served: tuple[Any, Service, M
     assert await earned(market) == 5 * 2 + 1 * 8
 
 
-def test_the_table_has_all_kinds_of_errors(page: str) -> None:
+def test_guide_lists_all_error_classes(page: str) -> None:
     """Covers direct subclasses of the root error and of record rejections only."""
     listed = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
     parents = (errors.TallystickError, errors.RecordRefused)
@@ -207,7 +209,7 @@ def test_the_table_of_methods_is_complete(page: str) -> None:
     }
 
 
-def test_the_table_of_timeouts_is_true(page: str) -> None:
+def test_documented_timeouts_match_the_defaults(page: str) -> None:
     defaults = inspect.signature(AsyncClient.__init__).parameters
     said = dict(re.findall(r"^\| `(\w+_s)` \| (\d+) \|", page, re.MULTILINE))
     assert set(said) == {"read_deadline_s", "attempt_timeout_s", "valid_for_s"}

@@ -24,7 +24,7 @@ def paid(run: Run, market: FakeCluster) -> str:
     return str(ran.json["receipt"]["envelope_id"])
 
 
-def test_who_was_paid_is_not_told_that_it_never_happened(run: Run, paid: str) -> None:
+def test_another_principals_envelope_is_not_reported_as_never(run: Run, paid: str) -> None:
     """NEVER signals that it is safe to pay again."""
     for who in ("bob", "operator"):
         assert run("show", paid, "-k", who, "--json").json == {"presence": "NOT_YOURS"}
@@ -33,7 +33,7 @@ def test_who_was_paid_is_not_told_that_it_never_happened(run: Run, paid: str) ->
         assert "never" not in said
 
 
-def test_owner_and_auditor_read_it_in_words(run: Run, paid: str) -> None:
+def test_show_describes_a_record_to_owner_and_auditor(run: Run, paid: str) -> None:
     for who in ("alice", "eyes"):
         said = run("show", paid, "-k", who).out
         assert "0\tTRANSFER\tOK\tpaid 12.50 USD from till to shop, reference 7\n" in said
@@ -41,7 +41,7 @@ def test_owner_and_auditor_read_it_in_words(run: Run, paid: str) -> None:
     assert "amount=12500000000" in raw
 
 
-def test_what_nobody_has_is_said_of_the_whole_ledger(run: Run, paid: str) -> None:
+def test_unused_expired_id_is_reported_as_never_to_all_callers(run: Run, paid: str) -> None:
     del paid
     for who in ("alice", "bob", "eyes"):
         assert run("show", OLD_ID, "-k", who, "--json").json == {"presence": "NEVER"}
@@ -50,7 +50,7 @@ def test_what_nobody_has_is_said_of_the_whole_ledger(run: Run, paid: str) -> Non
     assert "No envelope of alice has this id, and none ever will." in named.out
 
 
-def test_a_record_of_somebody_else_is_no_missing_record(run: Run, paid: str) -> None:
+def test_foreign_record_is_distinguished_from_a_missing_record(run: Run, paid: str) -> None:
     del paid
     assert run("show", "7", "-k", "bob", "--json").json == {"presence": "NOT_YOURS"}
     assert "Record 7 is not yours" in run("show", "7", "-k", "bob").out
@@ -60,7 +60,7 @@ def test_a_record_of_somebody_else_is_no_missing_record(run: Run, paid: str) -> 
     assert "The ledger has no record 99 yet." in run("show", "99", "-k", "bob").out
 
 
-def test_an_older_node_knows_of_own_envelopes_only(
+def test_older_node_reports_only_the_callers_envelopes(
     run: Run, paid: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = Client.get_envelope

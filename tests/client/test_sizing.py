@@ -31,13 +31,13 @@ def _past(amounts: range, window: int = 1_000) -> PastCaptures:
     return past
 
 
-def test_the_worst_case_pins_everything_once() -> None:
+def test_worst_case_sizing_reserves_the_full_ceiling_once() -> None:
     worst = WorstCase()
     assert worst.first(PAYEE, 900) == 900
     assert worst.more(900, 900, 900) == worst.smaller(900) == 0
 
 
-def test_a_percentile_is_of_one_payee_and_label_by_nearest_rank() -> None:
+def test_percentile_is_nearest_rank_per_payee_and_label() -> None:
     past = _past(range(100, 0, -1))
     assert [past.percentile(PAYEE, "m", percent) for percent in (1, 50, 95, 100)] == [
         1,
@@ -52,7 +52,7 @@ def test_a_percentile_is_of_one_payee_and_label_by_nearest_rank() -> None:
         PastCaptures(0)
 
 
-def test_the_window_forgets_the_oldest_and_labels_are_bounded(
+def test_capture_history_evicts_oldest_samples_and_labels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     past = _past(range(1, 101), window=10)
@@ -65,7 +65,7 @@ def test_the_window_forgets_the_oldest_and_labels_are_bounded(
     assert [past.count(PAYEE, label) for label in "mno"] == [10, 0, 1]
 
 
-def test_p95_is_pinned_once_there_is_a_past() -> None:
+def test_p95_is_reserved_once_there_are_enough_samples() -> None:
     few = RollingP95(_past(range(1, 20)), "m")
     assert few.first(PAYEE, 900) == 900
     enough = RollingP95(_past(range(1, 21)), "m")
@@ -76,7 +76,7 @@ def test_p95_is_pinned_once_there_is_a_past() -> None:
     assert RollingP95(_past(range(20)), "m", percent=1).first(PAYEE, 900) == 1  # never 0
 
 
-def test_it_grows_in_slices_before_it_has_to() -> None:
+def test_hold_grows_in_slices_before_exhaustion() -> None:
     sizing = RollingP95(PastCaptures(), slice_size=100, ahead=20)
     assert sizing.more(80, 100, 900) == 0
     assert sizing.more(81, 100, 900) == 100
@@ -108,7 +108,7 @@ async def _row(market: Market, hold: Hold) -> HoldRow:
     return row
 
 
-async def test_a_stream_is_extended_and_charged_what_was_observed(market: Market) -> None:
+async def test_stream_extends_its_hold_and_captures_observed_usage(market: Market) -> None:
     sizing = _sizing(market)
     async with market.client.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
@@ -152,7 +152,7 @@ class UpstreamError(Exception):
     pass
 
 
-async def test_what_was_observed_is_charged_when_an_error_leaves_the_block(market: Market) -> None:
+async def test_observed_usage_is_captured_on_exception(market: Market) -> None:
     sizing = _sizing(market)
     reservation = market.client.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
@@ -168,7 +168,7 @@ async def test_what_was_observed_is_charged_when_an_error_leaves_the_block(marke
     assert (await _row(market, await reservation)).captured == 40
 
 
-async def test_nothing_observed_is_released(market: Market) -> None:
+async def test_hold_without_observed_usage_is_released(market: Market) -> None:
     reservation = market.client.reserve(
         market.payer_account, market.payee_account, 1_000, payee=market.payee
     )
@@ -202,7 +202,7 @@ async def test_a_client_that_disconnects_is_charged_even_if_cancelled_twice(mark
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 70)
 
 
-async def test_a_stream_that_cannot_be_extended_uses_up_what_is_pinned(market: Market) -> None:
+async def test_stream_uses_the_remaining_hold_if_extension_fails(market: Market) -> None:
     client, sizing = market.client, _sizing(market)
     await client.transfer(market.payer_account, market.payee_account, 1_000_000 - 110)
     async with client.reserve(
@@ -229,7 +229,7 @@ async def test_no_stream_goes_beyond_its_ceiling(market: Market) -> None:
     assert (await _row(market, hold)).captured == 120
 
 
-async def test_the_first_hold_shrinks_to_what_a_poor_payer_has(market: Market) -> None:
+async def test_initial_hold_shrinks_for_a_payer_with_low_funds(market: Market) -> None:
     client = market.client
     await client.transfer(market.payer_account, market.payee_account, 1_000_000 - 60)
     reservation = client.reserve(
@@ -248,7 +248,7 @@ async def test_the_first_hold_shrinks_to_what_a_poor_payer_has(market: Market) -
             await poor
 
 
-async def test_what_is_observed_is_a_sum_of_an_open_hold(market: Market) -> None:
+async def test_observe_requires_a_cumulative_amount_and_an_open_hold(market: Market) -> None:
     async with market.client.reserve(
         market.payer_account, market.payee_account, 100, payee=market.payee
     ) as hold:
@@ -261,7 +261,7 @@ async def test_what_is_observed_is_a_sum_of_an_open_hold(market: Market) -> None
         await hold.observe(51)
 
 
-async def test_a_long_stream_puts_its_expiry_off(market: Market) -> None:
+async def test_long_stream_extends_its_holds_expiry(market: Market) -> None:
     async with market.client.reserve(
         market.payer_account, market.payee_account, 100, expires_in_s=10, payee=market.payee
     ) as hold:
@@ -272,7 +272,7 @@ async def test_a_long_stream_puts_its_expiry_off(market: Market) -> None:
 
 
 @pytest.mark.parametrize("failure", [None, UpstreamError()])
-async def test_a_hold_that_expired_is_told_unless_something_worse_happened(
+async def test_hold_expiry_is_raised_without_masking_another_exception(
     market: Market, failure: Exception | None
 ) -> None:
     async def serve() -> None:
@@ -290,7 +290,7 @@ async def test_a_hold_that_expired_is_told_unless_something_worse_happened(
         assert "Failed to capture hold" in caught.value.__notes__[0]
 
 
-async def test_an_extension_whose_answer_is_lost_does_not_stop_what_is_pinned(
+async def test_lost_extension_response_does_not_stop_the_stream(
     market: Market,
 ) -> None:
     async with market.client.reserve(
@@ -306,7 +306,7 @@ async def test_an_extension_whose_answer_is_lost_does_not_stop_what_is_pinned(
     assert (await _row(market, hold)).captured == 150
 
 
-async def test_a_payee_that_serves_alone_asks_the_payer(market: Market) -> None:
+async def test_payee_without_payer_key_requests_extensions_by_callback(market: Market) -> None:
     payer = market.client
     pinned = await payer.reserve(market.payer_account, market.payee_account, 100)
     asked: list[int] = []
@@ -332,7 +332,7 @@ async def test_a_payee_that_serves_alone_asks_the_payer(market: Market) -> None:
             await payee.serve(HoldId(b"\x09" * 16), 1, sizing=sizing, ask_payer=ask)
 
 
-async def test_a_payer_alone_extends_and_leaves_the_capture_to_the_payee(market: Market) -> None:
+async def test_payer_without_payee_key_extends_but_does_not_capture(market: Market) -> None:
     async with market.client.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=_sizing(market)
     ) as hold:
@@ -342,7 +342,7 @@ async def test_a_payer_alone_extends_and_leaves_the_capture_to_the_payee(market:
     await market.client.capture(hold.id, 130, final=True, signer=market.payee)
 
 
-async def test_the_blocking_client_observes_alike(market: Market) -> None:
+async def test_blocking_client_supports_observe(market: Market) -> None:
     def ask(hold: HoldId, amount: int) -> None:
         with _blocking(market, market.payer) as payer:
             payer.extend(hold, amount)

@@ -26,7 +26,7 @@ async def _agents(market: Market) -> tuple[Signer, Signer]:
     return signers[0], signers[1]
 
 
-async def test_a_limit_refuses_and_says_whose_it_is(market: Market) -> None:
+async def test_limit_exceeded_error_identifies_the_limit(market: Market) -> None:
     client, unit = market.client, market.unit
     _, tool = await _agents(market)
     await client.set_limit(LimitOf.key(AGENT.public_key), unit, 100)
@@ -48,7 +48,7 @@ async def test_a_limit_refuses_and_says_whose_it_is(market: Market) -> None:
     await client.transfer(*accounts, 41, signer=tool)
 
 
-async def test_limits_of_accounts_principals_and_payees(market: Market) -> None:
+async def test_limits_apply_to_accounts_principals_and_payees(market: Market) -> None:
     client, unit = market.client, market.unit
     total = LimitWindow.TOTAL
     await client.set_limit(LimitOf.account(market.payer_account), unit, 70, total)
@@ -69,7 +69,7 @@ async def test_limits_of_accounts_principals_and_payees(market: Market) -> None:
     assert await client.limits(market.payer.principal, signer=market.payee) == []
 
 
-async def test_a_spend_key_only_narrows(market: Market) -> None:
+async def test_spend_key_cannot_widen_limits(market: Market) -> None:
     client, unit = market.client, market.unit
     agent, _ = await _agents(market)
     of = LimitOf.key(TOOL.public_key)
@@ -83,7 +83,7 @@ async def test_a_spend_key_only_narrows(market: Market) -> None:
         await client.delegate(AGENT.public_key, TOOL.public_key)
 
 
-async def test_kill_stops_an_agent_and_all_under_it(market: Market) -> None:
+async def test_kill_revokes_a_key_and_its_descendants(market: Market) -> None:
     client = market.client
     agent, tool = await _agents(market)
     await client.kill(AGENT.public_key)
@@ -116,7 +116,7 @@ async def test_zones_are_published_read_and_used(market: Market) -> None:
     assert (limit.ends_at_ns // SECOND_NS + 28_800) % 86_400 == 0
 
 
-def test_tables_have_the_changes_of_the_database() -> None:
+def test_zone_tables_match_tz_database_transitions() -> None:
     since, until = datetime(2026, 1, 1, tzinfo=UTC), datetime(2027, 1, 1, tzinfo=UTC)
     table = zone_tables.make("Europe/Berlin", since, until)
     spring, autumn = (
@@ -138,6 +138,8 @@ def test_tables_have_the_changes_of_the_database() -> None:
         ("Europe/Berlin", datetime(2026, 1, 1, tzinfo=UTC), datetime(2099, 1, 1, tzinfo=UTC)),
     ],
 )
-def test_no_tables(name: str, since: datetime, until: datetime) -> None:
+def test_invalid_zone_table_arguments_are_rejected(
+    name: str, since: datetime, until: datetime
+) -> None:
     with pytest.raises(errors.InvalidArgument):
         zone_tables.make(name, since, until)

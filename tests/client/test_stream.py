@@ -28,7 +28,7 @@ async def balance(market: Market) -> int:
     return await market.client.balance(market.payee_account, signer=market.payee)
 
 
-async def test_answers_come_in_order_and_say_what_became_of_each_envelope(market: Market) -> None:
+async def test_responses_arrive_in_order_with_an_outcome_per_envelope(market: Market) -> None:
     messages = [message(market, 1, 2), message(market, 3, 2_000_000), message(market, 4)]
     async with market.client.stream() as stream:
         futures = [await stream.send(each) for each in messages]
@@ -51,7 +51,7 @@ async def test_answers_come_in_order_and_say_what_became_of_each_envelope(market
     assert await balance(market) == 10
 
 
-async def test_the_window_is_kept(market: Market) -> None:
+async def test_send_blocks_when_the_stream_window_is_full(market: Market) -> None:
     node = market.cluster.nodes[0]
     node.gate = asyncio.Event()
     async with market.client.stream() as stream:
@@ -90,7 +90,7 @@ async def test_a_broken_stream_is_opened_again_and_nothing_is_paid_twice(
     assert await balance(market) == 30
 
 
-async def test_a_node_that_hangs_is_left(market: Market) -> None:
+async def test_stream_fails_over_from_a_hanging_node(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.COMMIT_AND_HANG)
     async with market.new_client(attempt_timeout_s=0.2) as client, client.stream() as stream:
         futures = [await stream.send(message(market, 1)) for _ in range(10)]
@@ -98,7 +98,7 @@ async def test_a_node_that_hangs_is_left(market: Market) -> None:
     assert await balance(market) == 10
 
 
-async def test_the_leader_dies_under_a_stream(market: Market) -> None:
+async def test_stream_survives_leader_failure(market: Market) -> None:
     cluster = market.cluster
     async with market.client.stream() as stream:
         futures = [await stream.send(message(market, 1)) for _ in range(20)]
@@ -109,7 +109,7 @@ async def test_the_leader_dies_under_a_stream(market: Market) -> None:
     assert await balance(market) == 40
 
 
-async def test_refusals_that_decide_nothing_after_doubt(market: Market) -> None:
+async def test_too_late_after_a_lost_response_is_retried_until_resolved(market: Market) -> None:
     """Committed, response lost, then TOO_LATE from a node without the id: resent until known."""
     cluster = market.cluster
     cluster.nodes[0].manners.extend([Manner.DROP_ANSWER])
@@ -122,7 +122,7 @@ async def test_refusals_that_decide_nothing_after_doubt(market: Market) -> None:
     assert await balance(market) == 5
 
 
-async def test_a_node_that_denies_access_decides_nothing_after_doubt(market: Market) -> None:
+async def test_access_denied_after_a_lost_response_is_not_final(market: Market) -> None:
     cluster = market.cluster
     cluster.nodes[0].manners.append(Manner.DROP_ANSWER)
     cluster.nodes[1].manners.append(Manner.DENY)
@@ -132,7 +132,7 @@ async def test_a_node_that_denies_access_decides_nothing_after_doubt(market: Mar
     assert receipt.duplicate
 
 
-async def test_a_deadline_ends_it_as_unknown(
+async def test_stream_deadline_raises_outcome_unknown(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "DECISION_MARGIN_S", 0.05)
@@ -147,7 +147,7 @@ async def test_a_deadline_ends_it_as_unknown(
     assert await balance(market) == 5
 
 
-async def test_denied_streams_and_broken_messages(market: Market) -> None:
+async def test_denied_stream_and_malformed_message_raise_errors(market: Market) -> None:
     market.cluster.nodes[0].manners.append(Manner.DENY)
     async with market.client.stream() as stream:
         future = await stream.send(message(market, 5))
@@ -158,7 +158,7 @@ async def test_denied_streams_and_broken_messages(market: Market) -> None:
                 await stream.send(broken)
 
 
-async def test_a_failed_block_ends_the_stream_at_once(market: Market) -> None:
+async def test_exception_in_context_manager_cancels_pending_sends(market: Market) -> None:
     market.cluster.nodes[0].gate = asyncio.Event()
     futures: list[asyncio.Future[MessageOutcome]] = []
 
@@ -172,14 +172,14 @@ async def test_a_failed_block_ends_the_stream_at_once(market: Market) -> None:
     assert futures[0].cancelled()
 
 
-def test_an_answer_without_all_its_results_is_none() -> None:
+def test_truncated_response_yields_no_result_codes() -> None:
     executed = OUTCOME.pack(Code.OK, 0, 1, 7, 8)
     assert status_codes(SubmitResponse(2 * executed, bytes(32))) == {Code.OK}
     assert not status_codes(SubmitResponse(2 * executed, bytes(16)))
     assert not status_codes(SubmitResponse(executed[:-1]))
 
 
-def test_refusals_before_ordering_have_no_results() -> None:
+def test_rejections_before_sequencing_have_no_results() -> None:
     outcome = MessageOutcome(b"", b"", b"")
     assert outcome.ok
     assert list(outcome) == []

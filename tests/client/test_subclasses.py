@@ -61,7 +61,7 @@ def shop(request: pytest.FixtureRequest, market: Market) -> Shop:
     return client
 
 
-async def test_all_that_sends_starts_with_the_subclass_s_draft(shop: Shop, market: Market) -> None:
+async def test_all_submissions_use_the_overridden_draft_method(shop: Shop, market: Market) -> None:
     async with shop:
         await shop.transfer(market.payer_account, market.payee_account, 1)
         await shop.transfers([market.payer_account], [market.payee_account], [1])
@@ -69,7 +69,7 @@ async def test_all_that_sends_starts_with_the_subclass_s_draft(shop: Shop, marke
     assert shop.noted == ["draft"] * 3
 
 
-async def test_methods_call_what_took_the_place_of_others(shop: Shop, market: Market) -> None:
+async def test_client_methods_call_subclass_overrides(shop: Shop, market: Market) -> None:
     async with shop:
         made = await shop.open_account(market.unit)
         assert await shop.balance(made.id, signer=market.payer) == 0

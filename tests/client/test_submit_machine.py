@@ -397,7 +397,7 @@ class SubmitMachine(RuleBasedStateMachine):
                     work.exception()  # retrieve it, so that asyncio does not warn
 
 
-def test_everything_is_executed_at_most_once_and_told_as_it_is() -> None:
+def test_envelopes_execute_at_most_once_and_outcomes_are_accurate() -> None:
     totals = SubmitMachine.totals
     totals.clear()
     stateful.run_machine(SubmitMachine, examples=300, steps=40)
@@ -467,21 +467,21 @@ def require_noticed(match: str, machine: type[SubmitMachine] = SubmitMachine) ->
     stateful.require_caught(machine, examples=2000, steps=40, match=match)
 
 
-def test_paying_again_after_an_unknown_outcome_is_noticed() -> None:
+def test_checker_detects_paying_again_after_an_unknown_outcome() -> None:
     class ImpatientMachine(SubmitMachine):
         client_type = Impatient
 
     require_noticed("another amount than was paid|refused, and executed", ImpatientMachine)
 
 
-def test_bytes_on_their_way_that_are_forgotten_are_noticed(
+def test_checker_detects_untracked_in_flight_envelopes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(submitter, "PendingEnvelope", Careless)
     require_noticed("refused, and executed")
 
 
-def test_doubt_that_is_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checker_detects_rpc_failure_treated_as_not_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     def forget(batch: list[PendingEnvelope[Any]], _: errors.TallystickError) -> Step:
         for waiting in batch:
             waiting.under_way = False
@@ -491,7 +491,7 @@ def test_doubt_that_is_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
     require_noticed("refused, and executed")
 
 
-def test_believing_one_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checker_detects_trusting_a_single_nodes_rejection(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that trusts its own clock returns TOO_LATE too early. A second node corrects that."""
 
     async def believe(_: Confirmer, __: Stored, told: Verdict | None, ___: str) -> Verdict | None:

@@ -37,7 +37,7 @@ def shop() -> Iterator[tuple[Market, Client]]:
     blocking_calls.run(cluster.__aexit__())
 
 
-def test_a_program_without_an_event_loop_keeps_a_journal_and_gets_the_receipt(
+def test_blocking_client_journals_holds_and_returns_capture_receipts(
     shop: tuple[Market, Client],
 ) -> None:
     market, client = shop
@@ -54,7 +54,7 @@ def test_a_program_without_an_event_loop_keeps_a_journal_and_gets_the_receipt(
     assert client.accounts.balance(market.payee_account, signer=market.payee) == 4
 
 
-def test_every_public_method_has_its_blocking_twin() -> None:
+def test_every_public_method_has_a_blocking_equivalent() -> None:
     ours = {name for name in dir(AsyncClient) if not name.startswith("_")}
     assert ours == {name for name in dir(Client) if not name.startswith("_")}
 
@@ -62,13 +62,13 @@ def test_every_public_method_has_its_blocking_twin() -> None:
 GROUPS = [(group._kind, group._twin) for group in Client._groups.values()]
 
 
-def test_both_clients_have_the_same_groups() -> None:
+def test_sync_and_async_clients_have_the_same_method_groups() -> None:
     ours = {name: group._kind for name, group in AsyncClient._groups.items()}
     assert ours == {name: group._twin for name, group in Client._groups.items()}
 
 
 @pytest.mark.parametrize(("blocking_type", "async_type"), GROUPS)
-def test_every_method_of_a_group_has_its_blocking_twin(
+def test_every_group_method_has_a_blocking_equivalent(
     blocking_type: type, async_type: type
 ) -> None:
     ours = {name for name in vars(async_type) if name == "__call__" or not name.startswith("_")}
@@ -79,7 +79,9 @@ def test_every_method_of_a_group_has_its_blocking_twin(
 @pytest.mark.parametrize(
     ("blocking_type", "async_type"), [(Client, AsyncClient), (BlockingHold, Hold), *GROUPS]
 )
-def test_twins_take_the_same_arguments(blocking_type: type, async_type: type) -> None:
+def test_blocking_and_async_methods_have_the_same_parameters(
+    blocking_type: type, async_type: type
+) -> None:
     """Includes the hand-written methods."""
     compared = 0
     for name, method in inspect.getmembers(async_type, inspect.isfunction):
@@ -92,7 +94,7 @@ def test_twins_take_the_same_arguments(blocking_type: type, async_type: type) ->
     assert compared
 
 
-def test_the_same_things_work(shop: tuple[Market, Client]) -> None:
+def test_blocking_client_supports_core_payment_operations(shop: tuple[Market, Client]) -> None:
     market, client = shop
     receipt = client.transfer(market.payer_account, market.payee_account, 40)
     assert client.balance(market.payee_account, signer=market.payee) == 40
@@ -117,7 +119,7 @@ def test_the_same_things_work(shop: tuple[Market, Client]) -> None:
     assert outcome.ok
 
 
-def test_threads_share_messages(shop: tuple[Market, Client]) -> None:
+def test_concurrent_threads_can_pay_through_one_client(shop: tuple[Market, Client]) -> None:
     market, client = shop
     with ThreadPoolExecutor(16) as pool:
         calls = [
@@ -129,7 +131,9 @@ def test_threads_share_messages(shop: tuple[Market, Client]) -> None:
     assert client.balance(market.payee_account, signer=market.payee) == 200
 
 
-def test_inside_an_event_loop_it_says_what_to_use(shop: tuple[Market, Client]) -> None:
+def test_blocking_call_in_an_event_loop_recommends_async_client(
+    shop: tuple[Market, Client],
+) -> None:
     market, client = shop
 
     async def wrong() -> None:
@@ -139,7 +143,7 @@ def test_inside_an_event_loop_it_says_what_to_use(shop: tuple[Market, Client]) -
     asyncio.run(wrong())
 
 
-def test_help_shows_what_the_methods_take_and_return() -> None:
+def test_help_shows_method_signatures_and_docstrings() -> None:
     shown = pydoc.plain(pydoc.render_doc(Client.transfer))
     assert "\ntransfer(self, debit_account: " in shown
     assert ", deadline_s: float | None = None) -> tallystick.results.Receipt\n" in shown
@@ -152,7 +156,7 @@ class Verbose(AsyncClient):
         return [*await super().claims(*args, **options), "and no more"]
 
 
-async def test_a_subclass_may_override_what_is_a_method_and_a_group(
+async def test_subclass_can_override_a_callable_method_group(
     shop: tuple[Market, Client],
 ) -> None:
     market, _ = shop
@@ -166,7 +170,7 @@ async def test_a_subclass_may_override_what_is_a_method_and_a_group(
         assert await client.claims() == ["and no more"]
 
 
-async def test_mocks_take_what_the_client_takes() -> None:
+async def test_mocks_enforce_client_method_signatures() -> None:
     client = create_autospec(AsyncClient, instance=True)
     client.transfer.return_value = client.cards.return_value = 1
     assert await client.transfer("mine", "theirs", 5) == await client.cards(owner="shop") == 1

@@ -27,7 +27,7 @@ def random_row(rng: random.Random) -> tuple[str, ...]:
 
 @pytest.mark.parametrize("width", [60, 80, 120, 200])
 @pytest.mark.parametrize("explains_itself", [True, False])
-def test_numbers_stay_whole(
+def test_numbers_are_never_truncated_at_any_width(
     width: int,
     explains_itself: bool,
     capsys: pytest.CaptureFixture[str],
@@ -49,7 +49,7 @@ def test_numbers_stay_whole(
             assert {row[0] for row in rows} <= set(starts)
 
 
-def test_names_are_no_markup(capsys: pytest.CaptureFixture[str]) -> None:
+def test_names_are_not_interpreted_as_markup(capsys: pytest.CaptureFixture[str]) -> None:
     print_table(("name", "n>"), [("[red]shop[/red] :smile:", "1")])
     assert "[red]shop[/red] :smile:" in capsys.readouterr().out
 

@@ -16,7 +16,7 @@ from tallystick.texts import text_files
 from tallystick.texts.text_files import locked, read_json, read_text, read_toml, write_text
 
 
-def test_a_file_is_read_as_people_save_it(tmp_path: Path) -> None:
+def test_text_file_is_read_in_common_editor_encodings(tmp_path: Path) -> None:
     path = tmp_path / "a file.TOML"
     path.write_bytes('a = "zoë"\r\n'.encode("utf-16"))
     assert read_text(path) == 'a = "zoë"\n'
@@ -47,7 +47,9 @@ both_ways = pytest.mark.parametrize(
 
 
 @both_ways
-def test_a_pipe_or_device_stays_one(tmp_path: Path, write: Callable[[Path], object]) -> None:
+def test_writing_to_a_pipe_does_not_replace_it(
+    tmp_path: Path, write: Callable[[Path], object]
+) -> None:
     """For example /dev/null, which root could replace with a regular file."""
     pipe, link = tmp_path / "pipe", tmp_path / "link"
     os.mkfifo(pipe)
@@ -61,12 +63,12 @@ def test_a_pipe_or_device_stays_one(tmp_path: Path, write: Callable[[Path], obje
     assert set(tmp_path.iterdir()) == {pipe, link}
 
 
-def test_a_text_for_a_device_is_never_on_a_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writing_to_a_device_creates_no_temporary_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(text_files.tempfile, "TemporaryDirectory", None)
     write_text(Path(os.devnull), "a key")
 
 
-def test_a_table_is_written_where_a_link_leads_to(tmp_path: Path) -> None:
+def test_table_write_follows_symlinks(tmp_path: Path) -> None:
     path, link = tmp_path / "table.csv", tmp_path / "link.csv"
     path.write_text("old")
     link.symlink_to(path)
@@ -75,7 +77,7 @@ def test_a_table_is_written_where_a_link_leads_to(tmp_path: Path) -> None:
     assert link.is_symlink()
 
 
-def test_a_file_is_replaced_whole_and_keeps_its_permissions(tmp_path: Path) -> None:
+def test_file_is_replaced_atomically_and_keeps_its_permissions(tmp_path: Path) -> None:
     path, link = tmp_path / "book.json", tmp_path / "link.json"
     write_text(path, "old")
     path.chmod(0o660)
@@ -88,7 +90,7 @@ def test_a_file_is_replaced_whole_and_keeps_its_permissions(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("has_links", [True, False])
-def test_a_name_is_taken_once(
+def test_exclusive_write_fails_if_the_file_exists(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_links: bool
 ) -> None:
     def refuse(source: Path, target: Path) -> None:
@@ -122,7 +124,7 @@ def test_a_failed_write_leaves_the_old_file(
     assert [each.name for each in tmp_path.iterdir()] == ["book.json"]
 
 
-def test_a_lock_keeps_others_out(tmp_path: Path) -> None:
+def test_file_lock_is_exclusive(tmp_path: Path) -> None:
     path, lock = tmp_path / "book.json", tmp_path / ".book.json.lock"
     with locked(path), lock.open() as other, pytest.raises(BlockingIOError):
         fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)

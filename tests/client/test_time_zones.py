@@ -42,18 +42,18 @@ def offset_h() -> float:
     return zone_tables.make("America/Vancouver", *WINTER).first_offset_s / 3600
 
 
-def test_an_old_database_of_the_system_is_passed_over(system: Path) -> None:
+def test_outdated_system_tz_database_is_ignored(system: Path) -> None:
     fill(system, "2025b")
     assert offset_h() == -7
     assert time_zones.database() >= "2026b"
 
 
-def test_a_newer_database_of_the_system_is_read(system: Path) -> None:
+def test_newer_system_tz_database_is_preferred(system: Path) -> None:
     fill(system, "2099a")
     assert (offset_h(), time_zones.database()) == (8, "2099a")
 
 
-def test_without_one_the_package_is_read(system: Path) -> None:
+def test_tzdata_package_is_used_without_a_system_database(system: Path) -> None:
     assert offset_h() == -7
     assert not list(system.iterdir())
     with pytest.raises(InvalidArgument):

@@ -84,7 +84,7 @@ async def trusted_after_failures(ledger: Ledger, node: Teller, *others: Teller) 
             return connection.pool.tls
 
 
-async def test_a_missed_rotation_is_fetched() -> None:
+async def test_missed_ca_rotation_is_fetched() -> None:
     ledger = Ledger()
     steps = changes(ledger, (ADD, OLDER), (ADD, AUTHORITY), (ADD, NEWER), (END, AUTHORITY))
     node = Teller(1, steps, certificates=(der(OLDER), der(NEWER)), signed_by=NEWER)

@@ -45,7 +45,7 @@ def opened(directory: Path) -> Any:
     return SimpleNamespace(book=book, directory=directory, client=client)
 
 
-def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
+def test_reads_from_all_nodes_are_merged_and_shown_with_names(tmp_path: Path) -> None:
     silent = trail.NodeReads("node3:1", error=ConnectionFailed("Nobody there."))
     trails = [said(1, 5, 2, 1), said(2, 4, 3), silent]
     report = trail._build_report(
@@ -63,7 +63,7 @@ def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
     assert report.data["nodes"][2] == {"address": "node3:1", "error": "CONNECTION_FAILED"}
 
 
-def test_a_list_that_no_node_answered_for_is_none(tmp_path: Path) -> None:
+def test_listing_fails_if_no_node_responds(tmp_path: Path) -> None:
     silent = trail.NodeReads("node3:1", error=ConnectionFailed("Nobody there."))
     with pytest.raises(ConnectionFailed):
         trail._build_report(

@@ -11,7 +11,7 @@ from tallystick_ledger.records import Transfer
 ONE, OTHER, NONCE = bytes(range(16)), bytes(16), bytes(15) + b"n"
 
 
-def test_it_agrees_with_the_record_at_all_edges() -> None:
+def test_fast_path_matches_transfer_record_at_boundary_values() -> None:
     accounts = (ONE, OTHER, ONE[1:], ONE + b"x", bytearray(ONE), "a name", None)
     numbers = (-1, 0, 1, 2**64, 2**128 - 1, 2**128, 1.0, True)
     taken = 0
@@ -27,6 +27,6 @@ def test_it_agrees_with_the_record_at_all_edges() -> None:
 
 
 @pytest.mark.parametrize("nonce", [bytes(16), NONCE[1:], NONCE + b"x"])
-def test_it_refuses_a_bad_nonce(nonce: bytes) -> None:
+def test_fast_path_rejects_an_invalid_nonce(nonce: bytes) -> None:
     with pytest.raises(FieldError, match="nonce"):
         fast_path_transfer(ONE, OTHER, 1, 0, False).encode(nonce)

@@ -22,13 +22,13 @@ responses = st.builds(
 
 
 @given(st.binary(max_size=40_000))
-def test_request_is_what_protobuf_writes(envelopes: bytes) -> None:
+def test_request_encoding_matches_protobuf(envelopes: bytes) -> None:
     expected = ledger_pb2.SubmitRequest(envelopes=envelopes).SerializeToString()
     assert wire.encode_submit_request(envelopes) == expected
     assert wire.decode_submit_request(expected) == envelopes
 
 
-def test_request_of_a_full_message() -> None:
+def test_maximum_size_request_round_trips() -> None:
     envelopes = bytes(range(256)) * 4096
     message = wire.encode_submit_request(envelopes)
     assert len(message) <= len(envelopes) + wire.SUBMIT_REQUEST_OVERHEAD
@@ -37,7 +37,7 @@ def test_request_of_a_full_message() -> None:
 
 
 @given(responses)
-def test_response_is_what_protobuf_writes(response: wire.SubmitResponse) -> None:
+def test_response_encoding_matches_protobuf(response: wire.SubmitResponse) -> None:
     message = ledger_pb2.SubmitResponse(
         outcomes=response.outcomes,
         results=response.results,
@@ -55,7 +55,7 @@ def test_response_is_what_protobuf_writes(response: wire.SubmitResponse) -> None
 
 
 @pytest.mark.parametrize("results", [b"", b"r"])
-def test_short_outcomes_are_what_protobuf_writes(results: bytes) -> None:
+def test_short_outcome_encoding_matches_protobuf(results: bytes) -> None:
     for size in range(300):
         response = wire.SubmitResponse(b"o" * size, results)
         message = ledger_pb2.SubmitResponse(outcomes=response.outcomes, results=results)

@@ -79,10 +79,10 @@ def pass_without_core(*files: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_what_needs_it_most_passes_without_it() -> None:
+def test_payment_and_onboarding_tests_pass_without_native_core() -> None:
     pass_without_core(*(Path(__file__).with_name(name) for name in QUICK))
 
 
 @pytest.mark.thorough
-def test_the_rest_passes_without_it() -> None:
+def test_remaining_sdk_tests_pass_without_native_core() -> None:
     pass_without_core(*(Path(__file__).with_name(name) for name in REST))

@@ -37,7 +37,7 @@ from tallystick_ledger.spec import State
 SIGNED = re.compile(r"([+-])([0-9]+)(?:\.([0-9]+))? [A-Z]")
 
 
-def test_each_kind_and_each_cause_has_words() -> None:
+def test_every_kind_and_cause_has_a_description() -> None:
     assert set(EFFECTS) == set(Cause)
     for record in RECORD_TYPES.values():
         operation = get_type_hints(record).get("operation")
@@ -59,7 +59,7 @@ def book_of(state: State) -> AddressBook:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_the_signed_amounts_of_a_history_are_its_balance(seed: int) -> None:
+def test_signed_history_amounts_sum_to_the_balance(seed: int) -> None:
     made = random_ledger(seed, 40)
     names = Names(book_of(made.state))
     seen = 0
@@ -79,7 +79,7 @@ def test_the_signed_amounts_of_a_history_are_its_balance(seed: int) -> None:
     assert seen > 50
 
 
-def test_a_sheet_has_words_for_each_movement() -> None:
+def test_statement_describes_every_movement() -> None:
     made = random_ledger(7, 40)
     names = Names(book_of(made.state))
     texts = defaultdict(lambda: "some name")
@@ -93,7 +93,7 @@ def test_a_sheet_has_words_for_each_movement() -> None:
             assert "from the beginning to now, UTC: opening balance 0" in sheet.title
 
 
-def test_an_exchange_is_told_in_the_unit_of_each_half() -> None:
+def test_exchange_legs_are_described_in_their_own_units() -> None:
     """The record names two accounts in one unit. The other half is an effect in another unit."""
     usd, eur = UnitId(b"\x01" * 16), UnitId(b"\x02" * 16)
     book = AddressBook(Path("book"), {"USD": UnitEntry(usd, 2), "EUR": UnitEntry(eur, 2)})

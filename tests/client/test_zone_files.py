@@ -17,7 +17,7 @@ ZONE = """{
 """
 
 
-def test_a_zone_is_read_as_people_save_it(tmp_path: Path) -> None:
+def test_zone_file_tolerates_editor_formatting(tmp_path: Path) -> None:
     path = tmp_path / "zone.json"
     path.write_text(ZONE)
     name, table = _read(path)
@@ -46,7 +46,9 @@ def test_a_zone_is_read_as_people_save_it(tmp_path: Path) -> None:
         ("}", "", "line 6, column 48: unexpected end of file"),
     ],
 )
-def test_a_wrong_zone_says_where(tmp_path: Path, old: str, new: str, told: str) -> None:
+def test_invalid_zone_file_error_names_the_location(
+    tmp_path: Path, old: str, new: str, told: str
+) -> None:
     path = tmp_path / "zone.json"
     path.write_text(ZONE.replace(old, new))
     with pytest.raises(CommandFailed) as caught:

@@ -67,7 +67,9 @@ class Person:
         return path
 
 
-def test_a_ledger_outlives_its_first_nodes(changeable: Nodes, tmp_path: Path) -> None:
+def test_ledger_survives_replacement_of_all_original_nodes(
+    changeable: Nodes, tmp_path: Path
+) -> None:
     first = changeable.layout
     traffic, witness = setup_traffic(first), Listener()
     used, untouched = (Person.of(tmp_path / name, first) for name in ("used", "untouched"))

@@ -58,7 +58,7 @@ def use(profile: Path) -> str:
     return kept.read_text() if kept.exists() else '"certificates": []'
 
 
-def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_path: Path) -> None:
+def test_ca_is_rotated_without_a_restart(changeable: Nodes, tmp_path: Path) -> None:
     nodes = changeable
     directory = nodes.layout.directory
     old, second = directory / "authority" / pki.CA_CERTIFICATE_FILE, directory / "second"
@@ -93,7 +93,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
         asyncio.run(request_over_tls(former, peers, 3, b""))
 
 
-def test_a_running_client_survives_a_hasty_rotation(changeable: Nodes) -> None:
+def test_running_client_survives_a_rapid_ca_rotation(changeable: Nodes) -> None:
     nodes, layout = changeable, changeable.layout
     old, new = layout.directory / "authority", layout.directory / "second"
 
@@ -118,7 +118,7 @@ def test_a_running_client_survives_a_hasty_rotation(changeable: Nodes) -> None:
         client.principals.register(SigningKey(b"2" * 32), deadline_s=50)
 
 
-def test_certificates_are_renewed_from_afar(nodes: Nodes) -> None:
+def test_certificates_are_renewed_remotely(nodes: Nodes) -> None:
     """Also works under the released rules, without copying any file."""
     directories = [nodes.directory(each) for each in nodes.raft_ids]
     before = [identity_of(each).certificate_pem for each in directories]

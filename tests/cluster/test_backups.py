@@ -120,7 +120,9 @@ def burn(nodes: Nodes, *raft_ids: int) -> None:
         home.rename(home.with_name(f"lost-{raft_id}"))
 
 
-def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None:
+def test_ledger_is_restored_from_backup_after_losing_two_of_three_sites(
+    nodes: Nodes, run: Run, tmp_path: Path
+) -> None:
     shop, backup, note = Shop(nodes), tmp_path / "backup", tmp_path / "log.note"
     shop.pay()
     first = run("backup", backup, "-k", "auditor", "--json")
@@ -166,7 +168,9 @@ def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None
     assert (again.exit_code, again.json["last_sequence"]) == (0, lost + 1), again.err
 
 
-def test_with_all_logs_at_hand_nothing_is_missing(nodes: Nodes, run: Run, tmp_path: Path) -> None:
+def test_restore_with_all_node_logs_loses_no_records(
+    nodes: Nodes, run: Run, tmp_path: Path
+) -> None:
     """No operator decision is needed then. A missing or copied log could have had more entries."""
     shop, backup = Shop(nodes), tmp_path / "backup"
     assert run("backup", backup, "-k", "auditor").exit_code == 0
@@ -191,7 +195,7 @@ def test_with_all_logs_at_hand_nothing_is_missing(nodes: Nodes, run: Run, tmp_pa
     assert all((each / REPLACED_FILE).exists() for each in ended)
 
 
-def test_a_back_up_is_tried_out_beside_an_idle_ledger(
+def test_trial_restore_does_not_disturb_an_idle_ledger(
     nodes: Nodes, run: Run, tmp_path: Path
 ) -> None:
     """The trial node responds in place of a real one. The others continue, even after restarts."""

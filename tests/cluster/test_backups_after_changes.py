@@ -90,7 +90,7 @@ def test_a_backup_is_made_and_restored_after_all_founders_left(home: Path, tmp_p
     run("principal", "new", "bob")
 
 
-def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_path: Path) -> None:
+def test_restore_drops_nodes_that_joined_after_the_backup(home: Path, tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     decide = decide_for(backup)
     run("cluster", "add")

@@ -34,7 +34,7 @@ def _holdings() -> list[StoreContents]:
     ]
 
 
-def test_what_fits_together_has_no_faults() -> None:
+def test_consistent_nodes_produce_no_faults() -> None:
     witness = _witness()
     assert compare(_holdings(), witness) == []
     assert compare(_holdings(), witness, b"d" * 32) == []
@@ -102,7 +102,7 @@ def test_damage_on_one_node_is_found(damage: Callable[[StoreContents], None], ra
         assert all(fault.startswith(f"node {raft_id}: ") for fault in faults)
 
 
-def test_a_digest_that_running_nodes_told_counts() -> None:
+def test_mismatch_with_the_reported_state_digest_is_a_fault() -> None:
     assert len(compare(_holdings(), _witness(), b"e" * 32)) == 3
 
 
@@ -132,7 +132,7 @@ def test_a_refusal_after_an_acknowledgement_is_noticed() -> None:
     assert witness.refused == {"TOO_LATE": 2}
 
 
-def test_an_order_that_contradicts_events_is_noticed() -> None:
+def test_sequence_that_contradicts_real_time_order_is_detected() -> None:
     witness = _witness()
     witness.record(b"D" * 320, Acknowledgement(4, 103, b""), sent_after=3)
     assert witness.contradictions == []
@@ -140,7 +140,7 @@ def test_an_order_that_contradicts_events_is_noticed() -> None:
     assert len(witness.contradictions) == 1
 
 
-async def test_who_waits_for_a_count_is_woken_at_it() -> None:
+async def test_waiter_wakes_when_its_acknowledgement_count_is_reached() -> None:
     witness = AcknowledgementLog()
     waiting = [asyncio.create_task(witness.wait_for_total(count)) for count in (3, 1, 2)]
     await witness.wait_for_total(0)

@@ -64,7 +64,7 @@ async def _send(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog) -> 
 
 
 @pytest.mark.parametrize("way", ["killed", "frozen"])
-def test_a_follower_that_missed_100_mib_comes_back_equal(
+def test_follower_catches_up_after_missing_100_mib(
     nodes: Nodes, way: str, record_property: Callable[[str, object], None]
 ) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()

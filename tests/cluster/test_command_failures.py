@@ -17,7 +17,7 @@ from tests.client.whole_command import run
         ),
     ],
 )
-def test_the_file_and_the_reason_are_named_without_a_number(
+def test_os_error_names_file_and_reason_without_errno(
     command: str, reason: str, tmp_path: Path
 ) -> None:
     (tmp_path / "file").touch()

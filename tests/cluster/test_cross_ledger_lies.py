@@ -90,7 +90,7 @@ def lie(monkeypatch: pytest.MonkeyPatch) -> Callable[[Lie], None]:
     return begin
 
 
-def test_one_node_cannot_say_that_the_money_is_back(payer: Payer, lie) -> None:
+def test_one_node_cannot_falsely_report_a_payment_as_returned(payer: Payer, lie) -> None:
     def swap(answer: ListRecordsResponse) -> None:
         answer.effects = answer.effects.replace(payer.returned.hold, payer.open.hold)
 
@@ -114,6 +114,6 @@ def test_one_node_cannot_hide_the_first_payment(payer: Payer, lie, how: str) -> 
     assert payer.client.bridges.find("alice.usd", 2).hold == payer.open.hold
 
 
-def test_a_taken_reference_names_its_payment(payer: Payer) -> None:
+def test_reference_taken_error_identifies_the_earlier_payment(payer: Payer) -> None:
     with pytest.raises(ReferenceTaken, match=f"different payee or amount.*{payer.open.hold.hex()}"):
         payer.begin(2, amount=6)

@@ -72,7 +72,7 @@ def send(client: Client | AsyncClient, amount: int = AMOUNT, payee: str = PAYEE,
     return client.bridges.send(payee, amount, from_account="alice.usd", **more)
 
 
-def test_the_cheapest_agent_pays_and_both_receipts_prove_it(world: World, alice: Client) -> None:
+def test_cheapest_relayer_pays_and_both_receipts_verify(world: World, alice: Client) -> None:
     mine, theirs = world.balances()
     routes = alice.bridges.routes(PAYEE, AMOUNT, "alice.usd")
     assert [(each.agent, each.price, each.fee) for each in routes] == [
@@ -92,7 +92,9 @@ def test_the_cheapest_agent_pays_and_both_receipts_prove_it(world: World, alice:
         alice.bridges.outcome(bytes(16), "alice.usd")
 
 
-def test_a_repeated_payment_is_found_whatever_the_agents_say(world: World, alice: Client) -> None:
+def test_repeated_payment_is_found_regardless_of_relayer_responses(
+    world: World, alice: Client
+) -> None:
     once = {"reference": next(REFERENCES), "unique": True}
     first, after = send(alice, **once), world.balances()
     world.swift.changes = {"fee": 999}
@@ -110,7 +112,7 @@ def test_a_repeated_payment_is_found_whatever_the_agents_say(world: World, alice
     assert world.balances() == after
 
 
-def test_a_reference_of_an_ordinary_hold_is_no_payment(alice: Client) -> None:
+def test_reference_of_an_ordinary_hold_raises_reference_taken(alice: Client) -> None:
     once = {"reference": next(REFERENCES), "unique": True}
     alice.holds.reserve("alice.usd", "swift.usd", 5, expires_in_s=3_600, **once)
     with pytest.raises(ReferenceTaken, match="a different request"):
@@ -118,7 +120,9 @@ def test_a_reference_of_an_ordinary_hold_is_no_payment(alice: Client) -> None:
 
 
 @pytest.mark.parametrize("reason", [ReturnReason.PAYEE_REFUSES, 999])
-def test_money_that_is_given_back(world: World, alice: Client, reason: int) -> None:
+def test_returned_payment_reports_the_reason_and_restores_balances(
+    world: World, alice: Client, reason: int
+) -> None:
     world.swift.does, before = reason, world.balances()
     once = {"reference": next(REFERENCES), "unique": True}
     for _ in range(2):
@@ -130,7 +134,7 @@ def test_money_that_is_given_back(world: World, alice: Client, reason: int) -> N
     assert world.balances() == before
 
 
-def test_a_slow_agent_is_no_failure(world: World, alice: Client) -> None:
+def test_slow_relayer_leaves_the_payment_pending(world: World, alice: Client) -> None:
     world.swift.does = "nothing"
     with pytest.raises(PaymentUnderWay, match="Do not pay again") as raised:
         send(alice, deadline_s=0.5)
@@ -144,7 +148,7 @@ def test_a_slow_agent_is_no_failure(world: World, alice: Client) -> None:
 
 
 @pytest.mark.thorough
-def test_a_hold_that_expires(world: World, alice: Client) -> None:
+def test_expired_hold_raises_payment_expired(world: World, alice: Client) -> None:
     world.swift.does, world.swift.changes = "nothing", {"margin_s": 0}
     before = world.balances()
     with pytest.raises(PaymentExpired) as raised:
@@ -154,13 +158,13 @@ def test_a_hold_that_expires(world: World, alice: Client) -> None:
     assert world.balances() == before
 
 
-def test_money_is_not_called_back_after_a_part_was_taken(world: World, alice: Client) -> None:
+def test_partly_captured_payment_is_not_reported_as_returned(world: World, alice: Client) -> None:
     world.swift.does = "take a part"
     with pytest.raises(PaymentUnproved, match="did not identify a transfer"):
         send(alice)
 
 
-def test_an_agent_that_takes_the_money_has_to_prove_it(world: World, alice: Client) -> None:
+def test_capture_without_valid_proof_raises_payment_unproved(world: World, alice: Client) -> None:
     earlier = send(alice)
 
     def forged(text: str) -> bytes:
@@ -202,13 +206,17 @@ def test_an_agent_that_takes_the_money_has_to_prove_it(world: World, alice: Clie
         ({"margin_s": 7 * 86_400}, "on hold for up to 605,400 s"),
     ],
 )
-def test_offers_that_do_not_fit(world: World, alice: Client, changes: dict, why: str) -> None:
+def test_unsuitable_offers_raise_no_route(
+    world: World, alice: Client, changes: dict, why: str
+) -> None:
     world.swift.changes = changes
     with pytest.raises(NoRoute, match=why):
         send(alice, via="swift", at_most=PRICE)
 
 
-def test_answers_of_a_hostile_agent(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hostile_relayer_responses_raise_no_route(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "OFFERS_TIMEOUT_S", 0.3)
     before, head = world.balances(), b"HTTP/1.1 200 OK\r\n"
     chunked = head + b"Transfer-Encoding: chunked\r\n\r\n"
@@ -247,7 +255,9 @@ def test_answers_of_a_hostile_agent(world: World, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("kept", [limits.MAX_ENDS_KEPT, 1])
-async def test_many_at_once(world: World, monkeypatch: pytest.MonkeyPatch, kept: int) -> None:
+async def test_concurrent_payments_succeed_and_share_offer_requests(
+    world: World, monkeypatch: pytest.MonkeyPatch, kept: int
+) -> None:
     monkeypatch.setattr(limits, "MAX_ENDS_KEPT", kept)
     async with AsyncClient.from_profile(world.south, key="alice") as alice:
         amounts = range(100, 120)
@@ -261,7 +271,7 @@ async def test_many_at_once(world: World, monkeypatch: pytest.MonkeyPatch, kept:
 
 
 @pytest.mark.asyncio
-async def test_a_client_that_closes_leaves_the_payment_under_way(world: World) -> None:
+async def test_closing_the_client_leaves_the_payment_pending(world: World) -> None:
     world.swift.does = "nothing"
     async with AsyncClient.from_profile(world.south, key="alice") as alice:
         begun = await alice.bridges.begin(PAYEE, AMOUNT, from_account="alice.usd")
@@ -272,7 +282,7 @@ async def test_a_client_that_closes_leaves_the_payment_under_way(world: World) -
         await asyncio.wait_for(waiting, 5)
 
 
-def test_a_spend_key_pays_with_a_client_that_has_no_book(world: World, alice: Client) -> None:
+def test_spend_key_pays_without_an_address_book(world: World, alice: Client) -> None:
     spender = Signer(SigningKey(b"s" * 32), alice.principal)
     alice.keys.add(spender.key, Scope.SPEND)
     tls, account = (world.south / "ca.pem").read_bytes(), alice.accounts.get("alice.usd").account
@@ -283,7 +293,7 @@ def test_a_spend_key_pays_with_a_client_that_has_no_book(world: World, alice: Cl
 
 
 @pytest.mark.thorough
-def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
+def test_payment_verifies_after_remote_membership_change(tmp_path: Path) -> None:
     with world_in(tmp_path) as world, Client.from_profile(world.south, key="alice") as alice:
         tallystick("cluster", "add", "--dir", world.north)
         while len(world.swift.there.endpoints) < 2:  # each lookup gives a new node half a second
@@ -326,14 +336,14 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> N
 
 
 @pytest.mark.usefixtures("world")
-def test_the_highest_price_counts_to_the_last_step_however_it_is_spelled() -> None:
+def test_max_price_is_exact_to_the_minor_unit_in_any_notation() -> None:
     chance, command = random.Random(1), ("transfer", "alice.usd", PAYEE, 90, "CNY", "--dry-run")
     for steps in (PRICE, PRICE - 1) * 4:
         typed = " ".join(spelled(chance, steps, "USD", 2, has_unit=True))
         tallystick(*command, "--at-most", typed, exit_code=int(steps < PRICE))
 
 
-def test_the_command_can_be_repeated(world: World) -> None:
+def test_repeating_the_payment_command_pays_once(world: World) -> None:
     once = "--reference", next(REFERENCES), "--unique", "--json"
     command = "transfer", "alice.usd", PAYEE
     first, after = json.loads(output_of(*command, "12.50", "USD", *once)), world.balances()
@@ -350,7 +360,9 @@ def test_the_command_can_be_repeated(world: World) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("typed", "more", "pays"), [("n", (), 0), ("y", (), 1), ("n", ["-y"], 1)])
-def test_a_terminal_is_asked(world, monkeypatch, typed: str, more: tuple, pays: int) -> None:
+def test_payment_command_asks_for_confirmation_on_a_terminal(
+    world, monkeypatch, typed: str, more: tuple, pays: int
+) -> None:
     class Terminal(io.StringIO):
         def isatty(self) -> bool:
             return True
@@ -370,7 +382,7 @@ def own_book(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> P
     return tmp_path / "copy/introductions"
 
 
-def test_a_payment_that_was_made_is_reported_whatever_else_the_book_has(own_book: Path) -> None:
+def test_completed_payment_is_reported_despite_other_address_book_entries(own_book: Path) -> None:
     shutil.copy(own_book / f"{PAYEE}.json", own_book / "alias@north.json")
     (own_book / "other@north.json").write_text("<<<<<<< HEAD")
     said = tallystick("transfer", "alice.usd", PAYEE, 9, "CNY")

@@ -127,7 +127,7 @@ def story(told, run, monkeypatch) -> Story:  # noqa: ARG001 - `run` changes the 
 BOTH = ("--genesis", "a.bin", "--genesis", "b.bin")
 
 
-def test_two_receipts_are_one_payment_in_either_order(story, run):
+def test_receipt_pair_verifies_in_either_order(story, run):
     members = ("--members", "b.json", "--members", "a.json")
     for files in (("capture", "transfer"), ("transfer", "capture")):
         ran = run("verify", *files, *BOTH, *members)
@@ -159,12 +159,12 @@ def test_two_receipts_are_one_payment_in_either_order(story, run):
     ],
 )
 @pytest.mark.usefixtures("story")
-def test_what_verify_says(run, words, code, said):
+def test_verify_gives_the_expected_message_and_exit_code(run, words, code, said):
     ran = run("verify", *words)
     assert (ran.exit_code, said in ran.out + ran.err) == (code, True), ran
 
 
-def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
+def test_verify_finds_the_remote_ledger_in_the_address_book(story, run, tmp_path):
     shutil.copy("a.bin", tmp_path)
     lines = "endpoints = ['127.0.0.1:1']\ninsecure = true\ngenesis = 'a.bin'\n"
     (tmp_path / "tallystick.toml").write_text(lines)
@@ -180,7 +180,7 @@ def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
     assert ran.out.endswith("Verified, on ledger north.\n")
 
 
-def test_a_ledger_of_the_command_line_borrows_no_names(story, run, tmp_path):
+def test_verify_does_not_apply_local_names_to_another_ledger(story, run, tmp_path):
     shutil.copy("a.bin", tmp_path)
     lines = "endpoints = ['127.0.0.1:1']\ninsecure = true\ngenesis = 'a.bin'\n"
     (tmp_path / "tallystick.toml").write_text(lines)
@@ -191,7 +191,9 @@ def test_a_ledger_of_the_command_line_borrows_no_names(story, run, tmp_path):
     assert (ran.exit_code, "mine" in ran.out) == (0, False)
 
 
-def test_a_pair_fails_if_two_known_ledgers_fit_its_destination(story, run, tmp_path, monkeypatch):
+def test_receipt_pair_fails_if_the_destination_ledger_is_ambiguous(
+    story, run, tmp_path, monkeypatch
+):
     twin = replace(story.b.genesis, random_bytes=bytes(range(32)))
     (tmp_path / "twin.bin").write_bytes(twin.encode())
     words = "verify", "capture", "transfer", *BOTH, "--genesis", str(tmp_path / "twin.bin")
@@ -202,7 +204,7 @@ def test_a_pair_fails_if_two_known_ledgers_fit_its_destination(story, run, tmp_p
     assert (ran.exit_code, "probably forged" in ran.err) == (1, True)
 
 
-def test_an_honest_agent_cannot_be_framed(story):
+def test_audit_does_not_blame_an_honest_relayer(story):
     found, payments = story.audited("honest", "honest")
     assert {name: each.verdict.value for name, each in payments.items()} == {
         **dict.fromkeys(("arrived", "cheaper", "to the agent"), "arrived"),
@@ -222,7 +224,7 @@ def test_an_honest_agent_cannot_be_framed(story):
     assert (arrived.charged, arrived.amounts) == (3 * PRICE - 30, {story.b.unit: 2 * AMOUNT + 1})
 
 
-def test_a_shorter_log_is_no_fault_and_no_proof(story, run):
+def test_payment_beyond_a_shorter_log_is_left_unjudged(story, run):
     found, payments = story.audited("later", "honest")
     assert found.with_verdict(Verdict.NOT_JUDGED) == [payments["later"]]
     found, payments = story.audited("honest", "later")
@@ -233,7 +235,7 @@ def test_a_shorter_log_is_no_fault_and_no_proof(story, run):
         assert ran.out.endswith("1 record beyond the other log; audit later logs.\n")
 
 
-def test_each_fault_is_found(story):
+def test_audit_detects_each_relayer_fault(story):
     found, payments = story.audited("end", "end")
     assert {story.name(each.held.hold): each.fault for each in found.faults} == {
         **dict.fromkeys(
@@ -249,7 +251,7 @@ def test_each_fault_is_found(story):
 
 
 @pytest.mark.usefixtures("story")
-def test_the_command_audits_both_and_fails_for_faults(run):
+def test_audit_command_checks_both_ledgers_and_fails_on_faults(run):
     signed = ("--signed", "transfer", "--signed", "capture", "--members", "b.json")
     ran = run("audit", "a-honest.log", "b-honest.log", *BOTH, *signed)
     assert (ran.exit_code, ran.out.count("matches the signed checkpoints")) == (0, 2), ran.err
@@ -277,6 +279,6 @@ def test_the_command_audits_both_and_fails_for_faults(run):
     ],
 )
 @pytest.mark.usefixtures("story")
-def test_what_audit_refuses(run, words, code, said):
+def test_audit_rejects_invalid_arguments(run, words, code, said):
     ran = run("audit", *words)
     assert (ran.exit_code, said in ran.err) == (code, True), ran

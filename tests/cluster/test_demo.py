@@ -39,7 +39,7 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]
     return directory, json.loads(line)
 
 
-def test_the_figures_hold_together(kept: tuple[Path, dict[str, Any]]) -> None:
+def test_report_totals_are_consistent(kept: tuple[Path, dict[str, Any]]) -> None:
     _, figures = kept
     assert figures["ok"] is True
     assert all(proof["ok"] for proof in figures["proofs"])
@@ -54,13 +54,15 @@ def test_the_figures_hold_together(kept: tuple[Path, dict[str, Any]]) -> None:
     assert spent == figures["money_nano_usd"] == sum(each["money_nano_usd"] for each in providers)
 
 
-def test_somebody_runs_out_of_money(kept: tuple[Path, dict[str, Any]]) -> None:
+def test_some_requests_are_rejected_for_insufficient_funds(
+    kept: tuple[Path, dict[str, Any]],
+) -> None:
     _, figures = kept
     assert 0 < figures["settled"] < REQUESTS
     assert figures["refusals"]["INSUFFICIENT_FUNDS"] > 0
 
 
-def test_the_leader_died_and_another_led(kept: tuple[Path, dict[str, Any]]) -> None:
+def test_new_leader_takes_over_after_the_kill(kept: tuple[Path, dict[str, Any]]) -> None:
     _, figures = kept
     outage = figures["outage"]
     assert outage["node"] != outage["successor"]
@@ -68,7 +70,7 @@ def test_the_leader_died_and_another_led(kept: tuple[Path, dict[str, Any]]) -> N
     assert outage["back_s"] > 0
 
 
-def test_an_auditor_finds_each_log_right(kept: tuple[Path, dict[str, Any]], tmp_path: Path) -> None:
+def test_audit_verifies_each_nodes_log(kept: tuple[Path, dict[str, Any]], tmp_path: Path) -> None:
     directory, _ = kept
 
     def run(*arguments: str) -> "subprocess.CompletedProcess[str]":
@@ -99,7 +101,7 @@ def test_an_auditor_finds_each_log_right(kept: tuple[Path, dict[str, Any]], tmp_
     assert "block " in ran.stderr
 
 
-def test_keep_leaves_a_stopped_cluster(kept: tuple[Path, dict[str, Any]]) -> None:
+def test_keep_option_leaves_a_stopped_cluster(kept: tuple[Path, dict[str, Any]]) -> None:
     directory, _ = kept
     layout = ClusterLayout.open(directory)
     assert Genesis.decode(layout.genesis).nodes[2].raft_id == 3
@@ -113,7 +115,7 @@ def test_keep_leaves_a_stopped_cluster(kept: tuple[Path, dict[str, Any]]) -> Non
     assert {"operator.key", "issuer.key", "client-5-spend.key", "aster-meter.key"} <= keys
 
 
-def test_a_kept_directory_says_the_same_by_itself(kept: tuple[Path, dict[str, Any]]) -> None:
+def test_kept_node_stores_match_the_report(kept: tuple[Path, dict[str, Any]]) -> None:
     directory, figures = kept
     nodes = replay_nodes(ClusterLayout.open(directory), ())
     assert len({node.state_digest for node in nodes}) == 1
@@ -128,7 +130,7 @@ def test_a_kept_directory_says_the_same_by_itself(kept: tuple[Path, dict[str, An
         assert sum(node.captured.values()) == tokens + figures["money_nano_usd"]
 
 
-def test_a_kept_directory_is_not_used_twice(kept: tuple[Path, dict[str, Any]]) -> None:
+def test_demo_refuses_to_reuse_a_kept_directory(kept: tuple[Path, dict[str, Any]]) -> None:
     directory, _ = kept
     result = subprocess.run(
         [*COMMAND, "--keep", str(directory)], capture_output=True, text=True, check=False
@@ -137,7 +139,7 @@ def test_a_kept_directory_is_not_used_twice(kept: tuple[Path, dict[str, Any]]) -
     assert "already" in result.stderr
 
 
-def test_a_signal_cancels_what_runs_and_raises_nothing_into_it() -> None:
+def test_signal_cancels_the_task_instead_of_raising_inside_it() -> None:
     seen: list[type[BaseException]] = []
 
     async def main() -> None:

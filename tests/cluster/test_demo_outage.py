@@ -13,12 +13,12 @@ def _state(raft_id: int, role: str | None) -> NodeState:
     return NodeState(raft_id, "127.0.0.1:1", 1, status)
 
 
-def test_the_leader_is_who_says_so() -> None:
+def test_leader_is_identified_by_its_reported_role() -> None:
     assert find_leader([_state(1, "follower"), _state(2, "leader"), _state(3, None)]) == 2
 
 
 @pytest.mark.parametrize("roles", [("follower", "candidate", None), ("leader", "leader", None)])
-def test_no_single_leader_is_an_error(roles: tuple[str | None, ...]) -> None:
+def test_error_is_raised_unless_exactly_one_node_leads(roles: tuple[str | None, ...]) -> None:
     with pytest.raises(NotReadyError, match="expected exactly one leader"):
         find_leader([_state(raft_id, role) for raft_id, role in enumerate(roles, start=1)])
 
@@ -32,5 +32,5 @@ def test_no_single_leader_is_an_error(roles: tuple[str | None, ...]) -> None:
         ([1.0, 13.0, 13.5], 3.0),  # the gap before the kill does not count
     ],
 )
-def test_silence_counts_from_the_kill(acknowledged_at_s: list[float], longest_s: float) -> None:
+def test_outage_is_measured_from_the_kill(acknowledged_at_s: list[float], longest_s: float) -> None:
     assert longest_gap_s(acknowledged_at_s, killed_at_s=10.0) == longest_s

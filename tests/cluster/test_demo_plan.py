@@ -21,7 +21,7 @@ WEIGHTS = (ClientWeight(7, 60), ClientWeight(3, 30), ClientWeight(9, 9), ClientW
 USAGE = tuple(Usage(number, 100 + number, number % 50) for number in range(1, 401))
 
 
-def test_the_slice_is_the_traces_first_rows() -> None:
+def test_bundled_sample_matches_the_first_trace_rows() -> None:
     usage = load_usage(TRACE_ROWS)
     assert usage[:2] == (Usage(1, 374, 44), Usage(2, 396, 109))
     assert [each.number for each in usage] == list(range(1, TRACE_ROWS + 1))
@@ -33,7 +33,7 @@ def test_the_slice_is_the_traces_first_rows() -> None:
 
 
 @pytest.mark.parametrize("count", [0, -1, TRACE_ROWS + 1])
-def test_more_than_the_slice_is_refused(count: int) -> None:
+def test_loading_more_requests_than_the_sample_has_is_rejected(count: int) -> None:
     with pytest.raises(DataError, match="12,000 requests"):
         load_usage(count)
 
@@ -60,7 +60,7 @@ def test_no_request_of_the_trace_costs_more_than_its_worst_case(offer: Offer) ->
         assert usage.tokens <= WORST_CASE_TOKENS
 
 
-def test_a_plan_is_a_function_of_its_arguments() -> None:
+def test_plan_is_deterministic_for_a_seed() -> None:
     first = make_plan(USAGE, WEIGHTS, in_flight=8, seed=5)
     assert make_plan(USAGE, WEIGHTS, in_flight=8, seed=5) == first
     assert make_plan(USAGE, WEIGHTS, in_flight=8, seed=6).jobs != first.jobs
@@ -71,13 +71,13 @@ def test_every_request_is_planned_once_in_order() -> None:
     assert tuple(job.usage for job in plan.jobs) == USAGE
 
 
-def test_consumers_ask_by_their_weights() -> None:
+def test_requests_are_distributed_by_consumer_weight() -> None:
     plan = make_plan(load_usage(6_000), WEIGHTS, in_flight=8, seed=5)
     asked = Counter(job.consumer for job in plan.jobs)
     assert [asked[each] // 60 for each in range(3)] == pytest.approx([60, 30, 9], abs=2)
 
 
-def test_who_is_not_short_can_hold_the_worst_case_as_often_as_requests_run() -> None:
+def test_full_deposit_covers_worst_case_holds_for_in_flight_requests() -> None:
     plan = make_plan(USAGE, WEIGHTS, in_flight=8, seed=5)
     highest = max(offer.worst_case_nano for offer in OFFERS)
     for position, consumer in enumerate(plan.consumers):
@@ -88,7 +88,7 @@ def test_who_is_not_short_can_hold_the_worst_case_as_often_as_requests_run() -> 
             assert 0 <= consumer.deposit_nano - cost - 8 * highest < NANO_PER_USD
 
 
-def test_every_sixth_gets_half() -> None:
+def test_every_sixth_consumer_is_funded_for_half_its_cost() -> None:
     plan = make_plan(load_usage(3_000), load_weights(), in_flight=8, seed=1)
     short = [position for position, each in enumerate(plan.consumers) if each.is_short]
     assert short
@@ -98,7 +98,7 @@ def test_every_sixth_gets_half() -> None:
     assert 0 <= cost // 2 - plan.consumers[largest].deposit_nano < CENT_NANO
 
 
-def test_everybody_gets_something_that_can_be_issued() -> None:
+def test_every_consumer_has_a_positive_deposit() -> None:
     plan = make_plan(USAGE[:1], load_weights(), in_flight=1, seed=1)
     assert all(each.deposit_nano > 0 and each.deposit_tokens > 0 for each in plan.consumers)
 

@@ -146,7 +146,7 @@ def _failing(evidence: Evidence) -> list[str]:
     return [proof.name for proof in run_checks(evidence) if not proof.ok]
 
 
-def test_all_hold_over_good_evidence() -> None:
+def test_all_checks_pass_on_valid_evidence() -> None:
     proofs = run_checks(_evidence())
     assert [proof.name for proof in proofs] == PROOFS
     assert all(proof.ok for proof in proofs), proofs
@@ -255,7 +255,9 @@ DAMAGE: tuple[tuple[str, Callable[[Evidence], None]], ...] = (
 
 
 @pytest.mark.parametrize(("name", "damage"), DAMAGE, ids=lambda each: getattr(each, "__name__", ""))
-def test_damage_on_one_node_fails_its_proof(name: str, damage: Callable[[Evidence], None]) -> None:
+def test_corruption_on_one_node_fails_the_matching_check(
+    name: str, damage: Callable[[Evidence], None]
+) -> None:
     evidence = _evidence()
     damage(evidence)
     assert _failing(evidence) == [name]
@@ -270,7 +272,7 @@ def test_one_unit_too_much_in_one_capture_is_found(unit: str, name: str) -> None
     assert _failing(evidence) == [name]
 
 
-def test_a_receipt_has_to_be_there_and_good() -> None:
+def test_missing_or_invalid_receipt_fails_the_receipt_check() -> None:
     evidence, good = _evidence(), receipt()
     one_node = replace(
         good, checkpoint=note((3, Checkpoint.parse(good.checkpoint.text).root), (1,))
@@ -292,7 +294,7 @@ def test_a_capture_that_nobody_acknowledged_is_found() -> None:
     assert "money_as_priced" in _failing(evidence)
 
 
-def test_a_capture_from_somebody_else_is_found() -> None:
+def test_capture_from_the_wrong_payer_is_detected() -> None:
     evidence = _evidence()
     node = evidence.nodes[0]
     hold = HoldId(_id(1, "USD"))
@@ -301,7 +303,7 @@ def test_a_capture_from_somebody_else_is_found() -> None:
     assert _failing(evidence) == ["money_as_priced"]
 
 
-def test_a_providers_balance_that_is_not_its_captures_is_found() -> None:
+def test_provider_balance_differing_from_captures_is_detected() -> None:
     evidence = _evidence()
     account = evidence.population.providers[evidence.plan.jobs[0].provider].tokens
     _change(evidence, account, _credit(1))
@@ -316,7 +318,7 @@ def test_money_that_moved_between_consumers_is_found() -> None:
     assert _failing(evidence) == ["balances_as_paid"]
 
 
-def test_what_the_client_read_is_compared() -> None:
+def test_wrong_client_read_balance_fails_the_balance_check() -> None:
     evidence = _evidence()
     account = evidence.population.consumers[0].money
     balances = dict(evidence.balances)
@@ -324,12 +326,12 @@ def test_what_the_client_read_is_compared() -> None:
     assert _failing(replace(evidence, balances=balances)) == ["balances_as_paid"]
 
 
-def test_nodes_that_said_nothing_prove_nothing() -> None:
+def test_missing_node_status_fails_the_state_check() -> None:
     evidence = _evidence()
     assert _failing(replace(evidence, told=evidence.told[:2])) == ["same_state"]
 
 
-def test_proofs_over_nothing_do_not_hold() -> None:
+def test_all_checks_fail_on_empty_evidence() -> None:
     evidence = _evidence()
     nothing = replace(
         evidence,
@@ -343,7 +345,7 @@ def test_proofs_over_nothing_do_not_hold() -> None:
     assert _failing(nothing) == PROOFS
 
 
-def test_a_failed_proof_says_what_is_wrong() -> None:
+def test_failed_check_describes_the_discrepancy() -> None:
     evidence = _evidence()
     for node in evidence.nodes:
         _first_executed(node).clear()

@@ -96,7 +96,9 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.thorough
-def test_an_answer_is_paid_and_proved_after_the_end(place: Path, repository_root: Path) -> None:
+def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
+    place: Path, repository_root: Path
+) -> None:
     with testing.running(place) as ledger:
         text, paid = ask(ledger)
         assert text.startswith("You wrote: two words.")
@@ -123,7 +125,7 @@ def test_an_answer_is_paid_and_proved_after_the_end(place: Path, repository_root
 
 
 @pytest.mark.thorough
-def test_a_ledger_is_kept_and_grows_and_sells_by_a_price_list(place: Path, tmp_path: Path) -> None:
+def test_restart_reuses_the_ledger_and_applies_a_price_list(place: Path, tmp_path: Path) -> None:
     (tmp_path / "prices.csv").write_text("model;input;output\nfree;free;free\nours;1,50;6\n")
     with testing.running(place) as ledger:
         key = ledger.api_key
@@ -234,7 +236,7 @@ def test_invalid_servers_are_refused_before_anything_is_created(
     assert not (tmp_path / "ledger").exists()
 
 
-def test_a_ledger_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
+def test_dev_refuses_a_directory_it_did_not_create(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text("{}")
     with pytest.raises(ConfigurationError, match="was not created by"), running_ledger(tmp_path):
         pass

@@ -48,7 +48,7 @@ def _failed(figures: Figures) -> set[str]:
     return {each.name for each in figures.checks if not each.ok}
 
 
-def test_a_day_of_it_is_right(outcome: Outcome) -> None:
+def test_simulated_day_passes_all_checks(outcome: Outcome) -> None:
     figures = compute_statistics(outcome)
     assert _failed(figures) == set()
     assert figures.ok
@@ -73,7 +73,7 @@ def _shares(outcome: Outcome) -> list[int]:
     return [each.paid for each in outcome.acts.subsidies.shares(outcome.stage, outcome.closing)]
 
 
-def test_grants_pay_a_part(outcome: Outcome) -> None:
+def test_grants_pay_part_of_the_charges(outcome: Outcome) -> None:
     assert sum(_shares(outcome)) > 0
     (table,) = [
         each
@@ -83,7 +83,7 @@ def test_grants_pay_a_part(outcome: Outcome) -> None:
     assert [row[0] for row in table.rows] == ["deepseek", "mistral"]
 
 
-def test_debts_move_in_net(outcome: Outcome) -> None:
+def test_netting_moves_less_than_the_gross_debt(outcome: Outcome) -> None:
     (table,) = [
         each for each in compute_statistics(outcome).tables if each.columns[0] == "netting, USD"
     ]
@@ -279,20 +279,20 @@ PLANTED: dict[str, tuple[Callable[[Outcome], Outcome], set[str]]] = {
 }
 
 
-def test_something_is_planted_under_each_check(outcome: Outcome) -> None:
+def test_checks_are_covered_by_injected_faults(outcome: Outcome) -> None:
     planted = set().union(*(names for _, names in PLANTED.values()))
     assert {each.name for each in compute_statistics(outcome).checks} - planted == {"sum_USD-NET"}
 
 
 @pytest.mark.parametrize("plant", PLANTED)
-def test_what_is_planted_is_found(outcome: Outcome, plant: str) -> None:
+def test_injected_fault_fails_the_expected_checks(outcome: Outcome, plant: str) -> None:
     change, names = PLANTED[plant]
     figures = compute_statistics(change(outcome))
     assert names <= _failed(figures)
     assert not figures.ok
 
 
-def test_the_exit_code_and_the_last_line(
+def test_exit_code_and_summary_reflect_check_results(
     outcome: Outcome, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     change, _ = PLANTED["a charge of a nano-USD more"]
@@ -308,7 +308,7 @@ def test_the_exit_code_and_the_last_line(
         assert ("FAIL" in result.stdout) == bool(code)
 
 
-def test_the_demo_itself_is_still_there() -> None:
+def test_demo_command_keeps_its_options_beside_economy_subcommand() -> None:
     command = typer.main.get_command(app)
     assert {option.name for option in command.params} >= {"requests", "seed", "keep"}
     result = CliRunner().invoke(app, ["economy", "--help"])

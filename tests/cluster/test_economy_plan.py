@@ -47,7 +47,9 @@ def plan() -> Plan:
         (Trace.MOONCAKE, 12_031, 144_793_823 - 54_098_411, 54_098_411, 4_122_048),
     ],
 )
-def test_the_traces_sums(trace: Trace, rows: int, uncached: int, cached: int, output: int) -> None:
+def test_traces_have_the_expected_totals(
+    trace: Trace, rows: int, uncached: int, cached: int, output: int
+) -> None:
     arrivals = load_arrivals(trace, ALL)
     assert [each.number for each in arrivals] == list(range(1, rows + 1))
     assert sum(each.input_tokens for each in arrivals) == uncached
@@ -73,14 +75,14 @@ def test_every_request_is_planned_once_in_order_of_the_day(plan: Plan) -> None:
         assert tuple(of_trace) == load_arrivals(trace, ALL)
 
 
-def test_a_plan_is_a_function_of_its_arguments() -> None:
+def test_plan_is_deterministic_for_a_seed() -> None:
     arrivals = [each for trace in Trace for each in load_arrivals(trace, 300)]
     first = make_plan(arrivals, WEIGHTS, seed=5)
     assert make_plan(arrivals, WEIGHTS, seed=5) == first
     assert make_plan(arrivals, WEIGHTS, seed=6) != first
 
 
-def test_who_is_there(plan: Plan) -> None:
+def test_plan_has_the_expected_roles_and_request_distribution(plan: Plan) -> None:
     roles = [each.role for each in plan.consumers]
     assert [roles.count(role) for role in Role] == [1, 9, 33]
     assert plan.consumers[0].name == "gateway"
@@ -91,7 +93,7 @@ def test_who_is_there(plan: Plan) -> None:
     assert sum(asked[10:]) < len(plan.jobs) // 10
 
 
-def test_regulars_pay_for_the_second_trace_by_vouchers(plan: Plan) -> None:
+def test_top_consumers_pay_for_the_second_trace_by_voucher(plan: Plan) -> None:
     vouchers = plan.paid_by(PaymentMethod.CHANNEL)
     assert {job.consumer for job in vouchers} == {0, 1, 2}
     assert {job.offer.provider for job in vouchers} == {"moonshot"}
@@ -116,7 +118,7 @@ def test_no_request_costs_more_than_its_worst_case(plan: Plan, books: Catalogs) 
 
 
 @pytest.mark.parametrize("change", [{"trace": Trace.AZURE}, {"output_tokens": 2_049}])
-def test_a_day_that_cannot_be_is_refused(change: dict[str, object]) -> None:
+def test_invalid_plan_arguments_are_rejected(change: dict[str, object]) -> None:
     arrivals = [Arrival(Trace.AZURE, 1, 0, 5, 0, 5), Arrival(Trace.MOONCAKE, 1, 0, 5, 0, 5)]
     arrivals[1] = replace(arrivals[1], **change)  # type: ignore[arg-type]
     with pytest.raises(DemoError):
@@ -124,14 +126,14 @@ def test_a_day_that_cannot_be_is_refused(change: dict[str, object]) -> None:
 
 
 @pytest.mark.thorough
-def test_both_books_have_what_is_sold(books: Catalogs) -> None:
+def test_catalogs_contain_all_offered_models(books: Catalogs) -> None:
     assert len({each.bundled for each in PRICE_LISTS}) == 2
     for of in PRICE_LISTS:
         for date_ns in of.dates_ns:
             assert set(provider_models(of.provider)) <= books.card(of, date_ns).models
 
 
-def test_the_card_that_changes_is_the_books_own_change(books: Catalogs) -> None:
+def test_demo_price_change_comes_from_the_catalog(books: Catalogs) -> None:
     of = price_list("openai")
     before, after = (books.card(of, date_ns) for date_ns in of.dates_ns)
     assert before.effective_from_ns < after.effective_from_ns
@@ -144,7 +146,7 @@ def test_the_card_that_changes_is_the_books_own_change(books: Catalogs) -> None:
 
 
 @pytest.mark.parametrize("minutes", [0, 1, 450, 451, 989, 990, 1_439])
-def test_moved_hours_price_what_the_book_prices_earlier(books: Catalogs, minutes: int) -> None:
+def test_shifted_time_windows_keep_the_catalog_prices(books: Catalogs, minutes: int) -> None:
     of = price_list("deepseek")
     (offer,) = (each for each in OFFERS if each.has_hours)
     card = books.card(of, PRICES_AT_NS)
@@ -161,7 +163,9 @@ def test_moved_hours_price_what_the_book_prices_earlier(books: Catalogs, minutes
 
 @pytest.mark.parametrize("seconds", [20, 75, 600])
 @pytest.mark.parametrize("now_s", range(0, 60, 7))
-def test_a_whole_minute_lies_well_inside_the_day(seconds: int, now_s: int) -> None:
+def test_off_peak_starts_on_a_whole_minute_inside_the_simulated_day(
+    seconds: int, now_s: int
+) -> None:
     now_ns = PRICES_AT_NS + now_s * NS_PER_S + 123_456_789
     times = set_times(now_ns, seconds)
     day = times.day
@@ -174,7 +178,7 @@ def test_a_whole_minute_lies_well_inside_the_day(seconds: int, now_s: int) -> No
     assert moved_to == times.off_peak_ns // (60 * NS_PER_S) % 1_440
 
 
-def test_a_day_in_seconds() -> None:
+def test_simulated_day_maps_to_real_timestamps() -> None:
     day = Day(PRICES_AT_NS, 48)
     assert day.at_ns(0) == PRICES_AT_NS
     assert day.noon_ns - PRICES_AT_NS == 24 * NS_PER_S
@@ -185,7 +189,7 @@ def test_a_day_in_seconds() -> None:
     assert format_time_of_day(DAY_MS // 2 + 61_000) == "12:01"
 
 
-def test_every_fourth_request_is_passed_on_to_somebody_else(plan: Plan) -> None:
+def test_every_fourth_request_creates_a_debt_to_another_provider(plan: Plan) -> None:
     debts = forwarded_requests(plan.jobs)
     azure = [job for job in plan.jobs if job.arrival.trace is Trace.AZURE]
     assert {debt.job.number for debt in debts} == {
@@ -206,7 +210,7 @@ def test_a_commitment_covers_every_request_in_order(plan: Plan) -> None:
     assert commitment_hash(b"", first) != commitment_hash(b"", replace(first, number=9))
 
 
-def test_a_check_over_nothing_does_not_hold() -> None:
+def test_check_over_zero_items_fails() -> None:
     assert check("a", "b", []).ok
     assert not check("a", "b", [], count=0).ok
     many = check("a", "four things", ["w", "x", "y", "z"])

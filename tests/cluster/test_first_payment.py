@@ -28,7 +28,7 @@ def cluster_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
         stop_nodes(ClusterLayout.open(made))
 
 
-def test_the_printed_lines_lead_to_a_verified_receipt(run: Run) -> None:
+def test_printed_commands_produce_a_verified_receipt(run: Run) -> None:
     started = run("cluster", "up", "--nodes", "1", "--timeout-s", "200")
     assert started.exit_code == 0, started.err
     assert "1 node is running in tallystick-cluster; node 1 leads." in started.out

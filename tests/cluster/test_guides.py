@@ -93,7 +93,7 @@ def model() -> Iterator[fake_model.FakeModel]:
     blocking_calls.run(serving.__aexit__(None, None, None))
 
 
-def test_the_guides_lead_from_an_empty_directory_to_their_results(
+def test_use_case_guide_commands_give_the_documented_results(
     run: Run, model: fake_model.FakeModel, cluster_directory: Path, repository_root: Path
 ) -> None:
     blocks = FENCE.findall(

@@ -120,9 +120,7 @@ def wait_until(condition: Callable[[], bool]) -> None:
         time.sleep(2)
 
 
-def test_the_guide_leads_from_an_empty_directory_to_each_bill(
-    run: Run, repository_root: Path
-) -> None:
+def test_hub_guide_commands_produce_the_documented_bills(run: Run, repository_root: Path) -> None:
     page = (repository_root / "docs/guides/hub.md").read_text(encoding="utf-8")
     with ExitStack() as stack:
         reader = Reader(run, stack)

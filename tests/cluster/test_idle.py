@@ -91,7 +91,7 @@ def _decided(nodes: Nodes, raft_id: int, envelope_id: EnvelopeId) -> None:
     until(is_decided, "NEVER", 30.0)
 
 
-def test_after_the_last_envelope_an_id_that_was_never_sent_is_decided(nodes: Nodes) -> None:
+def test_idle_ledger_resolves_an_unsent_id_to_never(nodes: Nodes) -> None:
     leader = nodes.leader()
     never_sent = _id_now()
     sent = _submit(nodes, leader)
@@ -102,7 +102,7 @@ def test_after_the_last_envelope_an_id_that_was_never_sent_is_decided(nodes: Nod
         assert _presence(nodes, raft_id, sent) == Presence.FOUND
 
 
-def test_a_new_leader_decides_what_its_predecessor_admitted(nodes: Nodes) -> None:
+def test_new_leader_resolves_envelopes_admitted_by_its_predecessor(nodes: Nodes) -> None:
     first = nodes.leader()
     never_sent = _id_now()
     sent = _submit(nodes, first)
@@ -113,7 +113,7 @@ def test_a_new_leader_decides_what_its_predecessor_admitted(nodes: Nodes) -> Non
     assert _presence(nodes, second, sent) == Presence.FOUND
 
 
-def test_a_new_leader_decides_although_its_predecessor_left_no_trace(nodes: Nodes) -> None:
+def test_new_leader_resolves_an_envelope_lost_with_its_predecessor(nodes: Nodes) -> None:
     """The envelope lost with a leader may have been the first in a long time."""
     first = nodes.leader()
     lost = _id_now()
@@ -123,7 +123,7 @@ def test_a_new_leader_decides_although_its_predecessor_left_no_trace(nodes: Node
     _decided(nodes, second, lost)
 
 
-def test_an_idle_ledger_with_nothing_open_rests(nodes: Nodes) -> None:
+def test_idle_ledger_stops_appending_entries(nodes: Nodes) -> None:
     leader = nodes.leader()
     never_sent = _id_now()
     _submit(nodes, leader)
@@ -145,7 +145,7 @@ def _unchanged_for(nodes: Nodes, leader: int, seconds: float) -> int:
     return before
 
 
-def test_a_frozen_follower_does_not_keep_ids_open(nodes: Nodes) -> None:
+def test_paused_follower_does_not_block_envelope_resolution(nodes: Nodes) -> None:
     leader = nodes.leader()
     follower = next(raft_id for raft_id in nodes.raft_ids if raft_id != leader)
     nodes.signal(follower, signal.SIGSTOP)

@@ -130,7 +130,7 @@ def pay(nodes: Nodes, symbol: str = "TOKEN") -> int:
         return client.accounts.balance(theirs, signer=owner)
 
 
-def test_one_operator_of_two_lets_nobody_in(changeable: Nodes, provider: Provider) -> None:
+def test_one_of_two_operators_cannot_admit_a_node(changeable: Nodes, provider: Provider) -> None:
     """The CA key is not enough either. The second operator signs the same file."""
     nodes, directory = changeable, changeable.layout.directory
     profile = ("--profile", str(directory))

@@ -27,7 +27,7 @@ def _check_counts(findings: Findings, kills: int, leaders: int) -> None:
     assert findings.executed >= findings.witness.count
 
 
-def test_thirty_kills_and_then_all_at_once(
+def test_no_acknowledged_payment_is_lost_after_single_and_total_kills(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     findings = run_campaign(tmp_path / "cluster", kills=30, between=BETWEEN, seed=1)
@@ -37,7 +37,7 @@ def test_thirty_kills_and_then_all_at_once(
     _check_counts(findings, 30, leaders=10)
 
 
-def test_the_sdk_survives_kills_and_its_receipts_are_what_the_ledger_holds(
+def test_sdk_receipts_match_the_ledger_after_node_kills(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     findings = run_campaign(

@@ -16,7 +16,7 @@ from tallystick_ledger.signing.keys import SigningKey
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
-def test_two_of_three_nodes_change_over_and_the_third_may_come_back(tmp_path: Path) -> None:
+def test_two_of_three_nodes_upgrade_and_the_third_can_rejoin(tmp_path: Path) -> None:
     with nodes_in(tmp_path) as nodes:
         layout = nodes.layout
         keys = (layout.operator_key, SigningKey(b"\x02" * 32))

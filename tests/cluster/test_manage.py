@@ -77,13 +77,13 @@ def test_a_cluster_is_made_once_and_read_back(cluster: ClusterLayout) -> None:
         create_cluster(cluster.directory, node_count=1, now_ns=time.time_ns())
 
 
-def test_secrets_are_for_their_owner_only(cluster: ClusterLayout) -> None:
+def test_secret_files_are_owner_only(cluster: ClusterLayout) -> None:
     secrets = [*cluster.directory.rglob("*.key"), *cluster.directory.rglob("*.seed")]
     assert len(secrets) >= 3
     assert all(path.stat().st_mode & 0o077 == 0 for path in secrets)
 
 
-def test_the_operators_key_may_be_one_that_key_new_made(cluster: ClusterLayout) -> None:
+def test_cluster_accepts_an_operator_key_from_key_new(cluster: ClusterLayout) -> None:
     path, key = cluster.directory / "keys" / "operator.key", cluster.operator_key
     path.unlink()
     write_key_file(path, new_key_file(key.seed))
@@ -101,7 +101,7 @@ def test_the_operators_key_may_be_one_that_key_new_made(cluster: ClusterLayout) 
         ([(7, "a"), (9, "b"), (9, "c")], False, "DIFFER"),
     ],
 )
-def test_digests_agree_only_where_all_were_compared(
+def test_digests_agree_only_if_all_nodes_were_compared(
     places: list[tuple[int, str]], agree: bool | None, said: str
 ) -> None:
     nodes = [
@@ -118,7 +118,7 @@ def test_a_directory_without_cluster_is_refused(tmp_path: Path) -> None:
         ClusterLayout.open(tmp_path)
 
 
-def test_a_command_means_the_usual_directory(tmp_path: Path) -> None:
+def test_cluster_directory_defaults_to_tallystick_cluster(tmp_path: Path) -> None:
     assert cluster_directory(None) == Path("tallystick-cluster")
     assert cluster_directory(tmp_path) == tmp_path
 
@@ -130,7 +130,9 @@ def test_clusters_that_have_not_started_share_no_port(monkeypatch: pytest.Monkey
     assert len(set(addresses)) == 270
 
 
-def test_free_addresses_differ_and_are_no_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_free_ports_are_distinct_and_outside_the_ephemeral_range(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(layout_module, "FIRST_PORT", 20_000)
     monkeypatch.setattr(layout_module, "_first_outgoing_port", lambda: 21_000)
     addresses = free_addresses(27)
@@ -138,7 +140,7 @@ def test_free_addresses_differ_and_are_no_clients(monkeypatch: pytest.MonkeyPatc
     assert all(20_000 <= int(address.split(":")[1]) < 21_000 for address in addresses)
 
 
-def test_taken_ports_are_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_allocation_skips_ports_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         port = taken.getsockname()[1]
@@ -169,7 +171,7 @@ def test_a_node_that_was_never_started_is_not_found(cluster: ClusterLayout) -> N
     ],
     ids=["who got the id later", "nobody", "from an earlier boot", "without a time", "damaged"],
 )
-def test_a_process_that_is_not_the_node_is_not_taken_for_it(
+def test_unrelated_process_is_not_mistaken_for_the_node(
     cluster: ClusterLayout, content: str
 ) -> None:
     (cluster.node_directory(1) / PID_FILE).write_text(content)
@@ -177,7 +179,9 @@ def test_a_process_that_is_not_the_node_is_not_taken_for_it(
 
 
 @pytest.mark.parametrize("has_start", [True, False], ids=["as now", "as 0.1.0 wrote it"])
-def test_a_clock_that_was_set_does_not_hide_a_node(cluster: ClusterLayout, has_start: bool) -> None:
+def test_node_process_is_found_after_a_system_clock_change(
+    cluster: ClusterLayout, has_start: bool
+) -> None:
     pid = os.getpid()
     started = psutil.Process(pid).create_time()
     noted: dict[str, object] = {"pid": pid, "started": started}
@@ -195,7 +199,7 @@ def test_an_unknown_node_cannot_be_started(cluster: ClusterLayout) -> None:
         start_node(cluster, 2)
 
 
-def test_a_node_starts_on_a_full_disk_once_it_has_made_room(
+def test_node_starts_on_a_full_disk_after_freeing_space(
     cluster: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = tmp_path / "node"
@@ -222,7 +226,7 @@ def test_a_node_starts_on_a_full_disk_once_it_has_made_room(
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-def test_a_node_runs_is_killed_comes_back_and_stops(cluster: ClusterLayout) -> None:
+def test_node_can_be_started_killed_restarted_and_stopped(cluster: ClusterLayout) -> None:
     start_node(cluster, 1)
     assert wait_ready(cluster) == 1
     with pytest.raises(NodeStateError, match="is already running"):
@@ -250,7 +254,7 @@ def test_a_node_runs_is_killed_comes_back_and_stops(cluster: ClusterLayout) -> N
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-def test_a_node_that_ends_at_once_is_explained_by_its_log(cluster: ClusterLayout) -> None:
+def test_startup_failure_error_quotes_the_node_log(cluster: ClusterLayout) -> None:
     (cluster.node_directory(1) / INCARNATION_FILE).unlink()
     process = start_node(cluster, 1)
     process.wait()
@@ -260,7 +264,7 @@ def test_a_node_that_ends_at_once_is_explained_by_its_log(cluster: ClusterLayout
         wait_answer(cluster, 1)
 
 
-def test_the_reason_of_an_end_comes_alone_and_else_whole_lines(cluster: ClusterLayout) -> None:
+def test_log_tail_returns_the_exit_reason_or_whole_lines(cluster: ClusterLayout) -> None:
     log = cluster.node_directory(1) / LOG_FILE
     lines = [f'{{"event": "{number} {"x" * 90}"}}' for number in range(50)]
     log.write_text("\n".join(lines))
@@ -271,7 +275,7 @@ def test_the_reason_of_an_end_comes_alone_and_else_whole_lines(cluster: ClusterL
         wait_ready(cluster)
 
 
-def test_a_cluster_leaves_ports_that_others_have_taken(cluster: ClusterLayout) -> None:
+def test_cluster_reassigns_ports_that_are_in_use(cluster: ClusterLayout) -> None:
     write_profile(cluster.directory / FILE_NAME, endpoints=cluster.endpoints, key="k")
     (node,) = cluster.nodes
     host, _, port = node.peer.rpartition(":")
@@ -290,7 +294,7 @@ def test_a_cluster_leaves_ports_that_others_have_taken(cluster: ClusterLayout) -
     assert moved[node.client] in (cluster.directory / FILE_NAME).read_text()
 
 
-def test_expired_certificates_are_why_there_is_no_leader(tmp_path: Path) -> None:
+def test_no_leader_error_reports_expired_certificates(tmp_path: Path) -> None:
     then_ns = time.time_ns() - 826 * 86_400 * 10**9
     expired = create_cluster(tmp_path / "expired", node_count=1, now_ns=then_ns)
     with pytest.raises(NotReadyError, match=r"`tallystick node renew`: .*node-1/identity/node.pem"):

@@ -50,7 +50,7 @@ def run(command: list[str], directory: Path) -> dict[str, Any]:
     return found
 
 
-def test_the_commands_of_the_page_settle_a_priced_request(
+def test_guide_commands_settle_a_priced_request(
     directory: Path, repository_root: Path, past: ExitStack
 ) -> None:
     page = (repository_root / "docs/guides/marketplace.md").read_text(encoding="utf-8")

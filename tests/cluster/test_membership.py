@@ -47,7 +47,7 @@ def test_a_node_joins_and_another_leaves_under_load(nodes: Nodes) -> None:
     assert "operators have removed node 1" in log_tail(nodes.layout, 1)
 
 
-def test_a_node_that_was_away_follows_one_that_joined_meanwhile(nodes: Nodes) -> None:
+def test_returning_node_follows_a_leader_that_joined_in_its_absence(nodes: Nodes) -> None:
     """The node does not know its new leader, and can only learn of it from the others."""
     setup_traffic(nodes.layout)
     nodes.kill(3)
@@ -61,7 +61,7 @@ def test_a_node_that_was_away_follows_one_that_joined_meanwhile(nodes: Nodes) ->
     assert "Node 2 has left: 3 nodes vote" in _run("remove", nodes, "--node", "2")
 
 
-def test_a_node_that_was_invited_and_not_started_is_taken_up_again(
+def test_interrupted_membership_change_completes_on_rerun(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Wherever the command is interrupted, running it again completes the change."""
@@ -75,7 +75,7 @@ def test_a_node_that_was_invited_and_not_started_is_taken_up_again(
         assert "Node 1 has left: 3 nodes vote" in _run("remove", nodes, "--node", "1")
 
 
-def test_nodes_are_killed_while_others_join_and_leave(
+def test_no_payment_is_lost_to_kills_during_membership_changes(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """`python -m tests.campaign --changes --kills 20` kills twenty times."""
@@ -91,7 +91,7 @@ def _fail(*_: object) -> None:
     raise ClusterError("the machine went down")
 
 
-def test_a_node_that_was_away_while_all_others_were_replaced(nodes: Nodes) -> None:
+def test_node_rejoins_with_meet_after_all_peers_were_replaced(nodes: Nodes) -> None:
     """The node finds no peers, reports what to do, and rejoins once that is done."""
     setup_traffic(nodes.layout)
     nodes.kill(3)
@@ -109,7 +109,7 @@ def test_a_node_that_was_away_while_all_others_were_replaced(nodes: Nodes) -> No
     settle(layout)
 
 
-def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
+def test_cancelled_join_removes_the_learner(nodes: Nodes) -> None:
     """The join is cancelled during catch-up, by Ctrl-C or by a proposal, and leaves no trace."""
     # copying the log takes half a minute
     with Client.from_profile(nodes.layout.directory) as client:

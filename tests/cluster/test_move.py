@@ -34,13 +34,15 @@ def new_host(name: str = "127.0.0.1") -> str:
     ("listen", "expected"),
     [("0.0.0.0:7401", "0.0.0.0:7402"), ("old:7401", "new:7402"), ("0.0.0.0:9000", "0.0.0.0:9000")],
 )
-def test_the_listen_address_follows_unless_its_port_is_mapped(listen: str, expected: str) -> None:
+def test_move_updates_the_listen_address_unless_its_port_is_mapped(
+    listen: str, expected: str
+) -> None:
     assert _listen_address(listen, "old:7401", "new:7402") == expected
 
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-def test_an_operator_elsewhere_approves_a_move(changeable: Nodes, tmp_path: Path) -> None:
+def test_remote_operator_approves_a_move(changeable: Nodes, tmp_path: Path) -> None:
     nodes, home, host = changeable, changeable.layout.directory, new_host("localhost")
     directory, aside = nodes.directory(2), tmp_path / CLUSTER_FILE
     settings = directory / "node.toml"

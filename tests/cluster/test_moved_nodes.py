@@ -53,7 +53,7 @@ def is_connected(nodes: Nodes, raft_id: int, to: int) -> bool:
     )
 
 
-def test_an_outdated_entry_does_no_harm_and_a_new_one_is_a_fallback(changeable: Nodes) -> None:
+def test_configured_peer_address_is_a_fallback_for_the_recorded_one(changeable: Nodes) -> None:
     nodes = grown(changeable)
     old, (client, peer) = nodes.layout.nodes[-1], free_addresses(2)
     try:

@@ -70,7 +70,7 @@ async def test_payments_continue_through_three_leader_changes(stopped: Nodes, se
 
 
 @pytest.mark.parametrize("is_old_node", [False, True])
-async def test_the_port_for_direct_connections_leads_to_a_follower(
+async def test_client_handles_a_direct_connection_that_reaches_a_follower(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch, is_old_node: bool
 ) -> None:
     layout, leader = nodes.layout, nodes.leader()

@@ -82,7 +82,7 @@ def _take(
         witness.record(envelope, Acknowledgement(sequence, timestamp_ns, results), sent_after)
 
 
-async def test_a_frozen_leader_wakes_up_and_answers_nothing_stale(nodes: Nodes) -> None:
+async def test_paused_leader_serves_no_stale_reads_after_resuming(nodes: Nodes) -> None:
     traffic = await asyncio.to_thread(setup_traffic, nodes.layout)
     witness, generator = AcknowledgementLog(), random.Random(3)
     payer, payee = traffic.parties[:2]

@@ -92,7 +92,7 @@ def _assert_refused(
     assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-def test_two_nodes_of_one_authority_shake_hands(ca: pki.CertificateAuthority) -> None:
+def test_nodes_of_the_same_ca_complete_a_tls_handshake(ca: pki.CertificateAuthority) -> None:
     server = pki.issue_node_certificate(ca, 1, now_ns=NOW_NS)
     client = pki.issue_node_certificate(ca, 2, now_ns=NOW_NS)
     with _server(server) as port:
@@ -101,7 +101,7 @@ def test_two_nodes_of_one_authority_shake_hands(ca: pki.CertificateAuthority) ->
         assert _call(port, client, ca.certificate_pem, host="localhost") == seen
 
 
-def test_a_dialling_node_can_insist_on_one_peer(ca: pki.CertificateAuthority) -> None:
+def test_client_can_require_a_specific_peer_name(ca: pki.CertificateAuthority) -> None:
     server = pki.issue_node_certificate(ca, 1, now_ns=NOW_NS)
     client = pki.issue_node_certificate(ca, 2, now_ns=NOW_NS)
     with _server(server) as port:
@@ -139,7 +139,7 @@ def test_certificate_outside_its_validity_is_refused(
         _assert_refused(port, client, ca.certificate_pem)
 
 
-def test_a_node_cannot_sign_for_another(ca: pki.CertificateAuthority) -> None:
+def test_node_certificate_cannot_issue_other_certificates(ca: pki.CertificateAuthority) -> None:
     server = pki.issue_node_certificate(ca, 1, now_ns=NOW_NS)
     rogue = pki.issue_node_certificate(ca, 2, now_ns=NOW_NS)
     forged = pki.issue_node_certificate(
@@ -206,7 +206,7 @@ def test_identity_of_garbage_is_refused() -> None:
         pki.transport_identity(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
 
 
-def test_files_are_private_and_come_back_whole(
+def test_credential_files_are_owner_only_and_round_trip(
     ca: pki.CertificateAuthority, tmp_path: Path
 ) -> None:
     node = pki.issue_node_certificate(ca, 1, now_ns=NOW_NS)
@@ -249,7 +249,7 @@ def test_a_renewed_certificate_has_the_same_key_and_names(ca: pki.CertificateAut
         assert _call(port, credentials, ca.certificate_pem, expect_name=pki.node_name(1))
 
 
-def test_only_what_this_authority_signed_is_renewed(ca: pki.CertificateAuthority) -> None:
+def test_ca_renews_only_node_certificates_that_it_issued(ca: pki.CertificateAuthority) -> None:
     stranger = pki.issue_node_certificate(pki.make_ca(now_ns=NOW_NS), 1, now_ns=NOW_NS)
     with pytest.raises(ValueError, match="a different certificate authority"):
         pki.renew_node_certificate(ca, stranger.certificate_pem, now_ns=NOW_NS)

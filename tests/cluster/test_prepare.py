@@ -186,7 +186,7 @@ def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.thorough
-def test_an_interrupted_installation_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_installation_can_be_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     run(f"prepare ledger {THREE}")
     with monkeypatch.context() as patch:
         patch.setattr(bundles, "mark_copy", Mock(side_effect=OSError(errno.ENOSPC, "No space")))

@@ -50,7 +50,7 @@ def _find_again(nodes: Nodes, raft_id: int) -> None:
     newer.rename(directory)
 
 
-def test_a_disk_is_lost_under_load(nodes: Nodes) -> None:
+def test_node_recovers_from_disk_loss_under_load(nodes: Nodes) -> None:
     """One command brings the node back while payments go on."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     leader = nodes.leader()
@@ -80,7 +80,7 @@ def test_a_disk_is_lost_under_load(nodes: Nodes) -> None:
     assert nodes.faults(witness) == []
 
 
-def test_operators_sign_a_file_where_nodes_have_their_own_machines(nodes: Nodes) -> None:
+def test_remote_node_recovery_uses_an_operator_signed_file(nodes: Nodes) -> None:
     """A second disk is then lost before the first node is back, which makes a majority."""
     (nodes.layout.directory / CLUSTER_FILE).unlink()
     first, second = 2, 3
@@ -106,7 +106,7 @@ def test_operators_sign_a_file_where_nodes_have_their_own_machines(nodes: Nodes)
         assert "tallystick restore" in str(refused.exception)
 
 
-def test_disks_are_lost_after_nodes_have_come_and_gone(changeable: Nodes) -> None:
+def test_nodes_recover_from_disk_loss_after_membership_changes(changeable: Nodes) -> None:
     """Covers a node that joined later, and an original node whose log starts with other members."""
     directory = changeable.layout.directory
     for command in (("add",), ("remove", "--node", "1")):

@@ -28,7 +28,7 @@ def identity_of(directory: Path) -> NodeIdentity:
     return NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
 
 
-def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) -> None:
+def test_leader_rotates_keys_while_another_node_is_down(changeable: Nodes) -> None:
     nodes = changeable
     leader = nodes.leader()
     away, other = (each for each in nodes.raft_ids if each != leader)
@@ -49,7 +49,7 @@ def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) 
         asyncio.run(request_over_tls(stolen, peers, other, b""))
 
 
-def test_a_node_finds_out_at_its_start_that_its_old_keys_have_ended(changeable: Nodes) -> None:
+def test_node_rekeyed_while_down_switches_keys_at_startup(changeable: Nodes) -> None:
     nodes = changeable
     leader = nodes.leader()
     lost = next(each for each in nodes.raft_ids if each != leader)
@@ -64,7 +64,7 @@ def test_a_node_finds_out_at_its_start_that_its_old_keys_have_ended(changeable: 
     assert identity_of(nodes.directory(lost)).member != former
 
 
-def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> None:
+def test_peer_using_old_keys_is_disconnected(changeable: Nodes) -> None:
     """A node without its new keys behaves like one run from a stolen directory."""
     nodes = changeable
     leader = nodes.leader()
@@ -89,7 +89,7 @@ def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> 
     nodes.settled()
 
 
-def test_a_newcomer_finds_nodes_that_all_have_new_keys(changeable: Nodes) -> None:
+def test_new_node_joins_after_all_nodes_rotated_keys(changeable: Nodes) -> None:
     """Its log starts with the genesis keys, which no node has any more."""
     nodes = changeable
     for raft_id in nodes.raft_ids:

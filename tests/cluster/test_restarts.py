@@ -53,7 +53,7 @@ def _replayed(nodes: Nodes, raft_id: int) -> tuple[int, int]:
     return loaded["index"], loaded["replays"]
 
 
-def test_after_a_stop_in_good_order_nothing_is_replayed(nodes: Nodes) -> None:
+def test_restart_after_clean_shutdown_replays_almost_nothing(nodes: Nodes) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     digest = nodes.settled()
@@ -70,7 +70,7 @@ def test_after_a_stop_in_good_order_nothing_is_replayed(nodes: Nodes) -> None:
     assert nodes.faults(witness) == []
 
 
-def test_killed_before_any_checkpoint_the_whole_log_is_replayed(nodes: Nodes) -> None:
+def test_kill_before_the_first_snapshot_replays_the_whole_log(nodes: Nodes) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     digest = nodes.settled()
@@ -86,7 +86,7 @@ def test_killed_before_any_checkpoint_the_whole_log_is_replayed(nodes: Nodes) ->
     assert nodes.faults(witness) == []
 
 
-def test_damaged_checkpoints_are_passed_over(nodes: Nodes) -> None:
+def test_corrupt_snapshots_are_skipped(nodes: Nodes) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness, seed=1)
     nodes.settled()
@@ -168,7 +168,7 @@ def _repair(nodes: Nodes, raft_id: int, index: int, witness: AcknowledgementLog)
     assert nodes.faults(witness) == []
 
 
-def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nodes) -> None:
+def test_corrupt_acknowledged_entry_blocks_startup_until_repaired(nodes: Nodes) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.settled()
@@ -232,7 +232,7 @@ def test_a_damaged_write_ahead_log_is_refused(nodes: Nodes) -> None:
     _goes_on_without(nodes, 3, traffic, witness)
 
 
-def test_an_emptied_directory_does_not_start_and_is_no_old_friend(nodes: Nodes) -> None:
+def test_node_with_a_wiped_directory_cannot_rejoin(nodes: Nodes) -> None:
     """The directory is emptied in stages and finally recreated. The node never rejoins."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
@@ -264,7 +264,7 @@ def _is_refused(nodes: Nodes, raft_id: int, why: str) -> None:
     assert "Traceback" not in nodes.log(raft_id)
 
 
-def test_a_node_made_anew_is_no_majority_with_one_other(nodes: Nodes) -> None:
+def test_recreated_node_does_not_count_towards_quorum(nodes: Nodes) -> None:
     """With one node down, the wiped node must not count towards an election or a commit."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)

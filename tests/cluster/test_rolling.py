@@ -44,7 +44,7 @@ async def _answers(nodes: Nodes, raft_id: int, codes: list[Code]) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-async def test_a_rolling_restart_hands_over_before_calls_end_and_stops_at_a_lost_node(
+async def test_rolling_restart_transfers_leadership_and_aborts_if_a_node_is_down(
     nodes: Nodes,
 ) -> None:
     leader = await asyncio.to_thread(nodes.leader)
@@ -112,7 +112,7 @@ class Machine:
         ]
 
 
-def test_each_node_waits_for_the_one_before_it_and_the_leader_for_all(
+def test_nodes_restart_one_at_a_time_with_the_leader_last(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     layout = create_cluster(tmp_path / "cluster", node_count=3, now_ns=time.time_ns())

@@ -46,7 +46,7 @@ def test_only_current_and_next_keys_are_certified() -> None:
         keys.certify(pki.make_ca(now_ns=time.time_ns()), current, None)
 
 
-def test_the_old_certificate_does_not_choose_the_names() -> None:
+def test_renewal_does_not_trust_host_names_in_the_old_certificate() -> None:
     greedy, impostor = issued(1, "node-3", "three.example"), issued(3, "node-1")
     keys = ledger(greedy, impostor, issued(2))
     with pytest.raises(ValueError, match="--host"):

@@ -88,7 +88,7 @@ def test_a_backup_is_reported_by_auditors_only_and_survives_restarts(
     assert "free disk" not in blind
 
 
-def test_a_node_that_responds_but_does_not_take_part_is_not_counted(nodes: Nodes) -> None:
+def test_responsive_node_outside_consensus_is_not_counted_as_active(nodes: Nodes) -> None:
     until(lambda: _get(nodes, 2, "/ready") == (200, "ready\n"), "readiness")
     assert _serves(nodes, 2, READINESS_SERVICE)
     nodes.kill(2, 3)

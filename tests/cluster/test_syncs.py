@@ -29,7 +29,7 @@ def _counts(nodes: Nodes) -> tuple[int, dict[int, int]]:
     return commit, {raft_id: status.log_syncs for raft_id, status in statuses.items()}
 
 
-def test_each_acknowledgement_of_a_lone_client_costs_a_sync_on_a_majority(nodes: Nodes) -> None:
+def test_each_sequential_request_is_synced_on_a_majority(nodes: Nodes) -> None:
     traffic, generator = setup_traffic(nodes.layout), random.Random(5)
     leader = nodes.leader()
     committed, before = _counts(nodes)
@@ -43,7 +43,7 @@ def test_each_acknowledgement_of_a_lone_client_costs_a_sync_on_a_majority(nodes:
     assert sum(syncs.values()) >= MAJORITY * LONE_REQUESTS
 
 
-def test_each_group_under_load_costs_a_sync_on_a_majority(nodes: Nodes) -> None:
+def test_each_group_commit_is_synced_on_a_majority(nodes: Nodes) -> None:
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     committed, before = _counts(nodes)
     asyncio.run(nodes.acknowledge(traffic, witness, 3_000, workers=48))

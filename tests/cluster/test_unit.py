@@ -20,7 +20,7 @@ def text(tmp_path: Path) -> str:
     return done.stdout
 
 
-def test_a_node_that_must_not_run_is_not_started_again(text: str) -> None:
+def test_systemd_does_not_restart_a_node_after_a_permanent_failure(text: str) -> None:
     parser = ConfigParser(interpolation=None)
     parser.optionxform = str  # type: ignore[assignment,method-assign]
     parser.read_string(text)

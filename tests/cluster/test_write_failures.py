@@ -28,13 +28,13 @@ def _stop_growth(nodes: Nodes, raft_id: int) -> None:
 NO_ROOM = Break(_stop_growth, ["persist: write: ", "File too large"])
 
 
-def test_a_follower_that_cannot_write_ends_and_acknowledges_nothing(nodes: Nodes) -> None:
+def test_follower_exits_without_acknowledging_on_write_failure(nodes: Nodes) -> None:
     follower_fails(nodes, NO_ROOM)
 
 
-def test_a_leader_that_cannot_write_ends_and_acknowledges_nothing(nodes: Nodes) -> None:
+def test_leader_exits_without_acknowledging_on_write_failure(nodes: Nodes) -> None:
     leader_fails(nodes, NO_ROOM)
 
 
-def test_when_nobody_can_write_nobody_is_told_anything(nodes: Nodes) -> None:
+def test_nothing_is_acknowledged_when_writes_fail_on_all_nodes(nodes: Nodes) -> None:
     all_fail(nodes, NO_ROOM)

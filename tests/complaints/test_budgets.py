@@ -8,7 +8,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.state_rows import HoldStatus
 
 
-def test_c01_concurrent_calls_all_pass_the_check(book: Book) -> None:
+def test_c01_concurrent_calls_cannot_overspend_a_budget(book: Book) -> None:
     # Naive: each call checks the recorded spend, and records its own only after it is served.
     budget, booked = 1_000, 0
     passed = [cost for cost in [100] * 50 if booked + cost <= budget]
@@ -24,7 +24,7 @@ def test_c01_concurrent_calls_all_pass_the_check(book: Book) -> None:
     assert book.available(book.alice) == 0
 
 
-def test_c02_leaked_holds_are_phantom_spend(book: Book) -> None:
+def test_c02_leaked_holds_expire_and_free_their_funds(book: Book) -> None:
     # Naive: a counter goes up before the call and down after it, unless the process dies between.
     limit, counter = 1_000, 0
     for _ in range(10):
@@ -42,7 +42,7 @@ def test_c02_leaked_holds_are_phantom_spend(book: Book) -> None:
     assert {book.hold(hold).status for hold in holds} == {HoldStatus.EXPIRED}
 
 
-def test_c03_cached_counters_drift_and_are_reseeded_several_times() -> None:
+def test_c03_balances_do_not_drift_across_restarts_and_replicas() -> None:
     # Naive: after the cache is lost, each of four replicas adds the database's value to it.
     truth, cache = 55, 0
     for _ in range(4):
@@ -83,7 +83,7 @@ class Tape(KernelEngine):
         return super().apply(block)
 
 
-def test_c04_a_failed_reconciliation_loses_or_doubles_spend(book: Book) -> None:
+def test_c04_retried_capture_neither_loses_nor_doubles_spend(book: Book) -> None:
     # Naive: release the estimate, then record the actual cost. It may fail in between, or retry
     # both.
     def reconcile(fails_between: bool, tries: int) -> int:

@@ -9,7 +9,7 @@ from tests.client.fake_node import Manner
 from tallystick import OutcomeUnknown, Presence, errors
 
 
-async def test_c19_the_gate_fails_open_when_the_store_is_down(market: Market) -> None:
+async def test_c19_reserve_fails_closed_when_the_ledger_is_down(market: Market) -> None:
     served = []
 
     # Naive: an exception in the check is logged, and the call goes on.
@@ -35,7 +35,7 @@ async def test_c19_the_gate_fails_open_when_the_store_is_down(market: Market) ->
     assert served == ["naive"]
 
 
-async def test_c19_what_is_pinned_already_can_be_used_up(market: Market) -> None:
+async def test_c19_existing_hold_stays_usable_during_an_outage(market: Market) -> None:
     """The explicit policy: existing holds can still be used, up to the reserved amount."""
     pinned = await market.client.reserve(
         market.payer_account, market.payee_account, 100, payee=market.payee
@@ -50,7 +50,7 @@ async def test_c19_what_is_pinned_already_can_be_used_up(market: Market) -> None
     assert await market.client.balance(market.payee_account, signer=market.payee) == 100
 
 
-async def test_c20_an_unknown_outcome_is_taken_for_a_failure(market: Market) -> None:
+async def test_c20_unknown_outcome_is_resolved_without_paying_twice(market: Market) -> None:
     # Naive: the payment succeeds, the response is lost, and the timeout triggers a second payment.
     paid = []
 

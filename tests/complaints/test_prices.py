@@ -24,7 +24,7 @@ CARD = Card(
 )
 
 
-def test_c05_cached_tokens_are_counted_twice_or_not_at_all() -> None:
+def test_c05_cached_tokens_are_counted_exactly_once() -> None:
     # The same request as two APIs report it: 1,000 input tokens, 900 of them cached.
     openai = {"prompt_tokens": 1_000, "completion_tokens": 10, "total_tokens": 1_010}
     openai_body = {
@@ -59,7 +59,7 @@ def priced_hold(book: Book, card: bytes, model: bytes) -> bytes:
     return raw.priced(flat, raw.terms(card, model))
 
 
-def test_c06_a_missing_price_bills_nothing(book: Book) -> None:
+def test_c06_missing_price_is_rejected_instead_of_billed_as_zero(book: Book) -> None:
     # Naive: prices.get(meter, 0).
     prices = {"input": 3_000, "output": 15_000}
     usage = {"input": 10, "reasoning": 1_000_000}
@@ -81,7 +81,7 @@ def test_c06_a_missing_price_bills_nothing(book: Book) -> None:
     assert book.codes(book.alice.key, priced_hold(book, card, names.other)) != [Code.OK]
 
 
-def test_c16_money_is_a_float(book: Book) -> None:
+def test_c16_amounts_are_exact_integers_and_floats_are_rejected(book: Book) -> None:
     # Naive: ten tenths do not add up to one, and large sums lose their last digit.
     huge = 9_007_199_254_740_993  # 2**53 + 1
     assert sum([0.1] * 10) != 1.0
@@ -100,7 +100,7 @@ def test_c16_money_is_a_float(book: Book) -> None:
     assert charge.amount_nano == (len(Meter) + 1) // 2
 
 
-def test_c17_prices_are_wrong_or_stale_and_models_redirected(book: Book) -> None:
+def test_c17_hold_is_billed_at_the_agreed_card_and_model(book: Book) -> None:
     # Naive: one price table, read at billing time. The agreed price is not stored.
     prices = {"m": 1}
     agreed = 10 * prices["m"]

@@ -11,7 +11,7 @@ from tallystick.statements.sqlite_projection import Projection
 from tallystick_ledger.codes import Code
 
 
-def test_c10_one_request_is_counted_twice(book: Book) -> None:
+def test_c10_duplicate_request_is_charged_once(book: Book) -> None:
     # Naive: a callback for each attempt, and three attempts for one request.
     spent = Counter[str]()
     for _attempt in range(3):
@@ -31,7 +31,7 @@ def test_c10_one_request_is_counted_twice(book: Book) -> None:
     assert book.available(book.bob) == 1_030
 
 
-def test_c11_a_top_up_is_posted_twice(book: Book) -> None:
+def test_c11_duplicate_top_up_is_posted_once(book: Book) -> None:
     # Naive: a form that is submitted twice.
     wallet = 0
     for _post in range(2):
@@ -56,7 +56,7 @@ def test_c11_a_top_up_is_posted_twice(book: Book) -> None:
     assert book.available(book.alice) == 1_210
 
 
-def test_c12_a_batch_is_half_done_and_nobody_knows_which_half(book: Book) -> None:
+def test_c12_batch_is_atomic_or_reports_each_result(book: Book) -> None:
     amounts = (400, 700, 500)
 
     # Naive: a loop that stops at the first error.
@@ -85,7 +85,7 @@ def test_c12_a_batch_is_half_done_and_nobody_knows_which_half(book: Book) -> Non
     assert book.available(book.alice) == 100
 
 
-def test_c13_a_prepaid_balance_is_minutes_late(book: Book) -> None:
+def test_c13_prepaid_balance_updates_immediately(book: Book) -> None:
     # Naive: events are rated every five minutes, so the wallet shows a stale balance.
     wallet, unrated, passed = 1_000, 0, 0
     for _call in range(50):
@@ -105,7 +105,7 @@ def test_c13_a_prepaid_balance_is_minutes_late(book: Book) -> None:
         assert book.row(book.bob.account).available == 1_000 + cumulative
 
 
-def test_c14_one_hot_account_stalls_everybody(book: Book) -> None:
+def test_c14_hot_account_needs_no_retries(book: Book) -> None:
     payers = 40
 
     # Naive: optimistic locking. Each writer checks the row's version, and the losers retry.
@@ -136,7 +136,7 @@ def _settle(book: Book, payer: Person, payee: Person, count: int) -> None:
         book.now_ns += SECOND_NS
 
 
-def test_c15_the_log_grows_and_reports_read_all_of_it() -> None:
+def test_c15_reports_read_the_log_incrementally() -> None:
     # Naive: the state is the log, and every daily report sums all of it again.
     log: list[int] = []
     read = []
@@ -179,7 +179,7 @@ def test_c15_the_log_grows_and_reports_read_all_of_it() -> None:
         assert statement.closing.debits_posted == row.debits_posted
 
 
-def test_c18_backdated_usage_and_resets_corrupt_balances(book: Book) -> None:
+def test_c18_backdated_usage_does_not_change_closed_periods(book: Book) -> None:
     # Naive: a month's balance sums its events, so a late event changes a closed month.
     events = [(1, 100), (2, 50)]  # month, amount
 

@@ -17,7 +17,7 @@ async def _answer() -> AsyncIterator[int]:
         yield cost
 
 
-async def test_c07_the_usage_of_a_stream_is_missing(market: Market) -> None:
+async def test_c07_stream_without_final_usage_is_still_billed(market: Market) -> None:
     # Naive: bill the usage in the last chunk, which never arrived.
     told = [chunk for chunk in [{"cost": cost} async for cost in _answer()] if "usage" in chunk]
     assert sum(chunk["usage"] for chunk in told) == 0
@@ -39,7 +39,7 @@ async def test_c07_the_usage_of_a_stream_is_missing(market: Market) -> None:
     assert await market.client.balance(market.payee_account, signer=market.payee) == sum(CHUNKS)
 
 
-async def test_c08_a_client_that_disconnects_is_not_billed(market: Market) -> None:
+async def test_c08_disconnected_client_is_still_billed(market: Market) -> None:
     billed = []
 
     # Naive: bill when the response is complete. A cancelled task never gets there.

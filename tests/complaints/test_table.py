@@ -25,7 +25,7 @@ def _tests() -> dict[int, set[str]]:
     return found
 
 
-def test_each_complaint_has_its_test_or_says_that_it_has_none() -> None:
+def test_readme_complaint_table_matches_the_tests() -> None:
     rows = ROW.findall((HERE / "README.md").read_text(encoding="utf-8"))
     assert [int(number) for number, *_ in rows] == list(range(1, 21))
     tests = _tests()

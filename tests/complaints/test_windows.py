@@ -16,7 +16,7 @@ HOUR_NS = 3_600 * SECOND_NS
 SINCE, UNTIL = datetime(2026, 1, 1, tzinfo=UTC), datetime(2028, 1, 1, tzinfo=UTC)
 
 
-def test_c09_budget_windows_reset_in_the_wrong_zone(book: Book) -> None:
+def test_c09_budget_window_resets_in_the_configured_time_zone(book: Book) -> None:
     # Naive: for a team in Shanghai, the day ends at midnight UTC, which is 8 a.m. local time.
     naive_ns = _instant(datetime(2026, 11, 3, tzinfo=UTC))
     assert datetime.fromtimestamp(naive_ns // SECOND_NS, ZoneInfo("Asia/Shanghai")).hour == 8

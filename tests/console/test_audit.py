@@ -115,7 +115,7 @@ def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):
         assert say("trail reads --reader auditor --json -k operator").json["reads"] == logged
 
 
-def test_totals_resume_with_few_reads_and_differ_if_they_were_changed(say, tmp_path):
+def test_totals_resume_incrementally_and_detect_tampering(say, tmp_path):
     path = tmp_path / "totals"
     with session(None, "auditor") as opened:
         follower = Follower(opened, path, UTC)

@@ -18,7 +18,7 @@ from tallystick_ledger.ids import NO_ID
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", [7, 20, 21, 22])
-def test_totals_of_a_random_ledger_across_a_restart(seed, tmp_path):
+def test_totals_match_a_random_ledger_across_a_restart(seed, tmp_path):
     made, path = random_ledger(seed, BLOCKS), tmp_path / "totals"
     half = len(made.records) // 2
     for records in made.records[:half], made.records[half:]:
@@ -50,7 +50,7 @@ def test_totals_of_a_random_ledger_across_a_restart(seed, tmp_path):
             assert (amounts["budget"], amounts.get("paid", 0)) == (terms.amount, report.kept)
 
 
-def test_totals_start_again_if_the_file_is_damaged_or_for_another_ledger_or_zone(tmp_path):
+def test_totals_reset_if_the_file_is_corrupt_or_for_another_ledger_or_zone(tmp_path):
     path, totals = tmp_path / "totals", Totals.load(tmp_path / "missing", b"a", UTC)
     totals.next_sequence = 5
     totals.save(path)

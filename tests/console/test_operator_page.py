@@ -29,7 +29,7 @@ def wait_for(browser, *wanted):
     return text
 
 
-def test_the_page_shows_what_is_down_and_what_was_not_charged(tmp_path):
+def test_operator_page_shows_outages_and_uncharged_calls(tmp_path):
     with ledger(tmp_path, 3) as layout:
         upstream = f"http://{free_addresses(1)[0]}/v1"  # where nothing listens
         sell(tmp_path, upstream)

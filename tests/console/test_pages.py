@@ -121,7 +121,7 @@ def test_each_login_lists_and_exports_only_its_own_calls(people):
         assert name in STAFF or listed == expected
 
 
-def test_a_filter_never_widens_what_a_login_sees(shop, people):
+def test_filter_never_widens_a_logins_access(shop, people):
     bob, child = shop.keys.get("bob"), people.visitors["child"]
     assert not rows_of(child.get("/calls.csv", key=shop.keys.get("ann").tag))
     mine = rows_of(child.get("/calls.csv", customer=bob.account))
@@ -145,7 +145,7 @@ def test_a_provider_learns_neither_names_nor_figures_of_others(shop, people):
     )
 
 
-def test_revenue_is_what_the_providers_were_paid_without_the_commission_twice(shop, people):
+def test_revenue_equals_provider_earnings_and_counts_commission_once(shop, people):
     seller, earned = people.visitors["seller"], shop.run(shop.hub.earned())
     page = seller.page("/revenue")
     assert steps(tile(page, "Revenue in")) == sum(earned.values())
@@ -160,7 +160,7 @@ def test_revenue_is_what_the_providers_were_paid_without_the_commission_twice(sh
     assert {each["counterparty_name"] for each in invoice} == {"ann", "bob", "mandated-owner"}
 
 
-def test_every_route_with_every_role(shop, people):
+def test_every_route_enforces_role_permissions(shop, people):
     assert {f"{x.method} {x.path}" for x in (*login_pages.PAGES, *ALL_PAGES)} == {*ALLOWED}
     shop.keys.make_child(shop.keys.get("ann"), "spare")
     spare = shop.keys.children(shop.keys.get("ann"))[-1]
@@ -202,7 +202,7 @@ def test_a_form_from_another_site_or_for_another_host_is_refused(shop, people):
     assert ann.get(f"{shop.origin}/v1/balance", headers={"cookie": cookie}).status_code == 401
 
 
-def test_a_link_works_once_and_is_no_session(shop):
+def test_login_url_is_single_use_and_not_a_session_cookie(shop):
     link, visitor = shop.link("seller"), shop.visit()
     name = next(iter(shop.staff("seller").http.cookies))
     as_cookie = {"cookie": f"{name}={link.partition('#')[2]}"}
@@ -244,7 +244,7 @@ def test_a_refund_form_is_void_after_a_refund_by_other_means(shop):
 
 
 @pytest.mark.parametrize("ending", ["revoke", "rotate", "expire", "logout"])
-def test_a_login_ends_with_its_key(shop, ending):
+def test_session_ends_when_its_api_key_becomes_invalid(shop, ending):
     parent = shop.visit(shop.customer(ending))
     secret = re.search("sk-tally-[0-9a-f]+", parent.post("/keys", label="ci").text)[0]
     child, cookies = shop.visit(secret), dict(parent.http.cookies)
@@ -370,7 +370,7 @@ def test_a_grant_is_shown_with_its_share(shop):
     assert share in text(visitor.page(f"/calls/{number}"))
 
 
-def test_names_stay_text_in_pages_and_files(shop):
+def test_names_are_escaped_in_pages_and_exports(shop):
     lab, key = shop.hub.labs["lab-a"], shop.customer("named")
     evil = shop.run(shop.hub.join("evil", (1, 1), {"sold_as": HOSTILE}, commission="2.5"))
     routes = {
@@ -429,7 +429,7 @@ def test_bad_queries_and_forms_get_no_server_error(people, value):
             assert visitor.get(path, **dict.fromkeys(names.split()[5:], value[:99])).is_success
 
 
-def test_customers_that_are_running_low_are_listed(shop):
+def test_customers_with_low_balances_are_listed(shop):
     cost = shop.hub.labs["lab-a"].cost()
     key, owner = shop.customer("low"), shop.owners["low"]
     shop.call(key, provider="lab-a")
@@ -465,7 +465,7 @@ def test_codes_can_be_managed_after_the_floats_key_was_revoked(shop):
     assert "Your new codes" in page
 
 
-def test_a_call_that_a_restore_has_lost_gives_no_access_to_its_number(shop, people):
+def test_call_lost_in_a_restore_grants_no_access_to_its_reused_sequence(shop, people):
     """The projection has the mandated key's call under the number of bob's."""
     number, lost = people.calls["bob"], people.calls["mandated"]
     with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection, projection:
@@ -527,7 +527,7 @@ def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
     assert invoice.invoice(console, visit).status_code == 202  # a new export
 
 
-def test_a_login_has_few_exports_at_a_time(monkeypatch):
+def test_concurrent_exports_per_login_are_limited(monkeypatch):
     monkeypatch.setattr(
         calls, "_filtered", lambda *_, **__: (Period(date.min, date.min, UTC), None, None)
     )

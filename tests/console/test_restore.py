@@ -89,14 +89,14 @@ def reused(shop, tmp_path_factory):
     return number, keys, forms
 
 
-def test_a_call_does_not_show_the_refund_of_the_lost_call_with_its_number(shop, reused):
+def test_reused_sequence_does_not_show_the_lost_calls_refund(shop, reused):
     number, keys, _ = reused
     page = shop.visit(keys["bob"]).page(f"/calls/{number}")
     assert "0.000000007" not in re.sub("<[^>]*>", "", page)
     assert shop.visit(keys["ann"]).get(f"/calls/{number}").status_code == 404
 
 
-def test_the_seller_sees_the_new_call(shop, reused):
+def test_seller_sees_the_new_call_at_a_reused_sequence(shop, reused):
     assert "lab-b" in shop.staff("seller").page(f"/calls/{reused[0]}")
 
 
@@ -142,7 +142,7 @@ def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused, is_
 
 
 @pytest.mark.usefixtures("reused")
-def test_sums_still_differ_after_their_provider_has_left(shop):
+def test_totals_mismatch_persists_after_the_provider_is_removed(shop):
     lab, seller = shop.hub.labs["lab-a"], shop.staff("seller")
     with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection, projection:
         projection.execute("DELETE FROM total WHERE account = ?", (lab.file.account_id,))

@@ -32,7 +32,7 @@ def test_amounts_are_exact_with_their_last_digits_smaller(steps, exponent, large
     ("chosen", "accepted", "language"),
     [("", "zh-TW,en;q=0.5", "zh-CN"), ("en", "zh", "en"), ("x", "de, ZH", "zh-CN"), ("", "", "en")],
 )
-def test_the_language_is_the_choice_or_the_browsers(chosen, accepted, language):
+def test_language_is_the_users_choice_or_the_browser_default(chosen, accepted, language):
     assert text.choose_language(chosen, accepted) == language
 
 
@@ -51,7 +51,7 @@ def messages() -> set[str]:
     return {each[2] if isinstance(each[2], str) else each[2][0] for each in found}
 
 
-def test_the_translation_has_exactly_the_messages_in_use_with_their_placeholders():
+def test_translation_matches_the_messages_and_placeholders_in_use():
     with (text.PACKAGE / "locale" / "zh_CN.po").open("rb") as file:
         catalog = {each.id: each.string for each in read_po(file) if each.id}
     assert messages() ^ catalog.keys() == set()

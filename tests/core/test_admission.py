@@ -29,7 +29,7 @@ def admit(*messages: bytes, now_ns: int = world.NOW_NS, of: Kernel | None = None
     return (of or kernel()).admit(list(messages), now_ns)
 
 
-def test_a_message_that_is_all_good_comes_back_as_the_same_object() -> None:
+def test_fully_valid_message_is_returned_without_copying() -> None:
     message = world.tick("a") + world.tick("b", 3)
     other = world.registration("c", world.STRANGER)
     admission = admit(message, other)
@@ -45,7 +45,7 @@ def test_a_message_that_is_all_good_comes_back_as_the_same_object() -> None:
     assert admission.detail(0, 0) == ""
 
 
-def test_what_takes_long_beyond_its_bytes_is_said() -> None:
+def test_admission_reports_extra_work_per_message() -> None:
     close = WindowClose(ids.UnitId(bytes(16)), 1).encode(b"n" * 16)
     answer = DisputeAnswer(ids.SequenceNumber(1), ids.Amount(0)).encode(b"n" * 16)
     until = ids.TimestampNs(world.NOW_NS + 60 * world.SECOND_NS)
@@ -55,7 +55,7 @@ def test_what_takes_long_beyond_its_bytes_is_said() -> None:
     assert [admission.ok_extra_work(m) for m in range(2)] == [0, 1 + 16 + 1]
 
 
-def test_bad_envelopes_are_cut_out_of_their_message() -> None:
+def test_invalid_envelopes_are_removed_from_message() -> None:
     good = [world.tick(label) for label in "abc"]
     spoilt = bytearray(good[1])
     spoilt[210] ^= 1
@@ -68,7 +68,7 @@ def test_bad_envelopes_are_cut_out_of_their_message() -> None:
     assert "signature" in admission.detail(0, 1)
 
 
-def test_one_bad_among_many_is_found_wherever_it_stands() -> None:
+def test_one_invalid_envelope_is_detected_at_any_position() -> None:
     envelopes = [world.tick(f"{n}") for n in range(40)]
     for bad in (0, 1, 20, 38, 39):
         spoilt = [bytearray(data) for data in envelopes]
@@ -78,7 +78,7 @@ def test_one_bad_among_many_is_found_wherever_it_stands() -> None:
         assert [at for at, code in enumerate(codes(admission, 0)) if code != OK] == [bad]
 
 
-def test_keys_to_register_need_a_proof() -> None:
+def test_key_registration_requires_proof_of_possession() -> None:
     admission = admit(
         world.registration("a", world.STRANGER, spoil=50),
         world.registration("b", world.STRANGER),
@@ -90,7 +90,7 @@ def test_keys_to_register_need_a_proof() -> None:
     assert admission.min_valid_until_ns(0) == 0
 
 
-def test_what_was_ordered_is_a_duplicate_or_a_conflict_at_any_time() -> None:
+def test_reused_envelope_id_is_duplicate_or_conflict_at_any_time() -> None:
     state = kernel()
     first, second = world.tick("a", 2), world.tick("b")
     state.apply(world.build(first, second))
@@ -125,7 +125,7 @@ def test_signers_become_known_when_their_registration_is_applied() -> None:
         ),
     ],
 )
-def test_cheap_refusals(message: bytes, code: Code) -> None:
+def test_prechecks_reject_without_verifying_signatures(message: bytes, code: Code) -> None:
     admission = admit(message)
     assert codes(admission, 0) == [code]
     assert admission.detail(0, 0) != ""
@@ -133,7 +133,7 @@ def test_cheap_refusals(message: bytes, code: Code) -> None:
     assert admission.body(0) == b""
 
 
-def test_a_lost_boundary_keeps_what_stands_before_it() -> None:
+def test_framing_error_keeps_preceding_envelopes() -> None:
     first = world.tick("a")
     admission = admit(first + b"junk" + world.tick("b"))
     admission.verify(world.SEED)
@@ -142,7 +142,7 @@ def test_a_lost_boundary_keeps_what_stands_before_it() -> None:
     assert admission.body(0) == first
 
 
-def test_the_header_alone_does_not_get_the_results_of_its_records() -> None:
+def test_resent_header_with_wrong_records_is_rejected_as_bad_root() -> None:
     """Every receipt contains the header."""
     state = kernel()
     envelope = world.tick("a", 2)
@@ -172,7 +172,7 @@ def by_operator(label: str, record: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("ends", ["revoked", "over"])
-def test_keys_that_may_not_sign_any_more_write_nothing(ends: str) -> None:
+def test_inactive_key_is_rejected_at_admission(ends: str) -> None:
     state, key = kernel(), world.STRANGER
     until_ns = world.NOW_NS + 5 * world.SECOND_NS if ends == "over" else 0
     state.apply(world.build(by_operator("add", key_record(KeyOperation.ADD, key, until_ns))))
@@ -192,7 +192,7 @@ def test_keys_that_may_not_sign_any_more_write_nothing(ends: str) -> None:
     assert admission.payers(0) == []
 
 
-def test_a_message_is_charged_to_those_who_signed_it() -> None:
+def test_message_bytes_are_charged_to_their_signers() -> None:
     state = kernel()
     late = world.tick("late", made_ns=world.NOW_NS - 10**9, valid_until_ns=world.NOW_NS - 1)
     mine, others = world.registration("a", world.STRANGER), world.tick("b", 9)
@@ -208,7 +208,7 @@ def test_a_message_is_charged_to_those_who_signed_it() -> None:
     assert dict(bytes_by_signer(world.build(mine, others))) == shares
 
 
-def test_a_principal_has_room_for_so_many_live_ids() -> None:
+def test_principal_over_live_id_limit_is_overloaded() -> None:
     state = kernel()
     ordered = [world.tick(f"old {n}") for n in range(world.CAP_LIVE_IDS - 2)]
     state.apply(world.build(*ordered))
@@ -216,7 +216,7 @@ def test_a_principal_has_room_for_so_many_live_ids() -> None:
     assert codes(admission, 0) == [OK, OK, Code.OVERLOADED, Code.OVERLOADED]
 
 
-def test_no_other_key_uses_up_the_ids_of_those_that_revoke_it() -> None:
+def test_live_id_capacity_is_reserved_for_keys_that_can_revoke() -> None:
     state, other = kernel(), world.STRANGER
     operator = ids.operator_principal(world.LEDGER_ID, 0)
     proof = prove_possession(other, world.LEDGER_ID, operator)
@@ -231,7 +231,7 @@ def test_no_other_key_uses_up_the_ids_of_those_that_revoke_it() -> None:
     assert (refused, codes(admission, 0)[-1]) == (kept + 1, OK)
 
 
-def test_what_verify_lets_through_can_be_ordered() -> None:
+def test_admitted_envelopes_apply_successfully() -> None:
     state = kernel()
     keys = [SigningKey(world.digest(f"key {n}")) for n in range(20)]
     message = b"".join(world.registration(f"{n}", key) for n, key in enumerate(keys))
@@ -242,7 +242,7 @@ def test_what_verify_lets_through_can_be_ordered() -> None:
     assert all(state.row(Table.KEY, key.public_key) is not None for key in keys)
 
 
-def test_indexes_and_seeds_are_checked() -> None:
+def test_invalid_index_or_seed_length_raises() -> None:
     admission = admit(world.tick("a"))
     for read in (admission.codes, admission.body, admission.ok_count, admission.original):
         with pytest.raises(IndexError):

@@ -44,7 +44,7 @@ def _records(data: bytes) -> list[bytes]:
     return [joined[at : at + RECORD_BYTES] for at in range(0, len(joined), RECORD_BYTES)]
 
 
-def test_conts_are_those_behind_their_heads() -> None:
+def test_cut_conts_returns_continuations_of_requested_records() -> None:
     seen = 0
     for data in _blocks():
         first, records = int.from_bytes(data[16:24], "little"), _records(data)
@@ -64,7 +64,7 @@ def test_conts_are_those_behind_their_heads() -> None:
     assert seen > 50
 
 
-def test_what_is_not_there_is_said() -> None:
+def test_cut_conts_rejects_missing_sequence_or_malformed_input() -> None:
     data = _blocks()[3]
     first, count = int.from_bytes(data[16:24], "little"), len(_records(data))
     for outside in (first - 1, first + count, 0, 2**64 - 1):

@@ -63,7 +63,7 @@ def test_a_new_kernel_has_the_state_of_the_genesis(kernel: Kernel) -> None:
     assert kernel.verify_invariants() == []
 
 
-def test_applied_is_laid_out_as_documented(kernel: Kernel) -> None:
+def test_apply_output_has_documented_layout(kernel: Kernel) -> None:
     block = mixed_block()
     applied = kernel.apply(block)
     entries = list(ENVELOPE_ENTRY.iter_unpack(applied.envelopes))
@@ -122,7 +122,7 @@ def test_consumed_ids_ascend_and_are_big_endian(kernel: Kernel) -> None:
     assert {(entry[:32], int.from_bytes(entry[32:], "big")) for entry in entries} == expected
 
 
-def test_a_block_of_plain_successes_is_plain(kernel: Kernel) -> None:
+def test_block_of_simple_successes_has_no_sparse_results(kernel: Kernel) -> None:
     applied = kernel.apply(world.build(world.tick("a", 3), world.tick("b")))
     assert applied.plain
     assert applied.results == bytes(64)
@@ -153,7 +153,7 @@ def test_rows_are_read_by_id(kernel: Kernel) -> None:
             kernel.rows(table, b"")
 
 
-def test_admission_knows_what_was_applied(kernel: Kernel) -> None:
+def test_admission_sees_applied_keys_and_envelope_ids(kernel: Kernel) -> None:
     ticks, member = world.tick("a"), world.tick("m", signer=MEMBER)
     messages = [ticks, member]
     before = kernel.admit(messages, world.NOW_NS)
@@ -169,7 +169,7 @@ def _code(code: Code) -> bytes:
     return code.to_bytes(2, "little")
 
 
-def test_a_checkpoint_restores_the_kernel(kernel: Kernel) -> None:
+def test_kernel_restores_from_snapshot(kernel: Kernel) -> None:
     kernel.apply(mixed_block())
     checkpoint = kernel.checkpoint(applied_index=41)
     info = checkpoint_info(checkpoint)
@@ -189,7 +189,7 @@ def test_a_checkpoint_restores_the_kernel(kernel: Kernel) -> None:
     assert restored.status().tree_root == kernel.status().tree_root
 
 
-def test_a_snapshot_stays_as_it_was(kernel: Kernel) -> None:
+def test_snapshot_is_unaffected_by_later_blocks(kernel: Kernel) -> None:
     kernel.apply(mixed_block())
     digest, checkpoint, status = kernel.state_digest(), kernel.checkpoint(7), kernel.status()
     hashed, written = kernel.snapshot(), kernel.snapshot()
@@ -207,7 +207,7 @@ def test_a_snapshot_stays_as_it_was(kernel: Kernel) -> None:
             snapshot.state_digest()
 
 
-def test_refusals_have_their_own_errors(kernel: Kernel) -> None:
+def test_invalid_kernel_inputs_raise_specific_errors(kernel: Kernel) -> None:
     with pytest.raises(GenesisError, match="length does not match"):
         Kernel(GENESIS[:-1])
     with pytest.raises(BlockError, match="sequence number 2"):
@@ -220,7 +220,7 @@ def test_refusals_have_their_own_errors(kernel: Kernel) -> None:
     assert kernel.status().next_sequence == 1
 
 
-def test_readers_and_admission_run_beside_the_one_who_applies(kernel: Kernel) -> None:
+def test_reads_and_admission_run_concurrently_with_apply(kernel: Kernel) -> None:
     blocks = world.CAP_LIVE_IDS - 5
     failures: list[BaseException] = []
 

@@ -195,7 +195,7 @@ class Chaos:
         ),
     ],
 )
-def test_any_schedule_is_safe_and_its_end_is_agreement(seed: int) -> None:
+def test_random_fault_schedules_are_safe_and_converge(seed: int) -> None:
     chaos = Chaos(seed)
     for _ in range(STEPS):
         chaos.step()
@@ -207,7 +207,7 @@ def test_any_schedule_is_safe_and_its_end_is_agreement(seed: int) -> None:
 
 
 @pytest.mark.thorough
-def test_schedules_reach_the_hard_cases() -> None:
+def test_fault_schedules_cover_elections_commits_and_disk_fetches() -> None:
     """Chaos that never loses a leader or overwrites a log would prove nothing."""
     terms, committed, fetched, replaced = 0, 0, 0, 0
     for seed in range(30):

@@ -5,7 +5,7 @@ from tallystick_core import RaftCore, RaftMessageType, RaftRole
 from tests.core.raft_sim import ELECTION_TICK, HEARTBEAT_TICK, Cluster, CoreOptions, Entry, Packet
 
 
-def test_entries_between_applied_and_commit_are_handed_out_again() -> None:
+def test_restart_redelivers_committed_unapplied_entries() -> None:
     cluster = Cluster()
     cluster.elect(1)
     for payload in (b"a", b"b", b"c"):
@@ -23,7 +23,7 @@ def test_entries_between_applied_and_commit_are_handed_out_again() -> None:
     assert cluster[2].committed == before[: disk.commit]
 
 
-def test_a_commit_index_behind_the_applied_state_is_raised() -> None:
+def test_restart_advances_commit_index_to_applied_index() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.propose(1, b"a")
@@ -137,7 +137,7 @@ def append_frame(leader: int, term: int, at: tuple[int, int], rows: list[Entry])
     return head + table + b"".join(row.payload for row in rows)
 
 
-def test_a_late_completion_of_an_overwritten_write_acknowledges_nothing() -> None:
+def test_late_completion_of_overwritten_write_is_not_acknowledged() -> None:
     """The A-B-A race: an entry is written, replaced and written again while disks are slow.
 
     Completing the first write must not count as completing the third. In between the disk holds B,
@@ -200,7 +200,7 @@ def test_a_new_leader_does_not_commit_old_entries_by_counting_them() -> None:
     assert cluster[2].status.commit == 3
 
 
-def test_a_node_without_an_answer_from_its_disk_leads_nobody() -> None:
+def test_node_with_stalled_disk_does_not_become_leader() -> None:
     cluster = Cluster()
     cluster.slow_disks = {1}
     cluster[1].core.campaign()
@@ -210,7 +210,7 @@ def test_a_node_without_an_answer_from_its_disk_leads_nobody() -> None:
     assert all(node.status.term == 0 for node in (cluster[2], cluster[3]))
 
 
-def test_a_core_refuses_a_contradictory_disk() -> None:
+def test_startup_rejects_inconsistent_persisted_state() -> None:
     def start(**changes: object) -> RaftCore:
         arguments: dict[str, object] = {
             "term": 2,
@@ -248,7 +248,7 @@ def test_a_core_refuses_a_contradictory_disk() -> None:
             start(**changes)
 
 
-def test_numbers_that_were_never_handed_out_are_refused() -> None:
+def test_invalid_persisted_number_or_applied_index_is_rejected() -> None:
     cluster = Cluster(options=CoreOptions())
     cluster.elect(1)
     core = cluster[1].core

@@ -27,7 +27,7 @@ def test_a_cluster_elects_one_leader_by_itself() -> None:
     assert [node.status.commit for node in cluster.running()] == [1, 1, 1]
 
 
-def test_the_same_seed_gives_the_same_leader_and_another_may_not() -> None:
+def test_elected_leader_is_deterministic_per_seed() -> None:
     def first_leader(seed: int) -> tuple[int, int]:
         cluster = Cluster(seed=seed)
         for tick in range(4 * ELECTION_TICK):
@@ -42,7 +42,7 @@ def test_the_same_seed_gives_the_same_leader_and_another_may_not() -> None:
     assert len(set(outcomes)) > 1
 
 
-def test_the_vote_request_waits_for_the_disk() -> None:
+def test_vote_request_is_sent_only_after_term_is_persisted() -> None:
     cluster = Cluster()
     cluster.slow_disks = {1}
     node = cluster[1]
@@ -170,7 +170,7 @@ def test_a_pre_candidate_that_falls_back_keeps_its_vote() -> None:
     assert (cluster[2].status.term, cluster[2].status.vote) == (1, 1)
 
 
-def test_a_node_back_from_a_partition_does_not_disturb() -> None:
+def test_node_rejoining_after_partition_does_not_disrupt_leader() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.cut(3)
@@ -247,7 +247,7 @@ def test_a_node_that_must_not_campaign_still_votes() -> None:
     assert cluster[2].role == RaftRole.LEADER
 
 
-def test_leadership_is_handed_over_and_proposals_wait() -> None:
+def test_leadership_transfer_pauses_proposals_until_complete() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.propose(1, b"before")
@@ -263,7 +263,7 @@ def test_leadership_is_handed_over_and_proposals_wait() -> None:
     assert cluster.payloads(1) == [b"before", b"after"]
 
 
-def test_a_transfer_to_a_dead_node_is_given_up() -> None:
+def test_leadership_transfer_to_dead_node_is_aborted() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.crash(3)
@@ -276,7 +276,9 @@ def test_a_transfer_to_a_dead_node_is_given_up() -> None:
 
 
 @pytest.mark.parametrize("way", [RaftCore.transfer_leader, RaftCore.nominate])
-def test_only_a_leader_chooses_and_only_another_voter(way: Callable[[RaftCore, int], None]) -> None:
+def test_leadership_transfer_requires_leader_and_another_voter(
+    way: Callable[[RaftCore, int], None],
+) -> None:
     cluster = Cluster()
     with pytest.raises(NotLeader):
         way(cluster[1].core, 2)
@@ -303,7 +305,7 @@ def test_the_election_timeout_can_be_set_within_its_range() -> None:
     assert core.status().role == RaftRole.PRE_CANDIDATE
 
 
-def test_a_second_leader_in_a_term_is_evidence() -> None:
+def test_frame_from_second_leader_in_same_term_is_rejected() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.tick(1, times=2, settle=False)

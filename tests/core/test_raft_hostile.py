@@ -66,7 +66,7 @@ def test_the_sender_is_bound_to_the_authenticated_peer() -> None:
 
 
 @pytest.mark.parametrize("number", [0, 1, 2, 7, 10, 11, 12, 13, 19, 255])
-def test_local_messages_do_not_come_from_the_network(number: int) -> None:
+def test_local_message_types_are_rejected_from_network(number: int) -> None:
     """A proposal from the network would be appended unverified; a snapshot replaces the log."""
     cluster = Cluster()
     cluster.elect(1)
@@ -77,7 +77,7 @@ def test_local_messages_do_not_come_from_the_network(number: int) -> None:
         RaftCore.peek(bytes(frame))
 
 
-def test_what_is_committed_cannot_be_rewritten() -> None:
+def test_append_conflicting_with_committed_entry_is_rejected() -> None:
     cluster = Cluster()
     cluster.elect(1)
     old = append(cluster, b"original")
@@ -107,7 +107,7 @@ def test_an_acknowledgement_outside_the_log_is_refused() -> None:
     assert refusal(cluster, 2, word(ack, INDEX, 1 << 61), member=1) == "ack"
 
 
-def test_terms_cannot_be_used_up() -> None:
+def test_zero_or_excessive_term_is_rejected() -> None:
     cluster = Cluster()
     cluster.elect(1)
     frame = heartbeat(cluster)
@@ -116,7 +116,7 @@ def test_terms_cannot_be_used_up() -> None:
     assert refusal(cluster, 1, word(frame, TERM, 0)) == "term"
 
 
-def test_a_hole_in_the_log_cannot_be_sent() -> None:
+def test_append_that_would_leave_log_gap_is_rejected() -> None:
     """Raft returns term 0 for indexes beyond its log, and would treat this as a match."""
     cluster = Cluster()
     cluster.elect(1)
@@ -134,7 +134,7 @@ def test_torn_oversized_and_trailing_frames_are_refused() -> None:
     assert refusal(cluster, 1, bytes(RAFT_MAX_FRAME_BYTES + 1)) == "oversized"
 
 
-def test_a_read_may_only_be_forwarded_in_the_own_name() -> None:
+def test_forwarded_read_with_other_nodes_context_is_rejected() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster[2].core.read_index(b"r")
@@ -143,7 +143,7 @@ def test_a_read_may_only_be_forwarded_in_the_own_name() -> None:
     assert refusal(cluster, 3, word(frame, FROM, 3), member=1) == "read_context"
 
 
-def test_an_answer_to_a_read_counts_from_the_leader_only() -> None:
+def test_read_index_response_is_accepted_only_from_leader() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster[2].core.read_index(b"r")
@@ -159,7 +159,7 @@ def test_an_answer_to_a_read_counts_from_the_leader_only() -> None:
     assert cluster[2].reads == [(1, b"r")]
 
 
-def test_leadership_is_not_handed_over_by_strangers() -> None:
+def test_leadership_transfer_from_non_leader_is_ignored() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster[1].core.transfer_leader(2)
@@ -173,7 +173,7 @@ def test_leadership_is_not_handed_over_by_strangers() -> None:
     assert cluster[2].role == RaftRole.CANDIDATE
 
 
-def test_no_bytes_stop_a_core() -> None:
+def test_random_and_corrupted_frames_never_crash_raft() -> None:
     """Random bytes, and honest frames with random damage, against a leader and a follower."""
     rng = random.Random(20)
     cluster = Cluster()

@@ -21,7 +21,7 @@ def change(cluster: Cluster, voters: set[int], learners: set[int] = frozenset())
     cluster.settle()
 
 
-def test_a_learner_that_votes_counts_for_commits() -> None:
+def test_promoted_learner_counts_toward_commit_quorum() -> None:
     cluster = ledger()
     change(cluster, {1, 2, 3, 4})
     assert cluster[1].status.voters == [1, 2, 3, 4]
@@ -47,7 +47,9 @@ def test_a_learner_that_votes_counts_for_commits() -> None:
     ],
     ids=["two learn", "demoted", "never learned", "two changes", "both", "nobody", "node 0"],
 )
-def test_one_node_changes_at_a_time_and_learns_first(voters: set[int], learners: set[int]) -> None:
+def test_membership_changes_one_node_at_a_time_learner_first(
+    voters: set[int], learners: set[int]
+) -> None:
     core = ledger()[1].core
     with pytest.raises(ValueError, match=r"node|member IDs"):
         core.apply_members(voters, learners)
@@ -55,13 +57,13 @@ def test_one_node_changes_at_a_time_and_learns_first(voters: set[int], learners:
     assert (status.voters, status.learners) == ([1, 2, 3], [4])
 
 
-def test_the_same_members_change_nothing() -> None:
+def test_applying_unchanged_membership_is_noop() -> None:
     cluster = ledger()
     cluster[1].core.apply_members({1, 2, 3}, {4})
     assert not cluster[1].core.has_ready()
 
 
-def test_a_leader_that_is_gone_finishes_its_last_write() -> None:
+def test_leader_removed_during_pending_write_becomes_follower() -> None:
     cluster = ledger()
     cluster.slow_disks.add(1)
     cluster[1].core.propose(b"in flight")
@@ -73,7 +75,7 @@ def test_a_leader_that_is_gone_finishes_its_last_write() -> None:
     assert cluster[1].role == RaftRole.FOLLOWER
 
 
-def test_whoever_is_removed_hears_that_it_is_committed() -> None:
+def test_removed_node_learns_that_its_removal_committed() -> None:
     cluster = ledger()
     _, index = cluster[1].core.propose(b"node 3 is removed")
     cluster.pump(1)
@@ -85,7 +87,7 @@ def test_whoever_is_removed_hears_that_it_is_committed() -> None:
     assert cluster[3].status.commit == index
 
 
-def test_a_node_votes_for_one_that_it_does_not_know() -> None:
+def test_node_votes_for_candidate_outside_its_known_membership() -> None:
     cluster = ledger()
     for member in (1, 2, 4):  # node 3 does not know of the change
         cluster[member].core.apply_members({1, 2, 3, 4}, set())
@@ -96,7 +98,7 @@ def test_a_node_votes_for_one_that_it_does_not_know() -> None:
     assert cluster.elect(4).status.term > 1
 
 
-def test_a_node_starts_without_knowing_itself() -> None:
+def test_node_absent_from_its_initial_membership_replicates_log() -> None:
     cluster = Cluster(4, options=CoreOptions(learners=(4,)))
     cluster[4]._options.learners = ()
     cluster.restart(4)

@@ -35,7 +35,7 @@ def test_a_read_is_answered_with_the_commit_index(member: int) -> None:
     assert cluster[3 - member].reads == []
 
 
-def test_the_same_context_may_be_used_again() -> None:
+def test_read_context_can_be_reused() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.cut(1)
@@ -48,13 +48,13 @@ def test_the_same_context_may_be_used_again() -> None:
     assert cluster[1].reads[0][0] <= cluster[1].reads[1][0] <= index
 
 
-def test_no_leader_no_read() -> None:
+def test_read_without_leader_raises_no_leader() -> None:
     cluster = Cluster()
     with pytest.raises(NoLeader):
         cluster[1].core.read_index(b"r")
 
 
-def test_a_context_has_a_limit() -> None:
+def test_oversized_read_context_is_rejected() -> None:
     cluster = Cluster()
     cluster.elect(1)
     ask(cluster, 2, b"c" * RAFT_MAX_READ_CONTEXT_BYTES)
@@ -63,7 +63,7 @@ def test_a_context_has_a_limit() -> None:
         cluster[2].core.read_index(b"c" * (RAFT_MAX_READ_CONTEXT_BYTES + 1))
 
 
-def test_a_new_leader_answers_only_after_its_own_first_commit() -> None:
+def test_new_leader_serves_reads_only_after_first_commit_in_term() -> None:
     cluster = Cluster()
     cluster.elect(1)
     _, index = cluster.propose(1, b"committed by the old leader")
@@ -81,7 +81,7 @@ def test_a_new_leader_answers_only_after_its_own_first_commit() -> None:
     assert cluster[2].reads == [(index + 1, b"now")]
 
 
-def test_a_deposed_leader_that_does_not_know_it_answers_no_read() -> None:
+def test_partitioned_deposed_leader_serves_no_stale_read() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.cut(1)
@@ -97,7 +97,7 @@ def test_a_deposed_leader_that_does_not_know_it_answers_no_read() -> None:
     assert all(index >= written for index, _ in cluster[1].reads)
 
 
-def test_a_read_forwarded_to_a_deposed_leader_is_never_answered_by_it() -> None:
+def test_read_forwarded_to_deposed_leader_gets_no_response() -> None:
     cluster = Cluster(5)
     cluster.elect(1)
     cluster.cut(1, 3, 4, 5)
@@ -110,7 +110,7 @@ def test_a_read_forwarded_to_a_deposed_leader_is_never_answered_by_it() -> None:
     assert cluster[2].reads == []
 
 
-def test_acknowledgements_from_before_a_change_of_leader_confirm_nothing() -> None:
+def test_heartbeat_acks_from_previous_term_do_not_confirm_read() -> None:
     """A read's heartbeats are acknowledged, but the responses arrive after a new election."""
     cluster = Cluster()
     cluster.elect(1)
@@ -131,7 +131,7 @@ def test_acknowledgements_from_before_a_change_of_leader_confirm_nothing() -> No
     assert cluster[1].reads == []
 
 
-def test_an_answer_to_the_read_of_an_earlier_run_is_not_taken_for_a_new_one() -> None:
+def test_read_response_from_before_restart_is_ignored() -> None:
     cluster = Cluster()
     cluster.elect(1)
     answers = is_kind(RaftMessageType.READ_INDEX_RESPONSE)

@@ -21,7 +21,7 @@ def payloads(count: int, size: int = 20) -> list[bytes]:
     return [bytes([i % 256]) * size for i in range(1, count + 1)]
 
 
-def test_an_entry_is_committed_everywhere_with_the_place_propose_told() -> None:
+def test_entry_commits_on_all_nodes_at_proposed_index_and_term() -> None:
     cluster = Cluster()
     cluster.elect(1)
     term, index = cluster.propose(1, b"payload")
@@ -57,7 +57,7 @@ def test_a_peeked_frame_shares_its_payloads_with_the_log() -> None:
     assert follower.disk.log[-1].payload is payload
 
 
-def test_a_rejected_frame_does_not_lend_its_payloads() -> None:
+def test_rejected_frame_does_not_replace_entry_payload() -> None:
     """A frame with the right index and term, but another payload, must not replace the entry's."""
     cluster = Cluster()
     cluster.elect(1)
@@ -73,7 +73,7 @@ def test_a_rejected_frame_does_not_lend_its_payloads() -> None:
     assert cluster[2].disk.log[-1].payload == b"honest"
 
 
-def test_followers_acknowledge_only_what_is_on_disk() -> None:
+def test_followers_acknowledge_only_persisted_entries() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.slow_disks = {2, 3}
@@ -85,7 +85,7 @@ def test_followers_acknowledge_only_what_is_on_disk() -> None:
     assert cluster.payloads(1) == [b"payload"]
 
 
-def test_the_leader_counts_itself_only_when_its_own_disk_is_done() -> None:
+def test_leader_counts_toward_quorum_only_after_persisting() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.slow_disks = {1}
@@ -99,7 +99,7 @@ def test_the_leader_counts_itself_only_when_its_own_disk_is_done() -> None:
 
 
 @pytest.mark.parametrize("size", [10, MIB])
-def test_a_follower_behind_memory_is_fed_from_disk(size: int) -> None:
+def test_follower_behind_entry_cache_catches_up_from_disk(size: int) -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.crash(3)
@@ -118,7 +118,7 @@ def test_a_follower_behind_memory_is_fed_from_disk(size: int) -> None:
     assert cluster[1].status.open_fetches == 0
 
 
-def test_one_read_serves_all_who_wait_and_is_not_asked_twice() -> None:
+def test_lagging_followers_share_one_disk_fetch() -> None:
     cluster = Cluster(5)
     cluster.elect(1)
     for member in (4, 5):
@@ -143,7 +143,7 @@ def test_one_read_serves_all_who_wait_and_is_not_asked_twice() -> None:
     assert len(cluster.fetches) == 1
 
 
-def test_one_piece_from_disk_fills_the_window() -> None:
+def test_one_disk_fetch_fills_in_flight_window() -> None:
     cluster = Cluster(options=CoreOptions(max_size_per_msg=1, max_inflight_msgs=8))
     cluster.elect(1)
     cluster.crash(3)
@@ -173,7 +173,7 @@ def answer_from_disk(cluster: Cluster) -> None:
     cluster.pump(1)
 
 
-def test_a_frame_that_does_not_fit_the_log_leaves_nothing_in_memory() -> None:
+def test_mismatched_append_does_not_leak_payloads() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.cut(1, 2)
@@ -189,7 +189,7 @@ def test_a_frame_that_does_not_fit_the_log_leaves_nothing_in_memory() -> None:
     assert sys.getrefcount(payload) == held
 
 
-def test_a_failed_read_is_asked_again() -> None:
+def test_failed_disk_fetch_is_retried() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.crash(3)
@@ -207,7 +207,7 @@ def test_a_failed_read_is_asked_again() -> None:
     assert cluster.payloads(3) == [b"one"]
 
 
-def test_damaged_history_is_not_sent() -> None:
+def test_fetched_entries_that_mismatch_log_are_rejected() -> None:
     cluster = Cluster()
     cluster.elect(1)
     core = cluster[1].core
@@ -232,7 +232,7 @@ def test_recent_entries_stay_in_memory_up_to_the_budget() -> None:
     assert status.cache_bytes <= 3 * 1024
 
 
-def test_what_is_in_flight_to_one_follower_is_bounded() -> None:
+def test_in_flight_appends_per_follower_are_bounded() -> None:
     cluster = Cluster(options=CoreOptions(max_inflight_msgs=4))
     cluster.elect(1)
     matched = cluster[1].status.peers[1].matched
@@ -257,7 +257,7 @@ def test_a_lost_append_is_sent_again() -> None:
     assert cluster.payloads(3) == [b"lost"]
 
 
-def test_bulk_and_control_frames_are_told_apart() -> None:
+def test_frames_are_classified_as_bulk_or_control() -> None:
     cluster = Cluster()
     cluster.elect(1)
     cluster.propose(1, b"payload", settle=False)
@@ -268,7 +268,7 @@ def test_bulk_and_control_frames_are_told_apart() -> None:
     assert not any(packet.bulk for packet in cluster.packets)
 
 
-def test_too_much_uncommitted_is_dropped_and_accepted_again_after_commit() -> None:
+def test_proposals_over_uncommitted_limit_are_dropped_until_commit() -> None:
     cluster = Cluster(options=CoreOptions(max_uncommitted_bytes=3 * MIB))
     cluster.elect(1)
     cluster.cut(1)
@@ -286,7 +286,7 @@ def test_too_much_uncommitted_is_dropped_and_accepted_again_after_commit() -> No
     assert cluster.payloads(2) == [b"z" * MIB] * 3 + [b"again"]
 
 
-def test_a_follower_forwards_nothing() -> None:
+def test_follower_rejects_proposal_without_forwarding() -> None:
     cluster = Cluster()
     with pytest.raises(NotLeader) as refusal:
         cluster[2].core.propose(b"payload")
@@ -299,7 +299,7 @@ def test_a_follower_forwards_nothing() -> None:
     assert cluster.packets == []
 
 
-def test_payloads_have_limits() -> None:
+def test_payload_size_limits_are_enforced() -> None:
     cluster = Cluster()
     cluster.elect(1)
     for wrong in (b"", b"x" * (RAFT_MAX_PAYLOAD_BYTES + 1)):

@@ -20,5 +20,5 @@ for _ in range(20):
 """
 
 
-def test_a_fork_in_the_middle_leaves_nobody_waiting() -> None:
+def test_fork_during_sealing_does_not_deadlock() -> None:
     subprocess.run([sys.executable, "-c", FORKING], check=True, timeout=60)

@@ -27,7 +27,7 @@ REFERENCE_LEAVES: Final = (
 )
 
 
-def test_the_reference_root_over_leaves_of_many_lengths() -> None:
+def test_root_matches_rfc_6962_reference_vector() -> None:
     leaves = [bytes.fromhex(leaf) for leaf in REFERENCE_LEAVES]
     root = merkle.tree_root(leaves).hex()
     assert root == "5dc9da79a70659a9ad559cb701ded9a2ab9d823aad2f4960cfe370eff4604328"
@@ -59,20 +59,20 @@ def test_root_and_paths_agree_with_python(
 
 
 @pytest.mark.parametrize("threads", [1, 2, 3])
-def test_a_full_envelope_has_one_root_whatever_the_threads(threads: int) -> None:
+def test_full_envelope_root_is_independent_of_thread_count(threads: int) -> None:
     records = bytes(range(256)) * (8_190 // 2)
     assert tree_root(records, 128, threads) == merkle.root_of_in_python(records, 128)
 
 
 @pytest.mark.parametrize(("data", "leaf_bytes"), [(b"abc", 2), (b"abc", 0), (b"", 0)])
-def test_an_odd_tail_is_refused(data: bytes, leaf_bytes: int) -> None:
+def test_partial_trailing_leaf_is_rejected(data: bytes, leaf_bytes: int) -> None:
     with pytest.raises(ValueError, match="whole number of leaves"):
         tree_root(data, leaf_bytes)
     with pytest.raises(ValueError, match="whole number of leaves"):
         tree_inclusion_paths(data, leaf_bytes, [0])
 
 
-def test_a_path_needs_a_leaf() -> None:
+def test_inclusion_path_for_missing_leaf_raises_index_error() -> None:
     with pytest.raises(IndexError):
         tree_inclusion_paths(bytes(32), 16, [0, 2])
 
@@ -87,6 +87,6 @@ def test_subtree_roots_agree_with_python(width: int) -> None:
 @pytest.mark.parametrize(
     ("size", "width"), [(32, 0), (32, 2), (96, 3), (33, 1), (32, 1 << 59), (32, 1 << 63)]
 )
-def test_no_whole_subtrees_are_refused(size: int, width: int) -> None:
+def test_subtree_roots_rejects_incomplete_subtrees(size: int, width: int) -> None:
     with pytest.raises(ValueError, match="complete subtrees"):
         tree_subtree_roots(bytes(size), width)

@@ -53,7 +53,7 @@ def python_code(data: bytes) -> Code:
 
 
 @pytest.mark.parametrize("threads", [0, 1, 2, 4])
-def test_a_good_block_says_what_follows_it(threads: int) -> None:
+def test_valid_block_returns_next_sequence_and_timestamp(threads: int) -> None:
     result = check(BLOCK, threads=threads)
     assert (result.code, result.detail) == (0, "")
     assert (result.envelope_count, result.record_count) == (3, 5)
@@ -71,7 +71,7 @@ def test_a_good_block_says_what_follows_it(threads: int) -> None:
         (lambda: check(b""), Code.MALFORMED, "shorter"),
     ],
 )
-def test_a_block_must_fit_its_place(
+def test_block_must_match_expected_log_position(
     spoil: Callable[[], BlockCheck], code: Code, detail: str
 ) -> None:
     result = spoil()
@@ -86,7 +86,7 @@ def test_a_block_must_fit_its_place(
     ids=["header", "signature", "record"],
 )
 @pytest.mark.parametrize("threads", [1, 2])
-def test_the_bad_envelope_is_named(offset: int, code: Code, threads: int) -> None:
+def test_error_detail_identifies_invalid_envelope(offset: int, code: Code, threads: int) -> None:
     start = 64 + len(GOOD[0])
     data = bytearray(BLOCK)
     data[start + offset] ^= 1
@@ -98,21 +98,21 @@ def test_the_bad_envelope_is_named(offset: int, code: Code, threads: int) -> Non
 @pytest.mark.parametrize(
     ("spoil", "code"), [(60, Code.BAD_POSSESSION), (39, Code.BAD_KEY), (104, Code.BAD_POSSESSION)]
 )
-def test_keys_to_register_are_checked(spoil: int, code: Code) -> None:
+def test_key_registration_check_matches_python(spoil: int, code: Code) -> None:
     data = world.build(GOOD[0], world.registration("d", world.STRANGER, spoil=spoil))
     result = check(data)
     assert result.code == code
     assert result.code == python_code(data)
 
 
-def test_ids_from_the_future_wait() -> None:
+def test_envelope_id_too_far_in_future_is_rejected() -> None:
     for ahead_ms, code in [(5_000, Code.OK), (5_001, Code.ID_IN_FUTURE)]:
         made_ns = world.NOW_NS + ahead_ms * 1_000_000
         assert check(world.build(world.tick("a", made_ns=made_ns))).code == code
 
 
 @given(st.integers(0, len(BLOCK) - 1), st.integers(1, 255))
-def test_every_changed_byte_is_noticed_as_python_does(at: int, mask: int) -> None:
+def test_any_changed_byte_is_rejected_with_same_code_as_python(at: int, mask: int) -> None:
     data = bytearray(BLOCK)
     data[at] ^= mask
     code = check(bytes(data)).code
@@ -122,7 +122,7 @@ def test_every_changed_byte_is_noticed_as_python_does(at: int, mask: int) -> Non
 
 
 @given(st.binary(max_size=600))
-def test_no_bytes_do_harm(data: bytes) -> None:
+def test_random_bytes_are_rejected(data: bytes) -> None:
     assert check(data).code == Code.MALFORMED
     assert check(BLOCK[:64] + data).code != 0
 
@@ -137,7 +137,7 @@ def test_header_fields_can_be_read_alone() -> None:
         block_header(BLOCK[:63])
 
 
-def test_a_built_block_is_what_python_builds() -> None:
+def test_native_block_builder_matches_python() -> None:
     data = build_block(
         [GOOD[0], GOOD[1] + GOOD[2]],
         timestamp_ns=world.NOW_NS,
@@ -156,6 +156,6 @@ def test_a_built_block_is_what_python_builds() -> None:
         )
 
 
-def test_arguments_of_wrong_length_are_the_callers_mistake() -> None:
+def test_wrong_length_argument_raises_value_error() -> None:
     with pytest.raises(ValueError, match="a ledger id must be 32 bytes"):
         check(BLOCK, ledger_id=b"")

@@ -103,7 +103,7 @@ def test_a_small_order_r_verifies_but_is_admitted_only_if_canonical(r: bytes) ->
 
 
 @pytest.mark.parametrize("r", NON_CANONICAL_SMALL, ids=bytes.hex)
-def test_r_is_hashed_as_it_was_sent(r: bytes) -> None:
+def test_signature_r_is_hashed_without_canonicalization(r: bytes) -> None:
     key = compress(KEY)
     for_canonical_r = sign(key, compress(decompress(r)), nonce=0)
     assert not verifies(key, r + for_canonical_r[32:])
@@ -151,7 +151,7 @@ def test_a_signature_of_another_length_is_rejected(length: int) -> None:
         verify_ed25519(key, MESSAGE, signature)
 
 
-def test_keys_of_another_length_are_told_apart() -> None:
+def test_wrong_length_public_key_is_rejected() -> None:
     with pytest.raises(ValueError, match="a public key must be 32 bytes"):
         verify_ed25519(bytes(31), b"", bytes(64))
     assert not key_is_acceptable(bytes(31))

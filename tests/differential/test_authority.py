@@ -24,14 +24,14 @@ def world_on(engine: str) -> World:
 
 @pytest.mark.parametrize("name", sorted(ENGINES))
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.name.replace(" ", "_"))
-def test_each_signer_gets_its_answer(row: Row, name: str) -> None:
+def test_each_signer_gets_result_code_from_permission_table(row: Row, name: str) -> None:
     world = world_on(name)
     assert {each: world.answer(row, *each) for each in SIGNERS} == {
         each: row.answer(*each) for each in SIGNERS
     }
 
 
-def test_every_kind_and_operation_has_a_row() -> None:
+def test_permission_table_covers_every_kind_and_operation() -> None:
     assert {row.kind for row in ROWS} == set(Kind) - {Kind.CONT}
     names = {row.name for row in ROWS}
     assert len(names) == len(ROWS)
@@ -40,7 +40,7 @@ def test_every_kind_and_operation_has_a_row() -> None:
             assert any(name.startswith(f"{kind} {operation.name}") for name in names)
 
 
-def test_every_scope_signs_for_everybody_who_can_have_it() -> None:
+def test_test_signers_cover_every_scope() -> None:
     assert {scope for _, scope in SIGNERS} == set(Scope)
     for row in ROWS:
         assert row.scopes, f"nobody may sign {row.name}"
@@ -51,7 +51,7 @@ def test_every_scope_signs_for_everybody_who_can_have_it() -> None:
 
 @pytest.mark.parametrize("name", sorted(ENGINES))
 @pytest.mark.parametrize("scope", ALL_SCOPES)
-def test_nobody_gives_keys_of_scopes_that_are_not_given(scope: int, name: str) -> None:
+def test_adding_key_with_disallowed_scope_is_rejected(scope: int, name: str) -> None:
     """NODE keys come only from the genesis, and undefined scope numbers are invalid."""
     world = world_on(name)
     book = world.book
@@ -65,5 +65,5 @@ def test_nobody_gives_keys_of_scopes_that_are_not_given(scope: int, name: str) -
             assert (codes == [Code.OK]) == (owner == gives)
 
 
-def test_the_page_is_that_of_the_table() -> None:
+def test_permissions_doc_matches_permission_table() -> None:
     assert PAGE.read_text(encoding="utf-8") == page()

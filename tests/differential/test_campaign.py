@@ -58,7 +58,7 @@ LATER = {
 
 
 @pytest.mark.thorough
-def test_200_random_blocks_agree() -> None:
+def test_engines_agree_on_200_random_blocks() -> None:
     tally = Tally()
     for seed in SHORT_LEDGERS:
         run_seed(seed, BLOCKS_PER_LEDGER, tally)
@@ -68,7 +68,7 @@ def test_200_random_blocks_agree() -> None:
     assert set(tally.causes) == set(Cause)
 
 
-def test_random_blocks_agree_under_the_newest_rules() -> None:
+def test_engines_agree_on_random_blocks_under_newest_rules() -> None:
     """Covers a ledger created with the newest rules and one upgraded to them."""
     tally = Tally()
     run_seed(SHORT_LEDGERS.stop, 40, tally, rules_version=NEWEST)
@@ -79,7 +79,7 @@ def test_random_blocks_agree_under_the_newest_rules() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.timeout(1800)
-def test_1_500_random_blocks_agree_under_the_newest_rules() -> None:
+def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
     tally = Tally()
     for seed in range(3_000, 3_010):
         run_seed(seed, BLOCKS_PER_LEDGER, tally, rules_version=NEWEST)
@@ -93,7 +93,9 @@ def test_1_500_random_blocks_agree_under_the_newest_rules() -> None:
 @pytest.mark.thorough
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("third", range(3))
-def test_10_000_random_blocks_agree(third: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_engines_agree_on_10000_random_blocks(
+    third: int, capsys: pytest.CaptureFixture[str]
+) -> None:
     tally, seeds = Tally(), FULL_LEDGERS[third::3]
     for seed in seeds:
         run_seed(seed, BLOCKS_PER_LEDGER, tally)

@@ -33,20 +33,20 @@ VERIFIES: Final = ("VOUCHER", *CROWDS[Kind.VOUCHER])
 RUNS: Final = 3
 
 
-def test_every_kind_says_what_it_meets() -> None:
+def test_every_record_kind_declares_its_worst_case() -> None:
     """A new record kind must declare in worst_cases.py whether its cost grows with the ledger."""
     assert ALIKE.isdisjoint(CROWDS)
     assert ALIKE | CROWDS.keys() == set(Kind)
 
 
-def test_a_member_that_others_follow_costs_one_look_at_its_pairs() -> None:
+def test_member_failure_cascade_cost_is_bounded() -> None:
     """Scanning all pairs for each failed member would cost as much as 10,000 TRANSFERs."""
     cost = Scale.of(2).of_crowd("FAIL", partial(worst_cases.fail, size=64))
     assert cost.undone is not None
     assert cost.undone < 1_000
 
 
-def test_a_cut_off_costs_the_same_however_many_disputes_wait() -> None:
+def test_window_close_cost_is_bounded_with_many_open_disputes() -> None:
     """Scanning every waiting dispute would cost as much as 10,000 TRANSFERs."""
     crowd = partial(worst_cases.window_close, size=8, disputes=5_120)
     cost = Scale.of(2).of_crowd("WINDOW_CLOSE", crowd)
@@ -55,7 +55,7 @@ def test_a_cut_off_costs_the_same_however_many_disputes_wait() -> None:
 
 
 @pytest.mark.thorough
-def test_disputes_for_which_nothing_is_left_cost_little() -> None:
+def test_cost_of_disputes_with_nothing_to_defer_is_bounded() -> None:
     """Removing the disputes one by one would cost as much as 10,000 TRANSFERs."""
     crowd = partial(worst_cases.reopened, disputes=5_120)
     cost = Scale.of(2).of_crowd("WINDOW_CLOSE", crowd)
@@ -87,6 +87,6 @@ def test_no_kind_costs_more_than_forty_transfers() -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("version", MOST_TIMES_OF_A_BLOCK)
 @pytest.mark.parametrize("kind", NETTING, ids=lambda kind: kind.name)
-def test_a_block_that_only_nets_is_bounded(kind: Kind, version: int) -> None:
+def test_cost_of_block_full_of_netting_is_bounded(kind: Kind, version: int) -> None:
     (meet,) = CROWDS[kind].values()
     assert Scale.of(version).of_block(meet) < MOST_TIMES_OF_A_BLOCK[version]

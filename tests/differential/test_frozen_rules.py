@@ -63,14 +63,16 @@ def _replays(name: str) -> bool:
     return digest(state).hex() == content["blocks"][-1]["state_digest"]
 
 
-def test_a_vector_notices_each_place_of_each_difference() -> None:
+def test_vectors_detect_reverting_any_v3_rule_change() -> None:
     places: set[Place] = set()
     assert agrees(lambda place: not places.add(place))
     assert {name for name, _, _ in places} == DIFFERENCES - {"references_change"}
     assert [left_out for left_out in sorted(places) if agrees(left_out.__ne__)] == []
 
 
-def test_a_vector_notices_references_change(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_vectors_detect_reverting_idempotency_window_change(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The specification detects this change by the record kind's `SINCE` version."""
     monkeypatch.setattr(ReferenceWindow, "SINCE", THIRD + 1)
     assert not agrees(lambda _: True)

@@ -1,7 +1,7 @@
 """The differential test catches mutated rules within 10,000 blocks.
 
 Each mutant introduces one plausible mistake into the specification and leaves the kernel unchanged.
-`test_the_unchanged_specification_survives` is the control.
+`test_unmutated_spec_completes_recorded_run` is the control.
 """
 
 from collections.abc import Callable
@@ -487,17 +487,17 @@ def recorded(seed: int, rules_version: int = RULES_FIRST) -> Recording:
     return Recording(seed, BLOCKS, rules_version)
 
 
-def test_each_name_is_that_of_a_mutant() -> None:
+def test_listed_mutant_names_all_exist() -> None:
     assert FIRST.keys() <= {mutant.__name__ for mutant in (*MUTANTS, *NEWEST_MUTANTS)}
 
 
 @pytest.mark.parametrize("seed", CONTROL)
-def test_the_unchanged_specification_survives(seed: int) -> None:
+def test_unmutated_spec_completes_recorded_run(seed: int) -> None:
     assert len(recorded(seed).steps) == BLOCKS
 
 
 @pytest.mark.parametrize("seed", TELLING)
-def test_the_unchanged_specification_says_what_was_recorded(seed: int) -> None:
+def test_unmutated_spec_matches_recording(seed: int) -> None:
     recorded(seed).compare()
 
 
@@ -511,7 +511,7 @@ def look_for(mutant: Mutant, patch: pytest.MonkeyPatch, rules_version: int = RUL
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.__name__)
-def test_a_wrong_specification_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutated_spec_is_detected(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(DisagreementError, match=r"replay: python -m tests\.differential"):
         look_for(mutant, monkeypatch)
 
@@ -521,14 +521,14 @@ def test_a_wrong_specification_is_caught(mutant: Mutant, monkeypatch: pytest.Mon
     NEWEST_MUTANTS,
     ids=lambda mutant: mutant.__name__,
 )
-def test_a_wrong_change_of_the_newest_rules_is_caught(
+def test_mutation_of_newest_rules_is_detected(
     mutant: Mutant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(DisagreementError, match=rf"--rules {NEWEST}"):
         look_for(mutant, monkeypatch, NEWEST)
 
 
-def test_a_disagreement_is_made_small(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disagreement_is_shrunk_to_small_log(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the blocks needed to show the bug remain of 100, with few records each."""
     payer_may_release(monkeypatch)
     text = shrink(SEED, BLOCKS)
@@ -537,7 +537,7 @@ def test_a_disagreement_is_made_small(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "genesis 54534731" in text
 
 
-def test_the_command_that_a_failure_prints(
+def test_campaign_failure_prints_replay_command(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sys.argv", ["campaign", "--seed", str(SEED), "--blocks", "20"])

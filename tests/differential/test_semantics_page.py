@@ -381,13 +381,13 @@ def _words(effect: Effect) -> str:
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_the_worked_examples(name: str, engine: MakeEngine) -> None:
+def test_documented_examples_give_documented_results(name: str, engine: MakeEngine) -> None:
     stage = Stage(Book(engine))
     for step in EXAMPLES[name]:
         stage.play(step)
 
 
-def test_there_are_examples() -> None:
+def test_all_documented_examples_are_parsed() -> None:
     assert len(EXAMPLES) == 21
     assert sum(len(step.lines) for steps in EXAMPLES.values() for step in steps) > 30
 
@@ -578,7 +578,7 @@ SECTIONS: Final = re.findall(r"^### ([A-Z_]+)$", PAGE, re.MULTILINE)
 
 
 @pytest.mark.parametrize("name", SECTIONS)
-def test_the_page_names_no_code_without_a_case(name: str) -> None:
+def test_every_documented_result_code_has_test_case(name: str) -> None:
     section = re.search(rf"^### {name}\n(.*?)(?=^###? )", PAGE, re.MULTILINE | re.DOTALL)
     assert section
     kinds = [kind for kind in KINDS if kind.name.split()[0] == name]

@@ -70,14 +70,14 @@ def load(name: str) -> Json:
     return content
 
 
-def test_the_files_are_what_the_generator_writes() -> None:
+def test_vector_files_match_generator_output() -> None:
     for name, text in execution_cases.render().items():
         written = (DIRECTORY / name).read_text(encoding="utf-8")
         assert written == text, f"{name} is old: python -m tests.vectors.execution_cases"
 
 
 @pytest.mark.parametrize(("name", "count", "tree_root", "state_digest"), RELEASED)
-def test_what_releases_decided_stays(
+def test_released_vector_roots_and_digests_are_unchanged(
     name: str, count: int, tree_root: str, state_digest: str
 ) -> None:
     """The root covers all results and effects. The tests below compare both engines to them."""
@@ -86,7 +86,7 @@ def test_what_releases_decided_stays(
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_both_engines_say_what_the_vectors_say(name: str, engine: MakeEngine) -> None:
+def test_both_engines_match_vectors(name: str, engine: MakeEngine) -> None:
     content = load(name)
     ledger = engine(bytes.fromhex(content["genesis"]))
     for block in content["blocks"]:
@@ -101,7 +101,7 @@ def test_both_engines_say_what_the_vectors_say(name: str, engine: MakeEngine) ->
 
 
 @pytest.mark.parametrize("name", ["execution.json", "execution_third.json"])
-def test_every_block_of_a_story_could_be_ordered(name: str) -> None:
+def test_every_vector_block_passes_validation(name: str) -> None:
     content = load(name)
     genesis = Genesis.decode(bytes.fromhex(content["genesis"]))
     next_sequence, min_timestamp_ns = SequenceNumber(1), TimestampNs(0)
@@ -136,7 +136,7 @@ def test_every_block_of_a_story_could_be_ordered(name: str) -> None:
         min_timestamp_ns = checked.header.min_next_timestamp_ns
 
 
-def test_the_story_has_every_code_and_does_every_kind() -> None:
+def test_vectors_cover_every_result_code_and_record_kind() -> None:
     content = load("execution.json")
     assert execution_story.uncovered(content) == set()
     done = set()

@@ -39,7 +39,9 @@ def test_charges_satisfy_the_focus_requirement_model(tmp_path: Path) -> None:
         ("ServiceCategory", "Networking"),
     ],
 )
-def test_the_checker_finds_what_is_wrong(tmp_path: Path, column: str, value: str | None) -> None:
+def test_checker_detects_requirement_violations(
+    tmp_path: Path, column: str, value: str | None
+) -> None:
     (row,) = focus_rows(tmp_path, POSTING)
     verdicts = check(finops_focus_export.COLUMNS, [{**row, column: value}], SUPPORTED)
     broken = {name for name, verdict in verdicts.items() if verdict is Verdict.BROKEN}

@@ -31,12 +31,12 @@ def _decoded(values: list[str] | None) -> list[bytes]:
     return [base64.b64decode(value) for value in values or []]
 
 
-def test_the_archive_is_whole() -> None:
+def test_vector_archive_has_all_cases() -> None:
     assert (len(archive_cases("inclusion")), len(archive_cases("consistency"))) == (98, 98)
 
 
 @pytest.mark.parametrize("case", archive_cases("inclusion"))
-def test_public_inclusion_vectors(case: dict[str, Any]) -> None:
+def test_inclusion_verification_matches_published_vectors(case: dict[str, Any]) -> None:
     value, root = _decoded([case["leafHash"], case["root"]])
 
     def check() -> None:
@@ -56,7 +56,7 @@ STRICTER_CASE: Final = "don't care 2"
 
 
 @pytest.mark.parametrize("case", archive_cases("consistency"))
-def test_public_consistency_vectors(case: dict[str, Any]) -> None:
+def test_consistency_verification_matches_published_vectors(case: dict[str, Any]) -> None:
     old_root, new_root = _decoded([case["root1"], case["root2"]])
 
     def check() -> None:
@@ -72,7 +72,7 @@ def test_public_consistency_vectors(case: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("case", archive_cases("inclusion"))
-def test_native_inclusion(case: dict[str, Any]) -> None:
+def test_native_inclusion_verification_matches_published_vectors(case: dict[str, Any]) -> None:
     leaf_hash, root = base64.b64decode(case["leafHash"]), base64.b64decode(case["root"])
     steps = [base64.b64decode(step) for step in case["proof"] or []]
     if any(len(step) != 32 for step in steps):

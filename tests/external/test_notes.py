@@ -12,7 +12,7 @@ CASES: Final = data.read_json("vectors/c2sp-notes/signed_notes.json")
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["id"])
-def test_published_notes(case: dict[str, Any]) -> None:
+def test_signed_notes_match_published_examples(case: dict[str, Any]) -> None:
     note = Note.parse(case["note"])
     assert note.encode() == case["note"]
     if case["vkey"] is None:

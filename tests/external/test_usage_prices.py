@@ -129,7 +129,7 @@ def _with_compaction(usage: Json, given: Fraction, made: Fraction) -> tuple[Frac
     return (plain + written * Fraction(5, 4)) * by_token, output * made / usage["output_tokens"]
 
 
-def test_real_bodies_cost_what_the_data_set_says(
+def test_real_response_prices_match_the_data_set(
     genai_filled: PriceCatalog, bodies: list[Json]
 ) -> None:
     outcomes = Counter(_outcome(genai_filled, *pair) for pair in _priced(bodies))
@@ -137,14 +137,14 @@ def test_real_bodies_cost_what_the_data_set_says(
     assert outcomes == EXPECTED
 
 
-def test_no_policy_is_needed_for_what_apis_document(
+def test_default_policy_prices_documented_usage_fields(
     genai: PriceCatalog, bodies: list[Json]
 ) -> None:
     outcomes = Counter(_outcome(genai, *pair) for pair in _priced(bodies))
     assert outcomes == BY_DEFAULT
 
 
-def test_each_body_is_read_or_refused_for_a_reason(bodies: list[Json]) -> None:
+def test_every_real_body_is_parsed_or_rejected_with_a_reason(bodies: list[Json]) -> None:
     outcomes: Counter[str] = Counter()
     for each in bodies:
         try:
@@ -156,7 +156,7 @@ def test_each_body_is_read_or_refused_for_a_reason(bodies: list[Json]) -> None:
     assert outcomes == READ
 
 
-def test_a_new_count_anywhere_in_a_real_usage_object_is_refused(bodies: list[Json]) -> None:
+def test_unknown_count_in_a_real_usage_object_is_rejected(bodies: list[Json]) -> None:
     assert plant_new_counts([each["body"] for each in random.Random(5).sample(bodies, 60)]) > 50
 
 

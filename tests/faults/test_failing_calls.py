@@ -39,15 +39,19 @@ BREAKS = pytest.mark.parametrize(
 
 
 @BREAKS
-def test_a_follower_ends_and_acknowledges_nothing(nodes: Nodes, breaking: Break) -> None:
+def test_follower_with_failing_disk_exits_without_acknowledging(
+    nodes: Nodes, breaking: Break
+) -> None:
     follower_fails(nodes, breaking)
 
 
 @BREAKS
-def test_a_leader_ends_and_acknowledges_nothing(nodes: Nodes, breaking: Break) -> None:
+def test_leader_with_failing_disk_exits_without_acknowledging(
+    nodes: Nodes, breaking: Break
+) -> None:
     leader_fails(nodes, breaking)
 
 
 @BREAKS
-def test_on_all_nodes_no_client_is_told_anything(nodes: Nodes, breaking: Break) -> None:
+def test_no_write_is_acknowledged_when_all_disks_fail(nodes: Nodes, breaking: Break) -> None:
     all_fail(nodes, breaking)

@@ -43,7 +43,7 @@ print("acknowledged", 4, flush=True)
 
 
 @pytest.mark.parametrize("fault", [SYNC_FAILS, WRITE_FAILS], ids=["sync", "write"])
-def test_a_store_on_a_failing_disk_ends_the_process(tmp_path: Path, fault: str) -> None:
+def test_store_on_failing_disk_exits_process(tmp_path: Path, fault: str) -> None:
     done = subprocess.run(
         ["fiu-run", "-x", sys.executable, "-c", STORE_CODE, str(tmp_path / "db"), fault],
         check=False,

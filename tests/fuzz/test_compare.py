@@ -21,12 +21,12 @@ def found() -> dict[int, list[compare.Blocks]]:
     return {place: [(blocks[place],), tuple(blocks[place:][:3])] for place in range(PLACES)}
 
 
-def test_both_agree_about_the_story(found: dict[int, list[compare.Blocks]]) -> None:
+def test_spec_and_kernel_agree_on_execution_vectors(found: dict[int, list[compare.Blocks]]) -> None:
     assert compare.disagreements(found) == []
 
 
 @pytest.mark.thorough
-def test_a_wrong_variant_of_a_rule_is_seen(
+def test_mutated_rule_is_reported_as_disagreement(
     found: dict[int, list[compare.Blocks]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def check_funds(account: AccountRow, amount: int) -> None:
@@ -36,7 +36,7 @@ def test_a_wrong_variant_of_a_rule_is_seen(
     assert "FUNDS_HELD" in "\n".join(compare.disagreements(found))
 
 
-def test_a_block_that_only_one_refuses_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_block_rejected_by_one_engine_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     story = json.loads(compare.STORY.read_text(encoding="utf-8"))
     late = bytes.fromhex(story["blocks"][1]["data"])  # out of order, so both reject it
     assert compare.disagreements({0: [(late,)]}) == []
@@ -44,7 +44,7 @@ def test_a_block_that_only_one_refuses_is_seen(monkeypatch: pytest.MonkeyPatch) 
     assert "only the specification refuses it" in compare.disagreements({0: [(late,)]})[0]
 
 
-def test_few_are_chosen_from_everywhere() -> None:
+def test_sampling_picks_inputs_from_every_group() -> None:
     found: dict[int, list[compare.Blocks]] = {
         place: [(bytes((place, number)),) for number in range(10)] for place in range(10)
     }

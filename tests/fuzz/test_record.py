@@ -16,12 +16,12 @@ def test_every_target_was_run() -> None:
     assert {run.target for run in record.read()} == TARGETS
 
 
-def test_the_page_says_what_each_target_is_fed() -> None:
+def test_docs_list_every_fuzz_target() -> None:
     what = PAGE.read_text(encoding="utf-8").split("## What is fuzzed")[1].split("\n## ")[0]
     assert set(re.findall(r"^\| `(\w+)` \|", what, re.MULTILINE)) == TARGETS
 
 
-def test_a_log_tells_when_the_last_edge_was_new() -> None:
+def test_last_coverage_gain_is_parsed_from_fuzzer_log() -> None:
     log = """INFO: seed corpus: files: 3
 #4\tINITED cov: 90 ft: 91 corp: 3/9b exec/s: 0 rss: 27Mb
 #70\tNEW    cov: 104 ft: 260 corp: 4/12b lim: 4 exec/s: 0 rss: 27Mb
@@ -31,13 +31,13 @@ def test_a_log_tells_when_the_last_edge_was_new() -> None:
     assert progress_of("") == (0, 0)
 
 
-def test_what_is_quiet_stays_so_until_an_edge_is_new() -> None:
+def test_quiet_seconds_accumulate_until_new_coverage() -> None:
     first, same, more = (Run("a", "rust", 60, 9, edges, 0, 50) for edges in (7, 7, 8))
     assert first.and_then(same).quiet_seconds == 110
     assert first.and_then(same).and_then(more).quiet_seconds == 50
 
 
-def test_runs_add_up(tmp_path: Path) -> None:
+def test_run_statistics_are_summed_per_target(tmp_path: Path) -> None:
     path = tmp_path / "runs.jsonl"
     assert record.read(path) == []
     for run in (Run("b", "rust", 60, 10, 7, 0), Run("a", "rust", 1, 1, 1, 0)):

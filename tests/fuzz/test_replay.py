@@ -21,7 +21,7 @@ def _target(name: str) -> Callable[[bytes], None]:
 
 
 @pytest.mark.parametrize("name", PYTHON_TARGETS)
-def test_the_kept_corpus_holds(name: str) -> None:
+def test_saved_corpus_replays_without_failure(name: str) -> None:
     run = _target(name)
     inputs = sorted((CORPUS / name).iterdir())
     assert len(inputs) >= MIN_INPUTS
@@ -34,12 +34,12 @@ def test_the_kept_corpus_holds(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", PYTHON_TARGETS)
-def test_degenerate_inputs_hold(name: str) -> None:
+def test_degenerate_inputs_do_not_crash_targets(name: str) -> None:
     for data in DEGENERATE:
         _target(name)(data)
 
 
-def test_the_planted_fault_breaks() -> None:
+def test_planted_fault_target_raises() -> None:
     run = _target("planted")
     for data in (b"", b"TS", b"TS\x00\xff"):
         run(data)

@@ -82,7 +82,7 @@ async def test_a_cancelled_batch_of_prompts_pays_for_every_prompt(place):
     assert place.charged[0][0] == 1_501, place.charged
 
 
-async def test_cancelled_choices_with_several_tokens_per_chunk_pay_for_every_choice(place):
+async def test_cancelled_multi_token_chunks_are_charged_for_every_choice(place):
     chunks = [
         {"choices": [{"index": i, "delta": {"content": f"{step:02}{i}"}}]}
         | {"usage": usage(7, 3 * step)}
@@ -154,7 +154,7 @@ def test_checking_tool_choice_takes_linear_time(place):
     assert "tool_choice" not in CHAT.parse(body, place.settings().routes).fields
 
 
-async def test_the_body_of_an_unauthenticated_request_is_not_parsed_without_end(place):
+async def test_unauthenticated_request_gets_401_and_its_connection_is_closed(place):
     async with Gateway(place.settings()) as gateway:
         reader, writer = await connect(gateway)
         writer.write(
@@ -199,7 +199,7 @@ async def test_a_cancelled_prompt_does_not_count_options_as_tokens(place):
     assert place.charged[0][0] <= place.model.asked[0].prompt_tokens, place.charged
 
 
-def test_a_whole_response_with_the_usage_of_one_choice_pays_for_all(place):
+def test_non_streaming_response_reporting_one_choice_is_charged_for_all(place):
     """The LiteLLM hook and `stream_upstream = false` read llama.cpp's response like this."""
     request = CHAT.parse(MODEL | {"messages": HELLO, "n": 4}, place.settings().routes)
     tracker = new_tracker(request)

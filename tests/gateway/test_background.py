@@ -40,7 +40,7 @@ def test_a_blocking_job_is_restarted_until_it_returns():
     assert divisors == [1]
 
 
-async def test_no_api_key_is_accepted_after_the_poll_has_died(tmp_path):
+async def test_api_keys_are_rejected_after_database_polling_crashes(tmp_path):
     with closing(SharedState(ApiKeys(tmp_path), is_shared=False)) as state:
         state._changes = lambda: 1 / 0
         with pytest.raises(ZeroDivisionError):

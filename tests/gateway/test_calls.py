@@ -9,7 +9,7 @@ from tallystick_gateway import Gateway, limits
 HELLO = [{"role": "user", "content": "Hello!"}]
 
 
-async def test_a_stream_is_charged_what_it_used(place: Place) -> None:
+async def test_stream_is_charged_for_its_usage(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.chat.completions.create(
             model="m-small", messages=HELLO, stream=True, stream_options={"include_usage": True}
@@ -26,7 +26,7 @@ async def test_a_stream_is_charged_what_it_used(place: Place) -> None:
     assert place.held == 0
 
 
-async def test_a_plain_answer_is_put_together(place: Place) -> None:
+async def test_non_streaming_response_is_assembled_with_its_cost(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         answer = await client.chat.completions.create(model="m-small", messages=HELLO, n=2)
         assert [each.id for each in (await client.models.list()).data] == ["m-small"]
@@ -36,7 +36,7 @@ async def test_a_plain_answer_is_put_together(place: Place) -> None:
     assert answer.tallystick["cost"] == "0.094 TOKEN"
 
 
-async def test_headers_name_no_receipt_that_has_not_come(
+async def test_receipt_header_is_omitted_until_the_receipt_arrives(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RECEIPT_WAIT_S", 0)

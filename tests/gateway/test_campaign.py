@@ -63,7 +63,7 @@ class Call:
             pass  # the gateway was killed
 
 
-async def test_each_call_is_charged_for_what_was_sent(tmp_path: Path) -> None:
+async def test_calls_are_charged_for_delivered_tokens_under_faults(tmp_path: Path) -> None:
     home = tmp_path / "ledger"
     async with fake_model.running() as model:
         model.tokens, model.pause_s = TOKENS, PAUSE_S

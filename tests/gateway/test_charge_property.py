@@ -82,7 +82,9 @@ class Case:
 @pytest.mark.parametrize(
     "seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.thorough)]
 )
-async def test_no_cut_or_split_costs_more_than_the_whole_answer(place, monkeypatch, seeds):
+async def test_truncated_or_split_stream_never_costs_more_than_the_full_response(
+    place, monkeypatch, seeds
+):
     monkeypatch.setattr(limits, "DRAIN_S", 0.01)
     monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.01)
     monkeypatch.setattr(limits, "KEEP_ALIVE_S", 0.03)

@@ -56,7 +56,7 @@ async def cancel(place, gateway, path, body, tokens):
 
 
 @pytest.mark.parametrize("route", [AT_END, {"running_usage": True}], ids=["default", "running"])
-async def test_every_server_and_api_costs_its_own_count_streamed_or_not(place, route):
+async def test_charge_matches_reported_usage_for_every_server_and_api(place, route):
     model = place.model
     model.cached_tokens, model.reasoning, model.longer_choices = 30, 3, 1
     await place.market.client.units.issue(place.market.unit, place.market.payer_account, 10**6)
@@ -103,7 +103,7 @@ def _content(response):
     return choice["message"]["content"], calls, choice["finish_reason"]
 
 
-async def test_a_non_streaming_response_is_the_servers_with_the_cost(place):
+async def test_non_streaming_response_is_forwarded_with_cost_added(place):
     usage = {"prompt_tokens": 7, "completion_tokens": 1, "tokens_per_second": 9, "cost": 0.5}
     sent = {"id": "c", "model": "/models/x", "choices": [{"message": {"content": "a"}, "own": 1}]}
     place.model.raw = json.dumps(sent | {"usage": usage, "timings": {"n": 1}}).encode()
@@ -117,7 +117,7 @@ async def test_a_non_streaming_response_is_the_servers_with_the_cost(place):
     assert [each["choices"][0]["delta"] for each in streamed.events] == [{"content": "a"}]
 
 
-async def test_a_finer_meter_has_its_own_price_and_is_journaled(place):
+async def test_submeter_is_priced_separately_and_journaled(place):
     place.model.mode, place.model.reasoning, place.model.cached_tokens = "xai", 4, 30
     async with Gateway(place.settings(await finer_prices(place, reasoning="16000"))) as gateway:
         await place.post(gateway, CHAT, PROMPTS[CHAT] | {"max_tokens": 10})
@@ -148,7 +148,7 @@ async def test_output_beyond_the_cap_extends_the_hold(place):
 
 
 @pytest.mark.parametrize("path", PROMPTS)
-async def test_a_hold_that_cannot_grow_delivers_no_more_than_it_pays(place, path, caplog):
+async def test_output_is_limited_to_the_hold_if_extension_fails(place, path, caplog):
     place.model.tokens, place.model.ignores_cap, place.model.prompt_tokens = 700, True, 200
     async with Gateway(place.settings(AT_END)) as gateway:
         for stream in (False, True):
@@ -188,7 +188,7 @@ async def test_a_prompt_beyond_its_hold_stops_the_stream(place):
         ("openai", "responses", 1),
     ],
 )
-async def test_a_cancelled_call_is_counted_by_its_server(place, monkeypatch, mode, path, probes):
+async def test_cancelled_call_uses_the_upstream_token_count(place, monkeypatch, mode, path, probes):
     monkeypatch.setattr(limits, "DRAIN_S", 0.05)
     monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.05)
     place.model.mode, place.model.tokens, place.model.cached_tokens = mode, 50, 30
@@ -202,7 +202,7 @@ async def test_a_cancelled_call_is_counted_by_its_server(place, monkeypatch, mod
     assert len(place.model.asked) == 2 + 2 * probes
 
 
-async def test_without_any_count_the_fixed_rates_apply(place):
+async def test_missing_usage_is_estimated_at_fixed_rates(place):
     place.model.counts, place.model.words = "never", ("word " * 10,) * 3
     image = {"type": "image_url", "image_url": {"url": "data:image/png;base64," + "A" * 9_999}}
     content = [{"type": "text", "text": "x" * 896}, image]

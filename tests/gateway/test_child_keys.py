@@ -57,7 +57,7 @@ def test_child_cannot_be_widened_or_copied_or_have_children(keys):
     assert keys.all() == [keys.get("ann"), child]
 
 
-def test_labels_and_numbers_are_limited(keys, monkeypatch):
+def test_child_key_labels_and_counts_are_limited(keys, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CHILD_KEYS", 2)
     monkeypatch.setattr(limits, "MAX_CHILD_KEYS_EVER", 3)
     for label in ("", " ", "x" * 65, "a\0b", "\ud800"):
@@ -76,7 +76,7 @@ def test_labels_and_numbers_are_limited(keys, monkeypatch):
         _child(keys, "c")
 
 
-def test_only_the_parent_takes_the_spend_key_with_it(keys):
+def test_spend_key_is_revoked_only_with_the_parent_key(keys):
     first, second = _child(keys, "a"), _child(keys, "b")
     assert revoke_key(keys, first.name)[1] is None
     assert [x.is_valid for x in keys.all()] == [True, False, True]
@@ -107,7 +107,7 @@ def test_no_child_survives_a_concurrent_revocation_or_rotation(keys, end):
 
 @pytest.mark.thorough
 @pytest.mark.asyncio
-async def test_family_shares_the_limits_of_a_running_gateway(place, monkeypatch):
+async def test_parent_and_child_keys_share_rate_limits(place, monkeypatch):
     monkeypatch.setattr(limits, "MAX_READS_PER_MINUTE", 1)
     keys = ApiKeys(place.directory)
     secret = keys.make_child(keys.restrict("ann", Restrictions(rate_limit=1)), "laptop")

@@ -52,7 +52,7 @@ def run(
         yield run_command
 
 
-def test_a_gateway_is_made_with_an_account_and_keys_of_its_own(run: Run, tmp_path: Path) -> None:
+def test_gateway_is_created_with_its_own_account_and_keys(run: Run, tmp_path: Path) -> None:
     where = "--model m --upstream http://127.0.0.1:1/v1"
     console = "--console --time-zone Asia/Kathmandu"
     run(f"gateway init {where} --price input=0.15,output=0.60 {console} -k shop")
@@ -119,7 +119,9 @@ def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None
     assert ApiKeys(tmp_path / "gateway").payer(again) is not None
 
 
-def test_mistakes_are_explained_and_a_copy_is_detected(run: Run, tmp_path: Path) -> None:
+def test_command_errors_give_advice_and_copied_directory_is_detected(
+    run: Run, tmp_path: Path
+) -> None:
     assert "No gateway found in" in run("gateway keys", exit_code=6)["error"]["message"]
     run("gateway init --model m --upstream http://127.0.0.1:1/v1 --listen 127.0.0.1:81 -k shop")
     assert Settings.load(tmp_path / "gateway").listen == "127.0.0.1:81"
@@ -140,7 +142,7 @@ def test_a_new_daily_limit_keeps_its_time_zone(run: Run) -> None:
     assert (limit["zone_name"], limit["amount"]) == ("Asia/Shanghai", str(8 * 10**9))
 
 
-def test_a_start_waits_for_the_ledger(
+def test_startup_waits_for_the_ledger(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run("gateway init --model m --upstream http://127.0.0.1:1/v1 -k shop")

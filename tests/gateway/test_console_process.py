@@ -88,7 +88,7 @@ async def test_requests_and_responses_are_forwarded_unchanged(place, monkeypatch
 
 
 @thorough
-async def test_a_download_takes_a_slot_of_the_console_until_its_client_leaves(place, monkeypatch):
+async def test_download_occupies_a_console_slot_until_the_client_disconnects(place, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CONSOLE_REQUESTS", 1)
     monkeypatch.setattr(console_proxy, "BODY_TIMEOUT_S", 0.5)
     settings, served, add = place.settings(console={}, max_calls=1), set(), IdleConnections.add
@@ -199,7 +199,7 @@ async def test_offers_health_and_attempts_are_published(place):
 
 
 @thorough
-async def test_offers_follow_the_providers(place, hub):
+async def test_published_offers_update_when_providers_change(place, hub):
     database = ApiKeys(place.directory).database
 
     def sellers():
@@ -223,7 +223,7 @@ def test_only_the_latest_uncharged_calls_are_kept(tmp_path, monkeypatch):
 
 
 @thorough
-async def test_an_uncharged_call_outlives_the_gateway(place):
+async def test_uncharged_call_record_persists_after_shutdown(place):
     place.model.tokens, place.model.stops_at = 5, 2
     async with Gateway(place.settings(console={})) as gateway:
         call = asyncio.create_task(place.chat(gateway, stream=True))

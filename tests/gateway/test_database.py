@@ -208,7 +208,7 @@ def test_upstreams_inherit_no_secret_and_no_prices_of_another_provider(tmp_path)
         ({"routes": {"m": ROUTE | {"upstreams": [{"upstream": "x"}]}}}, "upstreams.0.upstream"),
     ],
 )
-def test_an_invalid_hub_setting_is_named(tmp_path, change, field):
+def test_invalid_hub_setting_is_named_in_the_error(tmp_path, change, field):
     given = {"directory": tmp_path, "unit": "USD", "account": "a", "routes": {"m": ROUTE}}
     with pytest.raises(ConfigurationError, match=field):
         validate_settings(Settings, given | change, "file")

@@ -37,7 +37,7 @@ async def test_a_published_card_prices_embeddings_too(place: Place) -> None:
 @pytest.mark.parametrize(
     "usage", [{"prompt_tokens": 10**9}, {"prompt_tokens": 0, "total_tokens": 0}, None]
 )
-async def test_embeddings_without_a_true_count_are_not_free(
+async def test_embeddings_without_valid_usage_are_charged_by_estimate(
     place: Place, usage: dict[str, Any] | None
 ) -> None:
     place.model.usage, place.model.counts = usage or {}, "end" if usage else "never"
@@ -49,7 +49,7 @@ async def test_embeddings_without_a_true_count_are_not_free(
     assert (made, source) == (0, CaptureSource.GATEWAY_COUNTED)
 
 
-async def test_a_model_makes_either_texts_or_embeddings(place: Place) -> None:
+async def test_model_serves_either_text_or_embeddings(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         with pytest.raises(openai.BadRequestError, match="only generates text"):
             await client.embeddings.create(model="m-small", input="Hello!")

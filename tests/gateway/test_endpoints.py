@@ -48,7 +48,7 @@ async def test_anthropics_sdk_works_with_a_base_url_and_a_key(place, monkeypatch
 @pytest.mark.parametrize(
     ("route", "discount", "price"), [({}, 5_000, "4000.00"), ({"prices": None}, 0, "8000.00")]
 )
-async def test_models_have_the_callers_prices_and_their_context(place, route, discount, price):
+async def test_model_list_shows_caller_prices_and_context_length(place, route, discount, price):
     place.model.mode, place.model.context = "llama.cpp", 2_048
     ApiKeys(place.directory).set_discount("ann", discount)
     async with Gateway(place.settings(route)) as gateway:
@@ -64,7 +64,7 @@ async def test_models_have_the_callers_prices_and_their_context(place, route, di
 @pytest.mark.parametrize(
     ("origins", "allowed"), [(("*",), "*"), (("app://a",), "app://a"), (("app://b",), None)]
 )
-async def test_browsers_are_admitted_by_origin(place, origins, allowed):
+async def test_cors_allows_only_configured_origins(place, origins, allowed):
     asking = {"Origin": "app://a", "Access-Control-Request-Method": "POST"}
     asking["Access-Control-Request-Headers"] = "authorization,x-stainless-os"
     async with Gateway(place.settings(cors_origins=origins)) as gateway:

@@ -82,7 +82,7 @@ async def test_a_response_that_is_not_http_leaks_no_secret(place, monkeypatch, c
     assert SECRET not in caplog.text + reply.text
 
 
-async def test_the_gateways_cap_never_fails_a_good_request(place):
+async def test_gateway_token_cap_never_fails_a_valid_request(place):
     model = place.model
     async with Gateway(place.settings(AT_END)) as gateway:
         model.context = 50
@@ -111,7 +111,7 @@ async def test_a_cap_above_the_servers_maximum_is_lowered(place):
     assert [each.body["max_tokens"] for each in place.model.asked] == [1_000, 512]
 
 
-async def test_a_402_says_what_would_fit_and_the_gateways_cap_shrinks_to_it(place):
+async def test_402_reports_affordable_tokens_and_default_cap_shrinks_to_fit(place):
     await leave_only(place, 500)
     async with Gateway(place.settings()) as gateway:
         reply = await place.chat(gateway, max_tokens=100)
@@ -219,7 +219,7 @@ async def test_an_idle_gateway_is_not_ready_without_the_ledger(place, monkeypatc
         assert (reply.status, reply.json["ledger"]) == (503, "away")
 
 
-def test_every_status_is_counted_from_zero():
+def test_status_counters_start_at_zero():
     metrics = Metrics()
 
     def counts():

@@ -155,7 +155,7 @@ async def test_a_key_reads_its_own_calls_and_receipts_and_no_others(place, monke
     assert (await place.send("sk-tally-no", "GET /v1/calls")).status == 401
 
 
-async def test_a_grant_that_names_a_provider_pays_there(place):
+async def test_grant_restricted_to_a_provider_pays_that_provider(place):
     hub, b = place.hub, place.hub.labs["lab-b"]
     api_key, payer = await hub.customer("ann", money=0)
     _, sponsor = await hub.customer("sponsor")

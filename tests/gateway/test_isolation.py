@@ -89,7 +89,7 @@ async def test_expensive_requests_delay_only_their_sender(monkeypatch):
     eve.cancel()
 
 
-async def test_one_principals_quota_is_its_own_429(place, monkeypatch, caplog):
+async def test_quota_429_affects_only_the_principal_over_quota(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 1.5)
     market, eve = place.market, SigningKey(b"\x79" * 32)
     await market.client.keys.add(eve, Scope.SPEND)

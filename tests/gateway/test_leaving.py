@@ -24,7 +24,7 @@ async def until(is_so: Callable[[], bool]) -> None:
             await asyncio.sleep(0.01)
 
 
-async def test_a_client_that_leaves_stops_the_model_and_pays_for_what_was_made(
+async def test_disconnect_stops_generation_and_charges_generated_tokens(
     place: Place,
 ) -> None:
     place.model.tokens, place.model.stops_at = 100, 20
@@ -59,7 +59,7 @@ async def test_a_non_streaming_call_that_times_out_pays_only_its_prompt(
 
 
 @pytest.mark.parametrize("goes_on", [False, True])
-async def test_who_leaves_before_a_server_has_counted_pays_for_what_it_got(
+async def test_disconnect_before_usage_arrives_charges_for_delivered_tokens(
     place: Place, goes_on: bool
 ) -> None:
     """If the server keeps generating, its token count still arrives before the timeout."""
@@ -85,7 +85,7 @@ async def test_who_leaves_before_a_server_has_counted_pays_for_what_it_got(
         assert source is CaptureSource.GATEWAY_COUNTED
 
 
-async def test_a_failed_call_costs_only_what_its_client_received(place: Place) -> None:
+async def test_failed_call_is_charged_only_for_delivered_tokens(place: Place) -> None:
     place.model.breaks_after = 3
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
@@ -98,7 +98,7 @@ async def test_a_failed_call_costs_only_what_its_client_received(place: Place) -
     assert place.earned == PROMPT_TOKENS * INPUT + 3 * OUTPUT
 
 
-async def test_a_stop_lets_answers_finish_and_charges_those_that_it_cuts(place: Place) -> None:
+async def test_shutdown_drains_responses_and_charges_interrupted_ones(place: Place) -> None:
     place.model.tokens, place.model.stops_at = 9, 4
 
     async def read(client: openai.AsyncOpenAI) -> int:
@@ -125,7 +125,7 @@ async def test_a_stop_lets_answers_finish_and_charges_those_that_it_cuts(place: 
 
 
 @pytest.mark.thorough
-async def test_the_hold_of_a_long_answer_is_kept_open(
+async def test_hold_is_renewed_during_a_long_response(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HOLD_LIFE_S", 6.0)

@@ -93,7 +93,9 @@ async def running(hook: ModuleType, place: Place) -> AsyncIterator[Proxy]:
         await proxy.budgets.async_close_proxy()
 
 
-async def test_a_plain_answer_is_held_charged_and_explained(hook: ModuleType, place: Place) -> None:
+async def test_non_streaming_call_is_reserved_charged_and_reports_its_cost(
+    hook: ModuleType, place: Place
+) -> None:
     async with running(hook, place) as proxy:
         data = await proxy.ask(max_tokens=1_000, timeout=5, **{"no-log": True})
         assert data["max_tokens"] == 100  # the route's limit
@@ -106,9 +108,7 @@ async def test_a_plain_answer_is_held_charged_and_explained(hook: ModuleType, pl
     assert place.charged == [(7, 5, CaptureSource.PROVIDER_REPORTED)]
 
 
-async def test_an_answer_without_a_count_is_charged_by_its_length(
-    hook: ModuleType, place: Place
-) -> None:
+async def test_response_without_usage_is_charged_by_length(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         await proxy.answer(await proxy.ask(), answer("x" * 20))
         await proxy.answer(await proxy.ask(), answer("x" * 4_000))  # its server ignored the cap
@@ -116,7 +116,7 @@ async def test_an_answer_without_a_count_is_charged_by_its_length(
     assert {source for *_, source in place.charged} == {CaptureSource.GATEWAY_COUNTED}
 
 
-async def test_a_stream_is_charged_for_what_went_out(hook: ModuleType, place: Place) -> None:
+async def test_stream_is_charged_for_delivered_tokens(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         assert len([part async for part in proxy.stream(await proxy.ask(), 8)]) == 9
         left = proxy.stream(await proxy.ask(), 8)
@@ -153,7 +153,7 @@ async def test_litellm_gets_only_the_rebuilt_request(hook: ModuleType, place: Pl
     assert data["messages"] == [{"role": "user", "content": "Hi"}]
 
 
-async def test_a_failed_call_is_free_and_its_money_is_back(hook: ModuleType, place: Place) -> None:
+async def test_failed_call_is_free_and_releases_its_hold(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         data = await proxy.ask()
         await proxy.fail(data)
@@ -166,7 +166,7 @@ async def test_a_failed_call_is_free_and_its_money_is_back(hook: ModuleType, pla
     assert place.earned == 0
 
 
-async def test_a_request_that_begins_anew_has_one_hold(hook: ModuleType, place: Place) -> None:
+async def test_restarted_request_has_only_one_hold(hook: ModuleType, place: Place) -> None:
     """LiteLLM restarts a request to try another model, and drops the hook's saved state."""
     async with running(hook, place) as proxy:
         await proxy.ask()
@@ -180,7 +180,7 @@ async def test_a_request_that_begins_anew_has_one_hold(hook: ModuleType, place: 
         assert place.held == 0
 
 
-async def test_a_request_that_ends_without_a_word_gets_its_money_back(
+async def test_request_that_ends_without_a_callback_releases_its_hold(
     hook: ModuleType, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(hook, place) as proxy:
@@ -189,7 +189,7 @@ async def test_a_request_that_ends_without_a_word_gets_its_money_back(
         await until(lambda: place.held == 0)
 
 
-async def test_what_a_client_says_of_a_call_finds_none(hook: ModuleType, place: Place) -> None:
+async def test_forged_client_metadata_cannot_affect_a_call(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         data = await proxy.ask(metadata={"tallystick": {"cost": "0"}, "mine": 1}, user="ann")
         assert data["metadata"]["mine"] == 1
@@ -212,7 +212,7 @@ async def test_what_a_client_says_of_a_call_finds_none(hook: ModuleType, place: 
         ({"model": "m-large"}, 404, "model_not_found"),
     ],
 )
-async def test_what_cannot_be_sized_is_refused(
+async def test_request_with_unbounded_cost_is_rejected(
     hook: ModuleType, place: Place, call: dict[str, Any], status: int, code: str
 ) -> None:
     async with running(hook, place) as proxy:
@@ -237,7 +237,7 @@ async def test_client_retries_are_ignored_and_short_timeouts_are_raised(
         await proxy.fail(data)
 
 
-async def test_who_cannot_pay_is_told_why_as_by_a_gateway(
+async def test_payment_errors_match_the_gateways_errors(
     hook: ModuleType, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refusal(proxy: Proxy) -> tuple[int, str, str | None]:

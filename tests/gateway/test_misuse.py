@@ -41,13 +41,13 @@ async def post(
         return answer.status, await answer.json()
 
 
-async def test_a_request_that_is_too_long_is_not_read_to_its_end(place: Place) -> None:
+async def test_oversized_request_gets_413_before_being_fully_read(place: Place) -> None:
     async with Gateway(place.settings(max_body_bytes=1_000)) as gateway:
         status, answer = await post(place, gateway, b"x" * 100_000)
         assert (status, answer["error"]["code"]) == (413, "request_too_large")
 
 
-async def test_only_a_valid_api_key_gets_anything(place: Place) -> None:
+async def test_invalid_api_key_gets_401(place: Place) -> None:
     async with Gateway(place.settings()) as gateway:
         for said in ("", "Bearer", "Bearer ", "Basic abc", f"bearer {place.api_key}x", "Bearer é"):
             status, _ = await post(place, gateway, ASKED, Authorization=said)
@@ -64,7 +64,7 @@ async def test_only_a_valid_api_key_gets_anything(place: Place) -> None:
                 await client.models.list()
 
 
-async def test_the_model_server_sees_nothing_of_the_client_but_its_request(place: Place) -> None:
+async def test_client_headers_are_not_forwarded_upstream(place: Place) -> None:
     async with Gateway(place.settings()) as gateway:
         odd = {"X-Api-Key": "mine", "Cookie": "a=b", "X-Forwarded-For": "10.0.0.1"}
         status, _ = await post(place, gateway, ASKED | {"user": "u", "max_tokens": 3}, **odd)
@@ -80,7 +80,7 @@ async def test_the_model_server_sees_nothing_of_the_client_but_its_request(place
     }
 
 
-async def test_no_answer_is_longer_than_the_route_allows(place: Place) -> None:
+async def test_output_is_capped_at_the_route_maximum(place: Place) -> None:
     place.model.tokens = 1_000
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         await client.chat.completions.create(model="m-small", messages=HELLO, max_tokens=10**9)
@@ -88,7 +88,7 @@ async def test_no_answer_is_longer_than_the_route_allows(place: Place) -> None:
     assert place.earned == PROMPT_TOKENS * INPUT + 100 * OUTPUT
 
 
-async def test_usage_that_nobody_can_read_makes_no_call_free(place: Place) -> None:
+async def test_usage_with_unknown_fields_is_still_charged(place: Place) -> None:
     """The basic token counts are charged, even next to unknown fields."""
     place.model.usage = {"prompt_tokens_details": {"gold_tokens": 3}, "surprise": [1]}
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -96,7 +96,7 @@ async def test_usage_that_nobody_can_read_makes_no_call_free(place: Place) -> No
     assert place.earned == PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
 
-async def test_an_answer_in_small_pieces_comes_to_its_end(place: Place) -> None:
+async def test_response_in_small_chunks_is_not_truncated(place: Place) -> None:
     """The token cap sent upstream limits the response, not the number of chunks."""
     place.model.tokens, place.model.pieces, place.model.counts = 1_000, 4, "end"
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -109,7 +109,7 @@ async def test_an_answer_in_small_pieces_comes_to_its_end(place: Place) -> None:
     assert place.charged == [(PROMPT_TOKENS, 100, CaptureSource.PROVIDER_REPORTED)] * 2
 
 
-async def test_an_answer_that_is_none_costs_nothing_and_harms_nobody(place: Place) -> None:
+async def test_malformed_upstream_response_is_free_and_affects_no_other_call(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         for raw in (
             b"<html>no model</html>",
@@ -142,7 +142,7 @@ async def test_calls_without_money_do_not_fill_the_log_of_the_ledger(place: Plac
 
 
 @pytest.mark.thorough
-async def test_nothing_is_served_after_a_hold_that_its_customer_does_not_extend(
+async def test_stream_stops_when_hold_renewal_fails(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HOLD_LIFE_S", 8.0)
@@ -163,7 +163,7 @@ async def test_nothing_is_served_after_a_hold_that_its_customer_does_not_extend(
             _ = [part async for part in stream]
 
 
-def test_as_many_files_can_be_open_as_calls_need() -> None:
+def test_open_file_limit_is_raised_for_concurrent_calls() -> None:
     """Most systems default to 1,024 open files, half of what 1,000 calls need."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
@@ -175,7 +175,7 @@ def test_as_many_files_can_be_open_as_calls_need() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
 
 
-async def test_one_api_key_does_not_take_the_places_of_others(place: Place) -> None:
+async def test_concurrent_calls_are_limited_per_api_key(place: Place) -> None:
     market = place.market
     other = place.key_for(Payer(market.payer_account, market.payer.principal, market.payer), "bob")
     place.model.stops_at = 1
@@ -196,7 +196,7 @@ async def test_one_api_key_does_not_take_the_places_of_others(place: Place) -> N
         await ask()
 
 
-async def test_a_model_server_that_is_not_there_costs_nothing(place: Place) -> None:
+async def test_unreachable_upstream_gives_502_and_no_charge(place: Place) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         upstream = f"http://127.0.0.1:{taken.getsockname()[1]}/v1"
     async with Gateway(place.settings({"upstream": upstream})) as gateway:
@@ -206,7 +206,7 @@ async def test_a_model_server_that_is_not_there_costs_nothing(place: Place) -> N
     assert place.earned == 0
 
 
-async def test_an_error_within_a_stream_is_no_end_of_an_answer(place: Place) -> None:
+async def test_mid_stream_error_is_not_treated_as_completion(place: Place) -> None:
     chunk = b'data: {"choices": [{"index": 0, "delta": {"content": "w"}}], "tallystick": {}}'
     place.model.raw = chunk + b'\n\ndata: {"error": {"message": "out of memory"}}\n\n'
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -218,7 +218,7 @@ async def test_an_error_within_a_stream_is_no_end_of_an_answer(place: Place) -> 
     assert place.charged[0][1] == 1
 
 
-async def test_prompts_and_answers_stand_in_no_log_and_no_file(
+async def test_prompts_and_responses_are_never_logged_or_stored(
     place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(0)

@@ -23,7 +23,7 @@ def quoted(repository_root: Path) -> set[str]:
     return {word for code in re.findall(r"`([^`\n]+)`", page) for word in re.findall(r"\w+", code)}
 
 
-def test_each_setting_is_on_the_page(quoted: set[str]) -> None:
+def test_guide_lists_every_setting(quoted: set[str]) -> None:
     names = {*Settings.model_fields, *Route.model_fields, *Console.model_fields} - {
         "directory",
         "routes",
@@ -31,7 +31,7 @@ def test_each_setting_is_on_the_page(quoted: set[str]) -> None:
     assert names <= quoted
 
 
-async def test_the_program_on_the_page_gets_an_answer_and_its_cost(
+async def test_guide_example_gets_a_response_and_its_cost(
     place: Place, repository_root: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     page = (repository_root / "docs/guides/gateway.md").read_text(encoding="utf-8")
@@ -50,7 +50,7 @@ async def test_the_program_on_the_page_gets_an_answer_and_its_cost(
     assert int(receipt) > 0
 
 
-async def test_each_metric_is_on_the_page_and_counts(
+async def test_every_metric_is_documented_and_updated(
     place: Place, quoted: set[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     served = []

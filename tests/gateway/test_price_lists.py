@@ -21,7 +21,7 @@ def test_a_price_list_prices_routes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("free", ["free", "0.000000001"])  # the second as earlier versions wrote it
-async def test_a_route_can_give_answers_away(place: Place, free: str) -> None:
+async def test_route_can_price_output_at_zero(place: Place, free: str) -> None:
     route = {"prices": {"input": "2000", "output": free}}
     async with Gateway(place.settings(route)) as gateway, place.client(gateway) as client:
         hello = [{"role": "user", "content": "Hello!"}]
@@ -53,13 +53,13 @@ async def test_a_route_can_give_answers_away(place: Place, free: str) -> None:
         ),
     ],
 )
-def test_what_no_route_can_say_is_refused(tmp_path: Path, text: str, reason: str) -> None:
+def test_prices_unsupported_by_routes_are_rejected(tmp_path: Path, text: str, reason: str) -> None:
     (tmp_path / "prices").write_text(text)
     with pytest.raises(ConfigurationError, match=reason):
         read_prices(tmp_path / "prices", "USD")
 
 
-async def test_the_small_model_counts_words_and_keeps_to_a_cap(place: Place) -> None:
+async def test_demo_model_counts_words_and_respects_the_token_cap(place: Place) -> None:
     (address,) = free_addresses(1)
     route = {"upstream": f"http://{address}/v1", "running_usage": True}
     hello = [{"role": "user", "content": [{"type": "text", "text": "two words"}]}]

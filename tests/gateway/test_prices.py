@@ -26,7 +26,7 @@ async def call_often(client: openai.AsyncOpenAI, times: int) -> None:
         await call(client)
 
 
-async def test_a_route_without_prices_sells_by_the_card_in_force(place: Place) -> None:
+async def test_route_without_prices_uses_the_current_rate_card(place: Place) -> None:
     async with Gateway(place.settings(BY_CARD)) as gateway, place.client(gateway) as client:
         await call(client)
     terms = place.sent(Reserve)[-1].terms
@@ -134,6 +134,6 @@ async def test_under_a_mandate_the_gateway_needs_no_key_of_its_customer(
     assert {each.terms.mandate for each in place.sent(Reserve)} == {given.id}
 
 
-async def test_a_unit_in_which_small_calls_would_be_free_stops_the_start(place: Place) -> None:
+async def test_unit_with_too_few_decimals_prevents_startup(place: Place) -> None:
     with pytest.raises(ConfigurationError, match="too few decimals"):
         await Gateway(place.settings({"prices": {"input": "1", "output": "0.9"}})).__aenter__()

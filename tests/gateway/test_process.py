@@ -25,7 +25,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         yield directory
 
 
-async def test_what_was_served_before_a_kill_is_charged_by_the_next_start(
+async def test_usage_served_before_a_kill_is_charged_on_restart(
     home: Path,
 ) -> None:
     async with fake_model.running() as model:

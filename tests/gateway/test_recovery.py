@@ -25,7 +25,7 @@ def begun(path: Path) -> Journal:
     return journal
 
 
-def test_a_journal_remembers_what_is_open(tmp_path: Path) -> None:
+def test_journal_persists_open_holds(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     journal = begun(path)
     assert journal.is_new
@@ -45,7 +45,7 @@ def test_a_journal_remembers_what_is_open(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o077 == 0
 
 
-def test_half_a_line_at_the_end_is_one_that_was_not_written(tmp_path: Path) -> None:
+def test_truncated_last_journal_line_is_ignored(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     begun(path).add(HOLDS[0], OpenHold(5))
     whole = path.read_text()
@@ -57,7 +57,7 @@ def test_half_a_line_at_the_end_is_one_that_was_not_written(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("line", ["open", "used xx 1", f"used {'00' * 16} 1 1", "sold 00", ""])
-def test_a_damaged_line_stops_the_start(tmp_path: Path, line: str) -> None:
+def test_corrupt_journal_line_prevents_startup(tmp_path: Path, line: str) -> None:
     path = tmp_path / "journal"
     begun(path)
     path.write_text(f"{path.read_text()}{line}\n")
@@ -65,7 +65,7 @@ def test_a_damaged_line_stops_the_start(tmp_path: Path, line: str) -> None:
         Journal(path)
 
 
-def test_a_journal_stays_small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_journal_is_compacted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 2_000)
     journal = begun(tmp_path / "journal")
     for hold in HOLDS * 25:
@@ -77,7 +77,9 @@ def test_a_journal_stays_small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[3]: OpenHold(1, "", USED)}
 
 
-def test_a_full_disk_leaves_no_half_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_leaves_no_partial_journal_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     journal, write = begun(tmp_path / "journal"), os.write
 
     def write_half(file: int, data: bytes) -> int:
@@ -93,7 +95,7 @@ def test_a_full_disk_leaves_no_half_line(tmp_path: Path, monkeypatch: pytest.Mon
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(2)}
 
 
-def test_a_journal_without_room_to_be_written_anew_goes_on(
+def test_journal_keeps_working_if_compaction_runs_out_of_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def is_full(*_: object, **__: object) -> None:
@@ -126,7 +128,7 @@ async def hold(place: Place) -> HoldId:
     return made.id
 
 
-async def test_a_start_ends_what_the_last_process_left(place: Place) -> None:
+async def test_startup_settles_holds_left_by_the_previous_process(place: Place) -> None:
     used, unused, unnoted = [await hold(place) for _ in range(3)]
     journal = begun(place.directory / "journal")
     journal.add(used, OpenHold())
@@ -142,7 +144,7 @@ async def test_a_start_ends_what_the_last_process_left(place: Place) -> None:
     assert unnoted
 
 
-async def test_open_holds_without_a_journal_stop_the_start(place: Place) -> None:
+async def test_open_holds_without_a_journal_prevent_startup(place: Place) -> None:
     await hold(place)
     with pytest.raises(ConfigurationError, match="journal is missing, but its account has 1 open"):
         await Gateway(place.settings()).__aenter__()
@@ -152,7 +154,7 @@ async def test_open_holds_without_a_journal_stop_the_start(place: Place) -> None
         await until(lambda: place.held == 0)
 
 
-async def test_a_directory_is_for_one_gateway(place: Place) -> None:
+async def test_second_gateway_in_the_same_directory_is_rejected(place: Place) -> None:
     async with Gateway(place.settings()):
         with pytest.raises(ConfigurationError, match="Another gateway is already running"):
             await Gateway(place.settings()).__aenter__()
@@ -160,7 +162,9 @@ async def test_a_directory_is_for_one_gateway(place: Place) -> None:
         pass
 
 
-async def test_a_copied_directory_is_no_second_gateway(place: Place, tmp_path: Path) -> None:
+async def test_gateway_refuses_to_start_from_a_copied_directory(
+    place: Place, tmp_path: Path
+) -> None:
     """Both gateways would share one account and end each other's holds."""
     place.model.stops_at = 2
     copy = tmp_path / "copy"
@@ -198,7 +202,7 @@ def test_a_quote_is_journaled_once(tmp_path: Path) -> None:
     assert Journal(tmp_path / "journal").open_holds == dict.fromkeys(HOLDS, OpenHold(1, "abcdef"))
 
 
-async def test_a_start_on_a_full_disk_charges_what_is_left_and_only_that(
+async def test_startup_on_a_full_disk_charges_only_outstanding_usage(
     place: Place, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def is_full(*_: object, **__: object) -> None:

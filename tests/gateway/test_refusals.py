@@ -37,7 +37,7 @@ async def most(place: Place, gateway: Gateway) -> int:
     return int(place.sent(Reserve)[-1].maximum)
 
 
-async def test_eight_calls_on_money_for_three_at_a_time_all_get_an_answer(place: Place) -> None:
+async def test_concurrent_calls_wait_for_held_funds_and_all_succeed(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         held = await most(place, gateway)
         assert held < 8 * COST
@@ -53,7 +53,7 @@ async def test_eight_calls_on_money_for_three_at_a_time_all_get_an_answer(place:
     assert asked <= 3 * 8  # each rejection is a log record, so retries are bounded
 
 
-async def test_who_waits_too_long_is_told_to_come_back(
+async def test_timeout_waiting_for_held_funds_gives_429_with_retry_after(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "WAIT_FOR_HOLDS_S", 0.2)
@@ -69,7 +69,7 @@ async def test_who_waits_too_long_is_told_to_come_back(
         await first
 
 
-async def test_an_empty_account_gets_402_as_clients_of_x402_read_it(place: Place) -> None:
+async def test_empty_account_gets_an_x402_compatible_402(place: Place) -> None:
     await leave_only(place, 10)
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         with pytest.raises(openai.APIStatusError) as caught:
@@ -82,7 +82,7 @@ async def test_an_empty_account_gets_402_as_clients_of_x402_read_it(place: Place
     assert place.model.asked == []
 
 
-async def test_a_used_up_daily_limit_says_when_it_resets(place: Place) -> None:
+async def test_daily_limit_error_includes_the_reset_time(place: Place) -> None:
     market = place.market
     spender = SigningKey(b"\x77" * 32)
     await market.client.keys.add(spender, Scope.SPEND)
@@ -97,7 +97,7 @@ async def test_a_used_up_daily_limit_says_when_it_resets(place: Place) -> None:
     assert (caught.value.status_code, caught.value.code) == (402, "limit_reached")
 
 
-async def test_calls_fail_quickly_while_the_ledger_is_away_and_go_on_after_it(
+async def test_calls_fail_fast_during_a_ledger_outage_and_recover_afterwards(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 0.5)

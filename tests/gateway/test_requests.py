@@ -69,7 +69,7 @@ def test_fields_that_cannot_raise_the_cost_are_forwarded(field):
         ),
     ],
 )
-def test_other_fields_are_dropped_and_named(api, fields, dropped):
+def test_other_fields_are_dropped_and_reported(api, fields, dropped):
     request = parse(api, **fields)
     assert [*request.prompt.dropped] == dropped.split()
     assert sent(request) == sent(parse(api))
@@ -143,7 +143,7 @@ def test_a_refusal_names_its_field(api, fields, param):
         ),
     ],
 )
-def test_no_address_of_an_image_reaches_the_server(api, items):
+def test_image_urls_are_not_forwarded_upstream(api, items):
     try:
         body = sent(parse(api, **{"input" if api == RESPONSES else "messages": items}))
     except ApiError as error:
@@ -158,7 +158,7 @@ def test_all_forwarded_text_counts_towards_the_hold_and_the_estimate(name):
     assert request.prompt_estimate() > 2_000
 
 
-def test_an_image_counts_by_the_route_and_not_by_its_bytes():
+def test_image_tokens_come_from_the_route_setting_not_image_size():
     image = {"type": "image_url", "image_url": {"url": PNG + "A" * 100_000}}
     assert 50 < parse(CHAT, messages=user(image)).prompt_bound() < 250
     with pytest.raises(ApiError, match="does not accept images"):
@@ -176,7 +176,7 @@ def test_an_image_counts_by_the_route_and_not_by_its_bytes():
         ({"max_tokens": 4, "thinking_budget": 10**6, "n": 2}, 4, 4_008),
     ],
 )
-def test_each_name_for_the_length_or_number_of_responses_sizes_the_hold(fields, cap, bound):
+def test_all_aliases_of_max_tokens_and_n_size_the_hold(fields, cap, bound):
     request = parse(CHAT, {"fields": ("n_predict", "n_cmpl")}, **fields)
     body = sent(request)
     assert (body["max_tokens"], request.output_bound) == (cap, bound)
@@ -202,7 +202,7 @@ def test_the_thinking_budget_stays_below_a_lowered_cap():
         ({"stream_upstream": False}, {"stream": True}, True),
     ],
 )
-def test_when_a_stream_is_requested_upstream(route, fields, streams):
+def test_upstream_streaming_depends_on_route_and_request(route, fields, streams):
     assert sent(parse(CHAT, route, **fields)).get("stream", False) is streams
 
 

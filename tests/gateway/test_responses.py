@@ -21,7 +21,7 @@ class Found(BaseModel):
     city: str
 
 
-async def test_a_whole_answer_says_what_it_cost(place: Place) -> None:
+async def test_non_streaming_response_includes_its_cost(place: Place) -> None:
     given: Any = [{"role": "user", "content": "Hello!"}, CALL, RESULT]
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         answer = await client.responses.create(model="m-small", input=given, instructions="Be kind")
@@ -34,7 +34,7 @@ async def test_a_whole_answer_says_what_it_cost(place: Place) -> None:
     assert (asked.body["store"], asked.body["max_output_tokens"]) == (False, 100)
 
 
-async def test_a_stream_says_it_in_its_last_event(place: Place) -> None:
+async def test_stream_reports_cost_in_its_last_event(place: Place) -> None:
     async with (
         Gateway(place.settings()) as gateway,
         place.client(gateway) as client,
@@ -48,7 +48,7 @@ async def test_a_stream_says_it_in_its_last_event(place: Place) -> None:
     assert place.earned == COST
 
 
-async def test_a_conversation_goes_on_with_the_objects_of_the_sdk(place: Place) -> None:
+async def test_conversation_continues_with_sdk_response_objects(place: Place) -> None:
     place.model.words = ('{"city": ', '"Oslo"}')
     given: list[Any] = []
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -60,7 +60,7 @@ async def test_a_conversation_goes_on_with_the_objects_of_the_sdk(place: Place) 
     assert [made for _, made, _ in place.charged] == [2, 2]
 
 
-async def test_who_leaves_pays_for_what_was_made(
+async def test_disconnected_client_pays_for_generated_tokens(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "DRAIN_S", 0.1)  # the server sends nothing more
@@ -79,7 +79,7 @@ async def test_who_leaves_pays_for_what_was_made(
     assert [made for _, made, _ in place.charged] == [20, 0]
 
 
-async def test_an_answer_without_an_end_is_an_error_and_costs_what_came(place: Place) -> None:
+async def test_truncated_response_fails_and_charges_delivered_tokens(place: Place) -> None:
     place.model.breaks_after = 3
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         with pytest.raises(openai.InternalServerError, match="ended before"):
@@ -90,7 +90,7 @@ async def test_an_answer_without_an_end_is_an_error_and_costs_what_came(place: P
     assert [made for _, made, _ in place.charged] == [3]
 
 
-async def test_an_answer_that_fails_before_it_begins_is_free(place: Place) -> None:
+async def test_failure_before_any_output_is_free(place: Place) -> None:
     created = b'data: {"type": "response.created", "response": {}}\n\ndata: '
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         for last in (b'{"type": "response.failed", "response": {"usage": null}}', b"[DONE]"):
@@ -101,7 +101,7 @@ async def test_an_answer_that_fails_before_it_begins_is_free(place: Place) -> No
     assert (place.earned, place.held) == (0, 0)
 
 
-async def test_what_the_gateway_cannot_size_is_refused(place: Place) -> None:
+async def test_request_with_unbounded_cost_is_rejected(place: Place) -> None:
     image = {"type": "input_image", "image_url": "data:image/png;base64,AA"}
     odd: list[dict[str, Any]] = [
         {"previous_response_id": "resp_1"},

@@ -107,7 +107,7 @@ async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub
         ),
     ],
 )
-async def test_a_failure_before_the_first_token_is_free_and_unseen(place, hub, fault, stream):
+async def test_failure_before_the_first_token_falls_back_at_no_charge(place, hub, fault, stream):
     a, b = hub.labs.values()
     vars(a.model).update(fault)
     timeout_s = 2 if "stops_at" in fault else 60
@@ -163,7 +163,7 @@ async def test_no_fallback_after_a_token_an_orderly_end_or_a_bad_request(
 
 
 @thorough
-async def test_there_are_three_attempts_at_most(place, hub):
+async def test_fallback_stops_after_three_attempts(place, hub):
     await hub.join("lab-c", (1, 7))
     for lab in hub.labs.values():
         lab.model.status = 500
@@ -208,7 +208,7 @@ async def test_only_failures_of_several_customers_make_a_provider_unhealthy(
 
 @thorough
 @pytest.mark.usefixtures("hub")
-async def test_a_conversation_stays_while_its_cache_is_warm(place, monkeypatch):
+async def test_conversation_sticks_to_its_provider_while_the_cache_is_warm(place, monkeypatch):
     async with Gateway(settings(place)) as gateway:
         assert served_by(await place.chat(gateway, provider="lab-b")) == "lab-b"
         monkeypatch.setattr(limits, "PROMPT_CACHE_S", -1)
@@ -350,9 +350,7 @@ async def test_a_discount_that_cannot_apply_is_refused(place, hub):
 
 
 @thorough
-async def test_a_provider_that_revokes_its_key_gets_no_calls_and_stops_nobody(
-    place, hub, monkeypatch
-):
+async def test_provider_with_a_revoked_key_is_skipped(place, hub, monkeypatch):
     monkeypatch.setattr(limits, "PROVIDER_CHECK_S", 0.05)
     a = hub.labs["lab-a"]
     async with Gateway(settings(place)) as gateway:
@@ -441,7 +439,7 @@ async def test_a_provider_that_captures_a_hold_itself_is_removed(
 
 
 @thorough
-async def test_a_huge_price_on_a_finer_meter_does_not_win_and_holds_grow_only_so_far(place, hub):
+async def test_inflated_submeter_price_loses_routing_and_hold_growth_is_capped(place, hub):
     prices = {"input": "1", "output": "1", "reasoning": "900000"}
     await hub.join("bait", (0, 0), {"prices": prices})
     a = hub.labs["lab-a"]
@@ -483,7 +481,7 @@ async def test_a_ledger_outage_during_a_fallback_is_reported_as_such(place, hub,
 
 
 @thorough
-async def test_workers_share_conversations(place):
+async def test_workers_share_conversation_affinity(place):
     first, second = (SharedState(ApiKeys(place.directory), is_shared=True) for _ in range(2))
     writer = asyncio.create_task(first.write_conversations())
     first.note_conversation("one", "lab-b")

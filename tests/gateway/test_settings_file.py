@@ -60,7 +60,7 @@ def test_every_setting_survives_toml_and_json(tmp_path):
         assert read.model_dump() == settings.model_dump()
 
 
-def test_unused_settings_are_not_written_so_that_older_replicas_can_read_the_file(tmp_path):
+def test_unset_settings_are_omitted_for_older_replicas(tmp_path):
     given = {
         "unit": "USD",
         "account": "a",
@@ -74,7 +74,7 @@ def test_unused_settings_are_not_written_so_that_older_replicas_can_read_the_fil
 
 
 @pytest.mark.parametrize("credit", ["0", "0.00 USD", "-1", "20 EUR", "free", "", 1.5])
-def test_an_invalid_credit_of_a_link_is_refused(tmp_path, credit):
+def test_invalid_payment_link_credit_is_rejected(tmp_path, credit):
     top_up = ALL["top_up"] | {"stripe": STRIPE | {"links": [LINK | {"credit": credit}]}}
     with pytest.raises(ValueError, match=r"invalid credit|must be quoted"):
         Settings.model_validate(ALL | {"directory": tmp_path, "top_up": top_up})

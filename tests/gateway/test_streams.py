@@ -20,14 +20,14 @@ def test_events_are_the_same_however_the_bytes_are_split(newline):
         assert [x for piece in pieces for x in parser.feed(piece)] == [b'{"a":\n1}', b"2"]
 
 
-def test_an_endless_event_is_an_error():
+def test_oversized_event_raises_upstream_error():
     parser = EventParser()
     parser.feed(b"data: " + b"x" * (limits.MAX_EVENT_BYTES - 6))
     with pytest.raises(UpstreamError):
         parser.feed(b"x")
 
 
-def test_half_a_character_survives_beside_an_exact_cost():
+def test_json_encoding_preserves_lone_surrogates_and_exact_costs():
     chunk = parse_response(b'{"content": "\\ud83d"}')
     assert dumps(chunk) == b'{"content":"\\ud83d"}'
     assert dumps({"cost": Verbatim(b"0.000000100")}) == b'{"cost":0.000000100}'
@@ -89,7 +89,7 @@ def test_an_empty_first_chunk_sets_nothing():
     assert (response["id"], response["created"], response["prompt_filter_results"]) == ("c", 5, [1])
 
 
-def test_fragments_that_do_not_fit_together_raise_no_error():
+def test_inconsistent_fragments_raise_no_error():
     odd = (
         [5],
         [{"index": 0}],

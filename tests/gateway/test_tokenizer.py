@@ -80,7 +80,7 @@ async def check(tokenizer: RouteTokenizer, encoder: Any, chat: dict[str, Any]) -
 
 
 @pytest.mark.parametrize("chat", CHATS)
-async def test_no_prompt_has_more_tokens_than_are_held(folder: Path, chat: dict[str, Any]) -> None:
+async def test_prompt_token_bound_is_never_too_low(folder: Path, chat: dict[str, Any]) -> None:
     encoder = Tokenizer.from_file(folder / "tokenizer.json").compile()
     await check(RouteTokenizer.load("m", folder.parent), encoder, chat)
 
@@ -106,7 +106,7 @@ async def test_requests_without_messages_are_counted_too(folder: Path) -> None:
 
 
 @pytest.mark.thorough
-async def test_a_tokenizer_can_be_named(tmp_path: Path) -> None:
+async def test_tokenizer_loads_by_hugging_face_name(tmp_path: Path) -> None:
     """The tokenizer comes from huggingface.co and has the usual chat template tokens."""
     name = "HuggingFaceTB/SmolLM2-135M-Instruct"
     encoder = Tokenizer.from_pretrained(name).compile()
@@ -130,7 +130,9 @@ async def test_a_route_with_a_tokenizer_holds_less(place: Place, folder: Path) -
         assert caught.value.status_code == 402
 
 
-def test_a_missing_package_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_tokenizers_package_is_named_in_the_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, "tokenizers", None)
     with pytest.raises(ConfigurationError, match="needs tokenizers, which is not installed"):
         RouteTokenizer.load(".", tmp_path)
@@ -139,7 +141,7 @@ def test_a_missing_package_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 @pytest.mark.parametrize(
     ("content", "reason"), [(None, "No such file"), ("{}", "no `model`"), ("x", "line 1")]
 )
-async def test_a_tokenizer_that_cannot_be_loaded_stops_the_start(
+async def test_unloadable_tokenizer_prevents_startup(
     place: Place, content: str | None, reason: str
 ) -> None:
     if content is not None:

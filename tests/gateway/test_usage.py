@@ -71,7 +71,7 @@ def test_anthropics_prompt_excludes_its_cache():
     assert prompt == parse_usage("input=20,cache_read=9,cache_write=3,cache_write_1h=4")
 
 
-def test_an_unknown_field_keeps_the_discount():
+def test_unknown_usage_field_keeps_the_cache_discount():
     tracked = tracker()
     tracked.add_usage(usage(10, 5, urgency=1.5, nothing=None, **cached(9, gold_tokens=3)))
     assert charged(tracked) == "input=1,cache_read=9,output=5"
@@ -79,7 +79,7 @@ def test_an_unknown_field_keeps_the_discount():
 
 
 @pytest.mark.parametrize("lie", [0, -5, 10**9, "many", True, None])
-def test_prompt_and_output_are_judged_separately(lie):
+def test_prompt_and_output_counts_are_validated_separately(lie):
     for reported, meters in (
         (usage(7, lie), "input=7,output=3"),
         (usage(lie, 9), "input=4,output=9"),
@@ -91,7 +91,7 @@ def test_prompt_and_output_are_judged_separately(lie):
         assert charged(tracked) == f"{meters} estimated"
 
 
-def test_counts_beyond_the_request_stand():
+def test_reported_counts_above_the_request_bound_are_accepted():
     tracked = tracker()
     tracked.add_usage(usage(3_000, 9_000))
     assert charged(tracked) == "input=3000,output=9000"

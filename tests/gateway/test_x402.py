@@ -109,7 +109,7 @@ async def test_an_agent_pays_for_a_stream(place: Place, agent: Agent, gateway: G
     assert (place.earned, await agent.balance()) == (COST, 100_000 - COST)
 
 
-async def test_the_program_on_the_page_works(
+async def test_guide_example_runs(
     agent: Agent, gateway: Gateway, repository_root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     page = (repository_root / "docs/guides/gateway.md").read_text(encoding="utf-8")
@@ -126,9 +126,7 @@ async def test_the_program_on_the_page_works(
     assert answer.choices[0].message.content == "w0 w1 w2 w3 w4 "
 
 
-async def test_an_agent_that_names_itself_pays_the_prices_of_the_route(
-    place: Place, agent: Agent
-) -> None:
+async def test_identified_agent_pays_the_route_prices(place: Place, agent: Agent) -> None:
     """This includes a model that is on no card. Another customer's quote is never used."""
     expensive = {"prices": {"input": "4000", "output": "16000"}}
     key = agent.scheme().api_key
@@ -146,7 +144,7 @@ async def test_an_agent_that_names_itself_pays_the_prices_of_the_route(
     assert any(terms.quote)
 
 
-async def test_the_answer_says_what_has_paid(agent: Agent, gateway: Gateway) -> None:
+async def test_payment_response_identifies_hold_and_payer(agent: Agent, gateway: Gateway) -> None:
     _, headers, answer = await post(gateway, await agent.pay(gateway))
     paid = decode_payment_response_header(headers["PAYMENT-RESPONSE"])
     assert paid.success
@@ -165,7 +163,7 @@ async def test_one_payment_sent_many_times_at_once_is_served_once(
     assert await agent.balance() == 100_000 - COST
 
 
-async def test_a_restart_serves_no_payment_again(place: Place, agent: Agent) -> None:
+async def test_payment_cannot_be_replayed_after_a_restart(place: Place, agent: Agent) -> None:
     async with Gateway(place.settings(x402=True)) as gateway:
         payment = await agent.pay(gateway)
         assert (await post(gateway, payment))[0] == 200
@@ -175,7 +173,7 @@ async def test_a_restart_serves_no_payment_again(place: Place, agent: Agent) -> 
     assert len(place.model.asked) == 1
 
 
-async def test_a_payment_that_its_agent_submitted_before_is_good(
+async def test_payment_already_submitted_by_the_agent_is_accepted_once(
     agent: Agent, gateway: Gateway
 ) -> None:
     """This also covers a gateway's own submission whose response was lost."""
@@ -186,7 +184,7 @@ async def test_a_payment_that_its_agent_submitted_before_is_good(
     assert (await post(gateway, payment))[0] == 402
 
 
-async def test_money_comes_back_if_the_answer_of_the_ledger_is_lost(
+async def test_hold_is_released_if_the_ledger_response_is_lost(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     payment, submit = await agent.pay(gateway), Holds._submit
@@ -218,7 +216,7 @@ async def test_money_comes_back_if_the_answer_of_the_ledger_is_lost(
         ("extra", {"tiers": ["07" * 16]}, "prices or tiers"),
     ],
 )
-async def test_only_what_was_offered_pays(
+async def test_payment_that_differs_from_the_offer_is_rejected(
     place: Place, agent: Agent, gateway: Gateway, field: str, value: Any, said: str
 ) -> None:
     def change(offer: PaymentRequirements) -> PaymentRequirements:
@@ -233,7 +231,7 @@ async def test_only_what_was_offered_pays(
     assert await agent.balance() == 100_000  # the payment was never submitted
 
 
-async def test_a_payment_ends(
+async def test_expired_payment_is_rejected(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scheme = agent.scheme()
@@ -244,7 +242,7 @@ async def test_a_payment_ends(
     assert not place.model.asked
 
 
-async def test_nobody_pays_with_the_hold_of_somebody_else(
+async def test_payment_with_another_principals_hold_is_rejected(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A hold's id derives from both the envelope id, which anyone can reuse, and the signer."""
@@ -277,7 +275,9 @@ async def test_nobody_pays_with_the_hold_of_somebody_else(
     assert not place.sent(Release)
 
 
-async def test_who_cannot_pay_learns_why(place: Place, agent: Agent, gateway: Gateway) -> None:
+async def test_agent_without_funds_gets_402_insufficient_funds(
+    place: Place, agent: Agent, gateway: Gateway
+) -> None:
     async with AsyncClient.from_profile(agent.place.directory.parent, key=agent.signer) as client:
         await client.payments.transfer(agent.account, place.market.payer_account, 99_999)
     async with agent.models(gateway) as models:
@@ -286,7 +286,7 @@ async def test_who_cannot_pay_learns_why(place: Place, agent: Agent, gateway: Ga
     assert (caught.value.status_code, caught.value.code) == (402, "insufficient_funds")
 
 
-async def test_a_key_that_the_ledger_does_not_know_pays_nothing(
+async def test_payment_with_an_unregistered_key_is_rejected(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:
     unknown = replace(agent, signer=replace(agent.signer, key=SigningKey(b"\x72" * 32)))
@@ -296,7 +296,7 @@ async def test_a_key_that_the_ledger_does_not_know_pays_nothing(
 
 
 @pytest.mark.parametrize("payment", ["x", "e30=", "W10=", "bnVsbA==", "eyJwYXlsb2FkIjp7fX0="])
-async def test_nonsense_is_no_payment(gateway: Gateway, payment: str) -> None:
+async def test_malformed_payment_header_gets_400(gateway: Gateway, payment: str) -> None:
     status, _, answer = await post(gateway, payment)
     assert (status, answer["error"]["code"]) == (400, "invalid_payment")
 
@@ -308,7 +308,7 @@ async def test_a_client_signs_no_offer_in_another_unit(agent: Agent, gateway: Ga
             await agent.pay(gateway, lambda offer, new=change: offer.model_copy(update=new))
 
 
-async def test_an_agent_goes_on_by_itself_when_its_api_key_has_no_money(
+async def test_agent_falls_back_to_x402_when_its_api_key_has_no_funds(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:
     async with agent.models(gateway) as models:
@@ -320,12 +320,12 @@ async def test_an_agent_goes_on_by_itself_when_its_api_key_has_no_money(
     assert await agent.balance() == 100_000 - COST
 
 
-async def test_strangers_are_served_only_where_the_settings_say_so(place: Place) -> None:
+async def test_caller_without_a_key_gets_401_unless_x402_is_enabled(place: Place) -> None:
     async with Gateway(place.settings()) as gateway:
         assert (await post(gateway))[0] == 401
 
 
-async def test_an_agent_that_leaves_pays_for_what_was_made(
+async def test_disconnected_agent_pays_for_generated_tokens(
     place: Place, agent: Agent, gateway: Gateway
 ) -> None:
     place.model.stops_at = 2

@@ -29,7 +29,7 @@ def _tick() -> bytes:
 
 
 @pytest.mark.parametrize("left", [1, 100, 191, 192, 255, 256, 300, 383])
-def test_a_truncated_envelope(arena: Arena, left: int) -> None:
+def test_truncated_envelope_is_malformed(arena: Arena, left: int) -> None:
     good, other = arena.payment(), arena.payment()
     sent_after = arena.witness.newest
     answer = arena.submit(good + other[:left])
@@ -38,7 +38,7 @@ def test_a_truncated_envelope(arena: Arena, left: int) -> None:
 
 
 @pytest.mark.parametrize("trailing", [b"\0", b"\0" * 128, b"TSE1", os.urandom(500)])
-def test_trailing_bytes(arena: Arena, trailing: bytes) -> None:
+def test_trailing_bytes_are_malformed(arena: Arena, trailing: bytes) -> None:
     assert codes(arena.submit(arena.payment() + trailing)) == [Code.OK, Code.MALFORMED]
 
 
@@ -47,22 +47,20 @@ def test_trailing_bytes(arena: Arena, trailing: bytes) -> None:
     [(0, b"TSE2"), (0, b"\0\0\0\0"), (4, b"\2\0"), (12, b"\0" * 4), (12, b"\xff" * 4)],
     ids=["magic", "zeros", "version", "no records", "too many records"],
 )
-def test_a_lost_boundary_takes_what_follows_along_and_nothing_before(
-    arena: Arena, at: int, to: bytes
-) -> None:
+def test_framing_error_rejects_only_rest_of_message(arena: Arena, at: int, to: bytes) -> None:
     bad = spoilt(arena.payment(), at, to)
     answer = arena.submit(arena.payment() + bad + arena.payment())
     assert codes(answer) == [Code.OK, Code.MALFORMED]
 
 
 @pytest.mark.parametrize(("at", "to"), [(6, b"\2"), (8, b"\2"), (10, b"\1"), (140, b"\1")])
-def test_a_bad_header_field_is_refused_alone(arena: Arena, at: int, to: bytes) -> None:
+def test_bad_header_field_rejects_only_that_envelope(arena: Arena, at: int, to: bytes) -> None:
     bad = spoilt(arena.payment(), at, to)
     answer = arena.submit(arena.payment() + bad + arena.payment())
     assert codes(answer) == [Code.OK, Code.MALFORMED, Code.OK]
 
 
-def test_an_oversized_message(arena: Arena) -> None:
+def test_oversized_message_is_rejected(arena: Arena) -> None:
     assert set(codes(arena.submit(bytes(MIB + 1)))) == {Code.TOO_LARGE}
     assert set(codes(arena.submit(bytes(MIB + 2_000)))) == {Code.TOO_LARGE}
     for size in (MIB + 5_000, 32 * MIB):
@@ -71,13 +69,13 @@ def test_an_oversized_message(arena: Arena) -> None:
         assert status_of(refused.value) == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-def test_an_empty_message_and_noise(arena: Arena) -> None:
+def test_empty_or_random_message_is_malformed(arena: Arena) -> None:
     for message in (b"", b"\0", os.urandom(1_000), bytes(MIB), os.urandom(MIB)):
         assert codes(arena.submit(message)) == [Code.MALFORMED]
 
 
 @pytest.mark.parametrize("at", [0, 1_500, FULL - 1])
-def test_one_bad_signature_among_2729_good_ones(arena: Arena, at: int) -> None:
+def test_only_bad_signature_is_rejected_in_full_message(arena: Arena, at: int) -> None:
     envelopes = [arena.payment() for _ in range(FULL)]
     envelopes[at] = flipped(envelopes[at], S_BYTE)
     sent_after = arena.witness.newest
@@ -93,7 +91,7 @@ def test_one_bad_signature_among_2729_good_ones(arena: Arena, at: int) -> None:
         arena.tell(envelopes[0], answer, sent_after)
 
 
-def test_every_second_signature_bad(arena: Arena) -> None:
+def test_alternating_bad_signatures_are_rejected_individually(arena: Arena) -> None:
     envelopes = [arena.payment() for _ in range(400)]
     bad = [flipped(each, S_BYTE) if n % 2 else each for n, each in enumerate(envelopes)]
     with arena.nodes.channel(arena.leader) as own:
@@ -103,11 +101,11 @@ def test_every_second_signature_bad(arena: Arena) -> None:
         assert codes(submit(b"".join(bad))) == [Code.OK, Code.BAD_SIGNATURE] * 200
 
 
-def test_a_record_changed_after_signing(arena: Arena) -> None:
+def test_record_changed_after_signing_returns_bad_root(arena: Arena) -> None:
     assert codes(arena.submit(flipped(arena.payment(), 300))) == [Code.BAD_ROOT]
 
 
-def test_a_used_id_with_other_bytes(arena: Arena) -> None:
+def test_reused_id_with_different_content_conflicts(arena: Arena) -> None:
     envelope_id = fresh_id()
     first, second = (arena.payment(envelope_id=envelope_id) for _ in range(2))
     sent_after = arena.witness.newest
@@ -124,7 +122,7 @@ def test_a_used_id_with_other_bytes(arena: Arena) -> None:
     assert codes(arena.submit(both)) == [Code.OK, Code.ID_CONFLICT]
 
 
-def test_a_whole_message_again_costs_one_look_at_its_block(arena: Arena) -> None:
+def test_resent_full_message_returns_original_outcomes(arena: Arena) -> None:
     message = b"".join(arena.payment() for _ in range(FULL))
     first = arena.submit(message)
     assert codes(first) == [Code.OK] * FULL
@@ -136,14 +134,14 @@ def test_a_whole_message_again_costs_one_look_at_its_block(arena: Arena) -> None
         assert first.outcomes[row + 4 : row + 32] == again.outcomes[row + 4 : row + 32]
 
 
-def test_another_ledgers_envelope(arena: Arena) -> None:
+def test_envelope_for_another_ledger_is_rejected(arena: Arena) -> None:
     payer = arena.traffic.parties[0]
     foreign = sign_envelope(LedgerId(os.urandom(32)), payer.key, fresh_id(), _tick())
     answer = arena.submit(arena.payment() + foreign + arena.payment())
     assert codes(answer) == [Code.OK, Code.WRONG_LEDGER, Code.OK]
 
 
-def test_times_that_cannot_be(arena: Arena) -> None:
+def test_invalid_envelope_timestamps_are_rejected(arena: Arena) -> None:
     payer, ledger_id = arena.traffic.parties[0], arena.traffic.ledger_id
     now_ns = time.time_ns()
 
@@ -166,7 +164,7 @@ def test_times_that_cannot_be(arena: Arena) -> None:
     ]
 
 
-def test_an_unknown_key(arena: Arena) -> None:
+def test_unregistered_signer_is_rejected(arena: Arena) -> None:
     stranger = SigningKey(os.urandom(32))
     unknown = sign_envelope(arena.traffic.ledger_id, stranger, fresh_id(), _tick())
     answer = arena.submit(arena.payment() + unknown)
@@ -183,7 +181,7 @@ def test_thousands_of_expired_envelopes_are_looked_up_within_bounds(arena: Arena
     assert told[Code.BAD_SIGNATURE] > 0
 
 
-def test_a_victims_key_quoted_without_its_signature(arena: Arena) -> None:
+def test_forged_signature_flood_does_not_block_victim_key(arena: Arena) -> None:
     """Nothing is sequenced, few signatures are verified, and the connection is blocked."""
     victim = arena.payment()
     forged = forged_message(victim, FULL)

@@ -92,7 +92,7 @@ def places(arena: Arena) -> Iterator[tuple[int, int, int]]:
 
 
 @pytest.mark.parametrize("kind", [PROPOSE, APPEND, VOTE, HEARTBEAT, TRANSFER, TIMEOUT_NOW])
-async def test_a_certificate_of_another_authority(
+async def test_peer_certificate_from_untrusted_ca_is_rejected(
     arena: Arena, places: tuple[int, int, int], kind: int
 ) -> None:
     leader, target, other = places
@@ -112,7 +112,9 @@ async def test_a_certificate_of_another_authority(
     assert arena.nodes.must_say(other).term == term
 
 
-async def test_no_certificate(arena: Arena, places: tuple[int, int, int]) -> None:
+async def test_peer_without_certificate_is_rejected(
+    arena: Arena, places: tuple[int, int, int]
+) -> None:
     leader, target, _ = places
     code, _ = await send(
         arena, target, [os.urandom(500)], credentials=None, hello=hello_of(arena, leader)
@@ -120,7 +122,7 @@ async def test_no_certificate(arena: Arena, places: tuple[int, int, int]) -> Non
     assert code == grpc.StatusCode.UNAVAILABLE
 
 
-async def test_the_certificate_of_one_node_and_the_name_of_another(
+async def test_peer_id_not_matching_certificate_is_rejected(
     arena: Arena, places: tuple[int, int, int]
 ) -> None:
     leader, target, other = places
@@ -130,7 +132,7 @@ async def test_the_certificate_of_one_node_and_the_name_of_another(
         assert told == (grpc.StatusCode.FAILED_PRECONDITION, "wrong_node")
 
 
-async def test_another_incarnation_and_another_ledger(
+async def test_peer_with_wrong_incarnation_or_ledger_is_rejected(
     arena: Arena, places: tuple[int, int, int]
 ) -> None:
     _, target, other = places
@@ -144,7 +146,7 @@ async def test_another_incarnation_and_another_ledger(
 
 
 @pytest.mark.parametrize("kind", [PROPOSE, APPEND, VOTE, HEARTBEAT, TRANSFER, TIMEOUT_NOW])
-async def test_frames_in_the_leaders_name_from_a_real_peer(
+async def test_peer_impersonating_leader_is_rejected(
     arena: Arena, places: tuple[int, int, int], kind: int
 ) -> None:
     """Worst case: node 3 is compromised and claims to be the leader of a later term."""
@@ -163,7 +165,7 @@ async def test_frames_in_the_leaders_name_from_a_real_peer(
     assert arena.nodes.must_say(target).term == term
 
 
-async def test_what_no_peer_may_send_in_its_own_name(
+async def test_forbidden_message_type_from_peer_is_rejected(
     arena: Arena, places: tuple[int, int, int]
 ) -> None:
     """A proposal from a peer would be appended without verifying its signatures."""
@@ -180,7 +182,9 @@ async def test_what_no_peer_may_send_in_its_own_name(
         assert told == (grpc.StatusCode.FAILED_PRECONDITION, "bad_frame"), kind
 
 
-async def test_noise_from_a_real_peer(arena: Arena, places: tuple[int, int, int]) -> None:
+async def test_random_bytes_from_authenticated_peer_are_rejected(
+    arena: Arena, places: tuple[int, int, int]
+) -> None:
     leader, target, other = places
     for size in (0, 1, 79, 80, 81, 5_000, 1_000_000):
         for to in (leader, target):

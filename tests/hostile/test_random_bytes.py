@@ -103,7 +103,7 @@ async def _send_all(through: aio.Channel, method: MethodDescriptor, seed: int) -
     return told
 
 
-async def test_random_bytes_to_every_rpc_of_every_node(arena: Arena) -> None:
+async def test_nodes_survive_random_bytes_on_every_rpc(arena: Arena) -> None:
     lines = []
     for method in methods():
         told: Counter[str] = Counter()
@@ -121,14 +121,14 @@ async def test_random_bytes_to_every_rpc_of_every_node(arena: Arena) -> None:
     report("random bytes to every RPC of three nodes", lines)
 
 
-async def test_the_client_port_does_not_answer_peers(arena: Arena) -> None:
+async def test_client_port_does_not_serve_peer_rpcs(arena: Arena) -> None:
     async with channel(arena.target, arena.ca_pem) as through:
         for name in ("/tallystick.v1.Peer/Bulk", "/tallystick.v1.Peer/Control", "/a.b/C", "/x"):
             call = unary(through, name)(os.urandom(500), timeout=10)
             assert await _end(call) == grpc.StatusCode.UNIMPLEMENTED
 
 
-async def test_noise_leaves_no_log_that_grows_with_it(arena: Arena) -> None:
+async def test_garbage_requests_do_not_flood_logs(arena: Arena) -> None:
     """A sender of garbage must not be able to fill the disk with log messages."""
     leader = arena.leader
     size_before = len(arena.nodes.log(leader))
@@ -154,7 +154,7 @@ async def test_a_megabyte_of_tiny_fields_is_refused_at_once(arena: Arena) -> Non
     assert used_s / 20 < 0.1
 
 
-async def test_a_bomb_of_zeros_is_not_unpacked(arena: Arena) -> None:
+async def test_compression_bomb_is_rejected_with_bounded_memory(arena: Arena) -> None:
     """256 MiB compressed into 256 KiB."""
     leader = arena.leader
     before = arena.rss_mib()[leader]

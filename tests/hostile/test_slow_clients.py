@@ -74,7 +74,7 @@ def _is_open(connection: socket.socket) -> bool:
     return False
 
 
-async def test_a_thousand_idle_connections(arena: Arena) -> None:
+async def test_payments_stay_fast_with_1000_idle_connections(arena: Arena) -> None:
     for _ in range(TRIES):
         ratio = await _pay_among_idle_connections(arena)
         if ratio > LEAST_RATIO:
@@ -177,7 +177,7 @@ def _never_hello(arena: Arena) -> float:
     return time.monotonic() - started_s
 
 
-async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
+async def test_slow_and_non_reading_clients_are_disconnected(arena: Arena) -> None:
     """Headers only, one byte a second, a stall after 512 KiB, and no reading, beside a payer."""
     leader = arena.leader
     before = arena.rss_mib()[leader]
@@ -235,7 +235,7 @@ async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
     assert at_the_end - before < 150
 
 
-async def test_one_host_does_not_fill_the_calls_of_a_node(arena: Arena) -> None:
+async def test_one_host_cannot_exhaust_open_call_limit(arena: Arena) -> None:
     """One host opens 1,000 connections with three calls each, above the node's total limit."""
     calls = 3
     assert CONNECTIONS * calls > limits.MAX_OPEN_CALLS
@@ -259,7 +259,7 @@ async def test_one_host_does_not_fill_the_calls_of_a_node(arena: Arena) -> None:
     assert among.come_back == 0
 
 
-def test_pings_without_end_end_the_connection(arena: Arena) -> None:
+def test_ping_flood_closes_connection(arena: Arena) -> None:
     with RawConnection(arena.target, arena.ca_pem, timeout_s=2) as connection:
         for _ in range(200):
             try:

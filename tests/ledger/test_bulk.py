@@ -40,7 +40,7 @@ def _columns(some: list[Row]) -> tuple[bytes, bytes, list[int], bytes, bytes, li
 
 
 @given(rows, st.booleans())
-def test_transfers(some: list[Row], unique: bool) -> None:
+def test_bulk_transfers_match_individual_encoding(some: list[Row], unique: bool) -> None:
     debits, credits_, values, randoms, references, _ = _columns(some)
     one_by_one = [
         records.Transfer(
@@ -53,7 +53,7 @@ def test_transfers(some: list[Row], unique: bool) -> None:
 
 
 @given(rows, st.booleans())
-def test_reserves(some: list[Row], unique: bool) -> None:
+def test_bulk_reserves_match_individual_encoding(some: list[Row], unique: bool) -> None:
     payers, payees, values, randoms, references, expiries = _columns(some)
     one_by_one = [
         records.Reserve(
@@ -71,7 +71,9 @@ def test_reserves(some: list[Row], unique: bool) -> None:
 
 
 @given(rows, st.sampled_from(CaptureSource), st.booleans())
-def test_captures(some: list[Row], source: CaptureSource, final: bool) -> None:
+def test_bulk_captures_match_individual_encoding(
+    some: list[Row], source: CaptureSource, final: bool
+) -> None:
     holds, _, values, randoms, _, occurred = _columns(some)
     one_by_one = [
         records.Capture(
@@ -94,7 +96,9 @@ def test_captures(some: list[Row], source: CaptureSource, final: bool) -> None:
         max_size=6,
     )
 )
-def test_vouchers(some: list[tuple[bytes, int, bytes, bytes]]) -> None:
+def test_bulk_vouchers_match_individual_encoding(
+    some: list[tuple[bytes, int, bytes, bytes]],
+) -> None:
     one_by_one = [
         records.Voucher(ChannelId(channel), amount, commitment, Signature(signature)).encode()
         for channel, amount, commitment, signature in some
@@ -114,18 +118,20 @@ def test_vouchers(some: list[tuple[bytes, int, bytes, bytes]]) -> None:
         (A, [2**128], b"c" * 24, b"s" * 64),
     ],
 )
-def test_no_vouchers(arguments: tuple[bytes, list[int], bytes, bytes]) -> None:
+def test_invalid_voucher_fields_are_rejected(
+    arguments: tuple[bytes, list[int], bytes, bytes],
+) -> None:
     with pytest.raises(FieldError):
         bulk.vouchers(*arguments)
 
 
-def test_a_voucher_of_nothing() -> None:
+def test_zero_amount_voucher_is_rejected() -> None:
     with pytest.raises(RecordError) as caught:
         bulk.vouchers(A, [0], b"c" * 24, b"s" * 64)
     assert _code(caught.value) is Code.ZERO_AMOUNT
 
 
-def test_arrays_and_sequences_give_the_same() -> None:
+def test_arrays_and_sequences_encode_identically() -> None:
     values = [1, 2**64 - 1, 3]
     listed = bulk.transfers(A * 3, B * 3, values, N * 3)
     assert bulk.transfers(A * 3, B * 3, array("Q", values), N * 3) == listed
@@ -137,11 +143,11 @@ def test_arrays_and_sequences_give_the_same() -> None:
     )
 
 
-def test_no_records() -> None:
+def test_empty_input_encodes_to_empty_bytes() -> None:
     assert bulk.transfers(b"", b"", [], b"") == b""
 
 
-def test_a_full_envelope() -> None:
+def test_bulk_encodes_maximum_record_count() -> None:
     count = limits.MAX_RECORDS
     made = bulk.transfers(A * count, B * count, array("Q", range(1, count + 1)), N * count)
     assert records.decode(made[-128:]) == records.Transfer(AccountId(A), AccountId(B), count)
@@ -167,7 +173,9 @@ def test_a_full_envelope() -> None:
         (A, B, ["1"], N),
     ],
 )
-def test_what_fits_no_field(arguments: tuple[bytes, bytes, list[int], bytes]) -> None:
+def test_invalid_field_values_raise_field_error(
+    arguments: tuple[bytes, bytes, list[int], bytes],
+) -> None:
     with pytest.raises(FieldError):
         bulk.transfers(*arguments)
 
@@ -176,7 +184,7 @@ def _code(check: RecordError) -> Code:
     return check.code
 
 
-def test_shapes_are_checked_as_one_by_one() -> None:
+def test_bulk_validation_matches_individual_validation() -> None:
     with pytest.raises(RecordError) as caught:
         bulk.transfers(A * 2, B * 2, [1, 0], N * 2)
     assert _code(caught.value) is Code.ZERO_AMOUNT
@@ -194,7 +202,7 @@ def test_shapes_are_checked_as_one_by_one() -> None:
     assert _code(caught.value) is Code.ZERO_AMOUNT
 
 
-def test_zeros_across_two_ids_are_no_zero_id() -> None:
+def test_zero_bytes_spanning_two_ids_are_accepted() -> None:
     """Sixteen zero bytes that straddle two nonces, and equal halves of two accounts, are fine."""
     straddling = b"\1" + bytes(15) + bytes(15) + b"\1"
     assert len(bulk.transfers(A * 2, B * 2, [1, 1], straddling)) == 256
@@ -203,7 +211,7 @@ def test_zeros_across_two_ids_are_no_zero_id() -> None:
     assert len(bulk.transfers(debits, credits_, [1, 1], N * 2)) == 256
 
 
-def test_final_captures_may_be_of_nothing() -> None:
+def test_final_capture_allows_zero_amount() -> None:
     made = bulk.captures(A, [0], CaptureSource.ESTIMATED, N, final=True)
     expected = records.Capture(HoldId(A), 0, CaptureSource.ESTIMATED, final=True)
     assert records.decode(made) == expected

@@ -15,14 +15,14 @@ ROOT: Final = b"\x07" * 32
 TREE: Final = (5, ROOT)
 
 
-def test_all_nodes_of_one_mind() -> None:
+def test_checkpoint_signed_by_all_nodes_lists_all_signers() -> None:
     endorsement = checkpoints.check(Note.parse(note(TREE).encode()), GENESIS)
     assert endorsement.checkpoint == Checkpoint(checkpoints.origin_of(GENESIS), *TREE)
     assert endorsement.publishers == endorsement.cosigners == {1, 2, 3}
     endorsement.require()
 
 
-def test_a_quorum_is_asked_for() -> None:
+def test_checkpoint_requires_cosigner_quorum() -> None:
     endorsement = checkpoints.check(note(TREE, (1, 3)), GENESIS)
     assert endorsement.cosigners == {1, 3}
     endorsement.require(2)
@@ -30,14 +30,14 @@ def test_a_quorum_is_asked_for() -> None:
         endorsement.require()
 
 
-def test_cosignatures_alone_publish_nothing() -> None:
+def test_checkpoint_with_only_cosignatures_is_rejected() -> None:
     whole = note(TREE)
     cosigned = tuple(line for line in whole.signatures if line.name.endswith("/1"))
     with pytest.raises(ProofError, match="no node of the ledger has signed"):
         checkpoints.check(Note(whole.text, cosigned), GENESIS)
 
 
-def test_another_ledger_or_tree_is_not_this_one() -> None:
+def test_checkpoint_for_other_ledger_or_tree_is_rejected() -> None:
     other = replace(GENESIS, random_bytes=b"\x07" * 32)
     with pytest.raises(ProofError, match="the checkpoint is for ledger"):
         checkpoints.check(note(TREE), other)
@@ -48,7 +48,7 @@ def test_another_ledger_or_tree_is_not_this_one() -> None:
         checkpoints.check(forged, GENESIS)
 
 
-def test_a_key_that_stands_for_two_nodes_counts_once() -> None:
+def test_key_shared_by_two_nodes_counts_once() -> None:
     first, second, third = GENESIS.nodes
     twin = replace(second, cosigner_key=first.cosigner_key)
     genesis = replace(GENESIS, nodes=[first, twin, third])
@@ -77,7 +77,7 @@ TEXT: Final = Checkpoint("example.org/a", *TREE).encode()
         TEXT.replace("Bw", "Bx", 1),
     ],
 )
-def test_no_checkpoints(text: str) -> None:
+def test_malformed_checkpoint_is_rejected(text: str) -> None:
     if text == TEXT.replace("Bw", "Bx", 1):
         assert Checkpoint.parse(text).root != ROOT  # a different but canonically encoded root
         return

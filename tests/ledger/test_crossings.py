@@ -34,7 +34,7 @@ def transfer(**changes):
     return replace(receipt(2), record=replace(TRANSFER, **changes).encode(NONCE))
 
 
-def test_a_pair_names_both_halves():
+def test_matching_receipts_return_both_payment_legs():
     found = check_crossing(capture(), transfer())
     assert (found.hold, found.payer, found.payee) == (HOLD, MINE, PAYEE)
     assert (found.charged.credit_account, found.delivered.debit_account) == (THEIRS, AGENT)
@@ -67,18 +67,18 @@ def test_a_pair_names_both_halves():
         (capture(), transfer(unique=False), "no idempotency key"),
     ],
 )
-def test_what_differs_is_named(one, other, said):
+def test_receipt_mismatch_error_names_the_difference(one, other, said):
     with pytest.raises(ProofError, match=said):
         check_crossing(one, other)
 
 
-def test_an_exchange_is_no_payment():
+def test_exchange_is_not_accepted_as_delivery():
     """The payee has paid for it in another unit."""
     exchange = SimpleNamespace(quote=SimpleNamespace(take_account=PAYEE))
     assert "is an exchange" in misfit(replace(TRANSFER, exchange=exchange), HOLD, WANTED)
 
 
-def test_a_pair_that_fits_but_was_not_signed_proves_nothing():
+def test_matching_but_unsigned_receipts_are_rejected():
     with pytest.raises(ProofError, match="unknown ledger"):
         verify_crossing(capture(), transfer(), [])
     with pytest.raises(ProofError, match="root"):

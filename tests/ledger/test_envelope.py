@@ -35,7 +35,7 @@ def sealed(content: bytes = TRANSFER, *, atomic: bool = False) -> bytes:
 
 
 @pytest.mark.parametrize("atomic", [False, True])
-def test_what_is_sealed_is_read_again(atomic: bool) -> None:
+def test_sealed_envelope_round_trips(atomic: bool) -> None:
     data = sealed(TRANSFER + NAME, atomic=atomic)
     parsed = validation.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
     assert parsed.header == envelope.Header(
@@ -47,7 +47,7 @@ def test_what_is_sealed_is_read_again(atomic: bool) -> None:
     assert is_valid_signature(KEY.public_key, parsed.signed_bytes, parsed.signature)
 
 
-def test_heads_come_with_their_conts() -> None:
+def test_head_records_include_their_continuations() -> None:
     parsed = envelope.Envelope.parse(sealed(TRANSFER + NAME + TRANSFER))
     heads = [(head.index, head.kind, bytes(head.data)) for head in parsed.heads()]
     transfer = records.Kind.TRANSFER
@@ -57,7 +57,7 @@ def test_heads_come_with_their_conts() -> None:
         parsed.record(5)
 
 
-def test_two_signatures_of_one_header_are_the_same_envelope() -> None:
+def test_header_digest_is_independent_of_signature() -> None:
     one = envelope.Envelope.parse(sealed())
     other = envelope.Envelope.parse(sealed()[:192] + b"\x07" * 64 + TRANSFER)
     assert one.header_digest == other.header_digest
@@ -73,14 +73,14 @@ def test_views_are_frozen() -> None:
 
 
 @given(st.lists(st.integers(1, 3), max_size=5))
-def test_envelopes_back_to_back(counts: list[int]) -> None:
+def test_concatenated_envelopes_are_split(counts: list[int]) -> None:
     parts = [sealed(TRANSFER * count) for count in counts]
     found = envelope.split_envelopes(b"".join(parts))
     assert [bytes(part.data) for part in found] == parts
 
 
 @given(st.integers(1, 2 * 384 - 1))
-def test_a_torn_message_is_refused(length: int) -> None:
+def test_truncated_message_is_rejected(length: int) -> None:
     message = sealed() * 2
     if length == len(message) // 2:
         return
@@ -89,7 +89,7 @@ def test_a_torn_message_is_refused(length: int) -> None:
 
 
 @given(st.binary(max_size=600))
-def test_noise_is_refused(data: bytes) -> None:
+def test_random_bytes_are_rejected(data: bytes) -> None:
     """Arbitrary input is always rejected cleanly."""
     with pytest.raises(RefusedError):
         validation.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
@@ -104,7 +104,7 @@ def test_noise_is_refused(data: bytes) -> None:
 
 
 @given(st.integers(0, 384 + 3 * 128 - 1), st.integers(1, 255))
-def test_every_byte_is_covered(place: int, difference: int) -> None:
+def test_changing_any_envelope_byte_is_rejected(place: int, difference: int) -> None:
     """Changing any byte of an envelope causes a rejection."""
     data = bytearray(sealed(TRANSFER + NAME))
     data[place] ^= difference
@@ -113,7 +113,7 @@ def test_every_byte_is_covered(place: int, difference: int) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", TRANSFER[:-1], TRANSFER * 8191])
-def test_what_cannot_be_sealed(content: bytes) -> None:
+def test_seal_rejects_invalid_input(content: bytes) -> None:
     with pytest.raises(FieldError):
         sealed(content)
 
@@ -127,7 +127,9 @@ def test_what_cannot_be_sealed(content: bytes) -> None:
         (LEDGER, ID, 2**64),
     ],
 )
-def test_headers_of_wrong_parts(ledger_id: LedgerId, envelope_id: EnvelopeId, until: int) -> None:
+def test_header_rejects_invalid_fields(
+    ledger_id: LedgerId, envelope_id: EnvelopeId, until: int
+) -> None:
     with pytest.raises(FieldError):
         envelope.seal(KEY, ledger_id, envelope_id, TimestampNs(until), TRANSFER)
 
@@ -135,12 +137,12 @@ def test_headers_of_wrong_parts(ledger_id: LedgerId, envelope_id: EnvelopeId, un
 @pytest.mark.parametrize(
     ("time_ms", "random"), [(-1, b"r" * 10), (2**48, b"r" * 10), (5, b"r" * 9)]
 )
-def test_envelope_ids_of_wrong_parts(time_ms: int, random: bytes) -> None:
+def test_envelope_id_rejects_invalid_fields(time_ms: int, random: bytes) -> None:
     with pytest.raises(FieldError):
         new_envelope_id(time_ms, random)
 
 
-def test_blocks() -> None:
+def test_block_round_trips() -> None:
     parts = [sealed(), sealed(NAME)]
     data = block.build(parts, TimestampNs(1_000_000_000), SequenceNumber(10))
     checked = validation.check_block(
@@ -165,7 +167,7 @@ def test_a_block_is_at_most_one_mebibyte() -> None:
         block.build([largest, sealed()], TimestampNs(0), SequenceNumber(1))
 
 
-def test_a_block_of_nothing_or_of_noise() -> None:
+def test_empty_or_garbage_block_is_rejected() -> None:
     with pytest.raises(FieldError):
         block.build([], TimestampNs(0), SequenceNumber(1))
     with pytest.raises(MalformedError):
@@ -174,7 +176,7 @@ def test_a_block_of_nothing_or_of_noise() -> None:
 
 @pytest.mark.parametrize("threads", [0, 1, 3])
 @pytest.mark.parametrize("is_native", [True, False])
-def test_many_are_sealed_as_one_by_one(monkeypatch, threads: int, is_native: bool) -> None:
+def test_seal_all_matches_individual_sealing(monkeypatch, threads: int, is_native: bool) -> None:
     if not is_native:
         monkeypatch.setattr(SigningKey, "sealer", None)
     others = [new_envelope_id(1_000, bytes([number]) * 10) for number in range(20)]

@@ -49,7 +49,7 @@ def offset_of(number: int, start: str) -> tuple[int, int]:
     return found[0][:2]
 
 
-def test_codes_have_texts() -> None:
+def test_every_result_code_has_meaning_and_advice() -> None:
     for code in Code:
         assert code.meaning.endswith(".")
         assert code.advice.endswith(".")
@@ -79,7 +79,7 @@ def test_layouts_have_no_gaps(number: int, total: int) -> None:
     assert at == total
 
 
-def test_magic_values() -> None:
+def test_documented_magic_values_match_code() -> None:
     magics = {
         3: genesis.MAGIC,
         5: envelope.MAGIC,
@@ -92,7 +92,7 @@ def test_magic_values() -> None:
         assert f"magic `{magic.decode()}`" in section(number)
 
 
-def test_domains() -> None:
+def test_documented_domain_separators_match_code() -> None:
     domains = [
         envelope.SIGNATURE_DOMAIN,
         keys.POSSESSION_DOMAIN,
@@ -115,14 +115,14 @@ def test_domains() -> None:
     assert [f"{name}\0".encode() for name in written] == domains
 
 
-def test_numbers_that_are_written_by_hand() -> None:
+def test_documented_enum_values_match_code() -> None:
     for cause in results.Cause:
         assert f"{cause.value} {cause.name}" in section(7)
     overruns = ", ".join(f"{each.value} {each.name}" for each in Overrun)
     assert f"176: u16 overrun ({overruns})" in section(6)
 
 
-def test_header_offsets() -> None:
+def test_documented_header_offsets_match_encoding() -> None:
     """Compares each field of the header, block header and leaf with its encoding."""
     header = envelope.Header(
         ids.LedgerId(b"\x01" * 32),
@@ -150,7 +150,7 @@ def test_header_offsets() -> None:
         assert header[offset : offset + size] == value
 
 
-def test_leaf_offsets() -> None:
+def test_documented_leaf_offsets_match_encoding() -> None:
     data = leaf.Leaf(
         1,
         0x0202,
@@ -174,7 +174,7 @@ def test_leaf_offsets() -> None:
         assert data[offset : offset + size] == value
 
 
-def test_read_token_offsets() -> None:
+def test_documented_read_token_offsets_match_encoding() -> None:
     data = read_token.ReadToken(
         ids.PublicKey(b"\x01" * 32),
         ids.TimestampNs(int.from_bytes(b"\x02" * 8, "little")),
@@ -197,7 +197,7 @@ def test_read_token_offsets() -> None:
     assert f"under the key `{read_token.METADATA_KEY}`" in section(12)
 
 
-def test_limits_of_the_page() -> None:
+def test_documented_limits_match_code() -> None:
     assert limits.MAX_RECORDS == 8190
     assert limits.ENVELOPE_PREFIX_BYTES + limits.MAX_RECORDS * limits.RECORD_BYTES == 2**20
     assert "1 to 8,190 records of 128 bytes: at most exactly 1 MiB (1,048,576 bytes)" in PAGE

@@ -34,14 +34,14 @@ GENESIS: Final = Genesis(
 )
 
 
-def test_the_order_of_what_is_given_does_not_matter() -> None:
+def test_genesis_is_independent_of_input_order() -> None:
     turned = replace(GENESIS, operators=OPERATORS[::-1], nodes=NODES[::-1])
     assert turned == GENESIS
     assert turned.ledger_id == GENESIS.ledger_id
     assert Genesis.decode(GENESIS.encode()) == GENESIS
 
 
-def test_every_fact_is_in_the_id() -> None:
+def test_every_genesis_field_affects_ledger_id() -> None:
     predecessor = Predecessor(LedgerId(b"l" * 32), 1, b"r" * 32, b"d" * 32)
     changes: list[dict[str, Any]] = [
         {"random_bytes": b"s" * 32},
@@ -81,7 +81,7 @@ def test_every_fact_is_in_the_id() -> None:
         {"rules_version": 60_000},
     ],
 )
-def test_facts_that_no_genesis_has(change: dict[str, Any]) -> None:
+def test_invalid_genesis_settings_raise_genesis_error(change: dict[str, Any]) -> None:
     with pytest.raises(GenesisError):
         replace(GENESIS, **change)
 
@@ -97,12 +97,12 @@ def test_facts_that_no_genesis_has(change: dict[str, Any]) -> None:
         {"hold_retention_ns": -1},
     ],
 )
-def test_values_that_do_not_fit(change: dict[str, Any]) -> None:
+def test_out_of_range_values_raise_field_error(change: dict[str, Any]) -> None:
     with pytest.raises(FieldError):
         replace(GENESIS, **change)
 
 
-def test_parts_that_do_not_fit() -> None:
+def test_invalid_genesis_components_raise_field_error() -> None:
     with pytest.raises(FieldError):
         Caps(keys=0)
     with pytest.raises(FieldError):
@@ -111,7 +111,7 @@ def test_parts_that_do_not_fit() -> None:
         Predecessor(LedgerId(bytes(32)), 0, bytes(32), bytes(32))
 
 
-def test_the_state_that_a_genesis_makes() -> None:
+def test_documented_initial_rows_match_kernel_digest() -> None:
     """Rows built from sections 3, 4 and 10, without the specification, give the core's digest."""
     ledger_id = GENESIS.ledger_id
     members = [

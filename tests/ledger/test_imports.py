@@ -38,15 +38,15 @@ def _run(program: str, given: str = "") -> str:
 
 
 @pytest.mark.thorough
-def test_each_module_can_come_first() -> None:
+def test_each_module_can_be_imported_first() -> None:
     assert _run(IMPORT_EACH, json.dumps(MODULES)).strip() == ""
 
 
-def test_a_module_that_cannot_come_first_is_seen() -> None:
+def test_import_check_reports_failing_module() -> None:
     assert _run(IMPORT_EACH, '["json", "not_there"]').splitlines()[-1] == "not_there"
 
 
-def test_trees_need_no_core() -> None:
+def test_merkle_trees_work_without_native_core() -> None:
     assert not _run(
         "import sys; sys.modules['tallystick_core'] = None\n"
         "from tallystick_ledger.proofs import merkle\n"

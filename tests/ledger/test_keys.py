@@ -27,7 +27,7 @@ RFC_SIGNATURE: Final = (
 )
 
 
-def test_the_example_of_the_rfc() -> None:
+def test_key_and_signature_match_rfc_vector() -> None:
     key = keys.SigningKey(bytes.fromhex(RFC_SEED))
     message = bytes.fromhex(RFC_MESSAGE)
     assert key.public_key.hex() == RFC_KEY
@@ -37,7 +37,7 @@ def test_the_example_of_the_rfc() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32), st.binary(max_size=400))
-def test_the_core_signs_as_libsodium_does(seed: bytes, message: bytes) -> None:
+def test_native_signature_matches_libsodium(seed: bytes, message: bytes) -> None:
     key, other = keys.SigningKey(seed), keys.SigningKey(seed)
     assert key.sealer is not None
     with pytest.MonkeyPatch.context() as patch:
@@ -54,7 +54,7 @@ def test_a_copied_key_signs() -> None:
 
 @given(st.binary(min_size=32, max_size=32), st.binary(max_size=40))
 @pytest.mark.thorough
-def test_what_is_signed_verifies(seed: bytes, message: bytes) -> None:
+def test_signature_verifies_only_for_signed_message(seed: bytes, message: bytes) -> None:
     key = keys.SigningKey(seed)
     signature = key.sign(message)
     assert curve.verify(key.public_key, message, signature)
@@ -65,7 +65,7 @@ def test_what_is_signed_verifies(seed: bytes, message: bytes) -> None:
 
 
 @given(st.integers(0, 511), st.integers(0, 255))
-def test_every_bit_of_a_signature_counts(bit: int, key_bit: int) -> None:
+def test_bit_flip_in_signature_or_key_fails_verification(bit: int, key_bit: int) -> None:
     key = keys.SigningKey(b"k" * 32)
     signature = bytearray(key.sign(b"message"))
     signature[bit // 8] ^= 1 << bit % 8
@@ -76,7 +76,9 @@ def test_every_bit_of_a_signature_counts(bit: int, key_bit: int) -> None:
 
 
 @pytest.mark.parametrize(("key_bytes", "signature_bytes"), [(31, 64), (33, 64), (32, 63), (32, 65)])
-def test_other_lengths_verify_nothing(key_bytes: int, signature_bytes: int) -> None:
+def test_wrong_length_key_or_signature_fails_verification(
+    key_bytes: int, signature_bytes: int
+) -> None:
     key = keys.SigningKey(b"k" * 32)
     public = (key.public_key + b"\0")[:key_bytes]
     signature = (key.sign(b"") + b"\0")[:signature_bytes]
@@ -84,7 +86,7 @@ def test_other_lengths_verify_nothing(key_bytes: int, signature_bytes: int) -> N
     assert not keys.is_valid_signature(public, b"", signature)
 
 
-def test_libsodium_agrees_on_keys() -> None:
+def test_key_vectors_match_libsodium() -> None:
     """`is_valid_point` checks what section 2 requires of a registered key."""
     for case in json.loads((VECTORS / "key.json").read_text(encoding="utf-8"))["cases"]:
         key = bytes.fromhex(case["key"])
@@ -92,13 +94,13 @@ def test_libsodium_agrees_on_keys() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_libsodium_agrees_on_any_bytes(encoded: bytes) -> None:
+def test_key_validation_matches_libsodium_on_random_bytes(encoded: bytes) -> None:
     expected = bindings.crypto_core_ed25519_is_valid_point(encoded)
     assert curve.is_acceptable_key(encoded) == expected
 
 
 @given(st.integers(1, curve.L - 1), st.integers(1, curve.L - 1))
-def test_the_group_is_a_group(left: int, right: int) -> None:
+def test_scalar_multiplication_is_distributive(left: int, right: int) -> None:
     sum_of_products = curve.add(curve.multiply(left, curve.BASE), curve.multiply(right, curve.BASE))
     product_of_sum = curve.multiply((left + right) % curve.L, curve.BASE)
     assert curve.compress(sum_of_products) == curve.compress(product_of_sum)
@@ -109,12 +111,12 @@ def test_the_group_is_a_group(left: int, right: int) -> None:
     assert curve.compress(back) == expected
 
 
-def test_the_base_has_the_order_of_the_group() -> None:
+def test_base_point_has_group_order() -> None:
     assert not curve.is_identity(curve.BASE)
     assert curve.is_identity(curve.multiply(curve.L, curve.BASE))
 
 
-def test_a_key_keeps_its_seed_to_itself() -> None:
+def test_signing_key_repr_hides_seed() -> None:
     key = keys.SigningKey(b"s" * 32)
     assert key.seed == b"s" * 32
     assert (b"s" * 32).hex() not in repr(key)

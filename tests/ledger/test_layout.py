@@ -36,14 +36,14 @@ def test_fields_are_written_and_read_by_name() -> None:
     assert LAYOUT.gaps == ((3, 8),)
 
 
-def test_zero_can_stand_for_none() -> None:
+def test_none_is_encoded_as_zero() -> None:
     values = {"flags": Flags.NONE, "scope": None, "amount": 0, "names": ()}
     assert LAYOUT.write(SimpleNamespace(**values)) == bytes(72)
     assert LAYOUT.read(bytes(72)) == values
 
 
 @pytest.mark.parametrize("start", [b"\0\x80", b"\0\0\x63"], ids=["flag", "member"])
-def test_numbers_that_stand_for_nothing_are_refused(start: bytes) -> None:
+def test_unknown_enum_value_is_rejected(start: bytes) -> None:
     with pytest.raises(ValueError, match="valid"):
         LAYOUT.read(start.ljust(72, b"\0"))
 
@@ -57,6 +57,6 @@ def test_numbers_that_stand_for_nothing_are_refused(start: bytes) -> None:
     ],
     ids=["overlapping", "descending", "beyond the end"],
 )
-def test_fields_that_do_not_fit_are_refused(fields: dict) -> None:
+def test_overlapping_fields_are_rejected(fields: dict) -> None:
     with pytest.raises(ValueError, match="overlaps the previous field"):
         Layout(32, **fields)

@@ -135,7 +135,7 @@ def story() -> tuple[Ledger, MembersFile, SignedReceipt, SignedReceipt]:
 Story = tuple[Ledger, MembersFile, SignedReceipt, SignedReceipt]
 
 
-def test_receipts_of_the_first_and_of_the_last_day(story: Story) -> None:
+def test_members_file_verifies_receipts_across_membership_changes(story: Story) -> None:
     ledger, file, first, last = story
     read = MembersFile.parse(file.encode())
     assert read == file
@@ -158,7 +158,7 @@ def test_receipts_of_the_first_and_of_the_last_day(story: Story) -> None:
     assert history.authorities == {hashlib.sha256(CERTIFICATE).digest(), b"z" * 32}
 
 
-def test_it_says_what_the_state_says(story: Story) -> None:
+def test_proved_membership_matches_ledger_state(story: Story) -> None:
     ledger, file, *_ = story
     rows = b"".join(row.encode() for row in sorted(ledger.state.nodes, key=lambda row: row.raft_id))
     now, proved = Membership.from_rows(ledger.genesis, rows), file.verify(ledger.genesis).newest
@@ -180,7 +180,7 @@ def test_a_newer_file_continues_the_older_one(story: Story) -> None:
     assert not older.continues(whole)
 
 
-def test_the_new_nodes_do_not_vouch_for_themselves() -> None:
+def test_new_nodes_cannot_prove_their_own_membership() -> None:
     """Otherwise an invited node could convince clients that all other nodes had left."""
     ledger = Ledger()
     ledger.invite(4)
@@ -196,7 +196,7 @@ def test_the_new_nodes_do_not_vouch_for_themselves() -> None:
         MembersFile(ledger.genesis, (step,)).verify(ledger.genesis, quorum=3)
 
 
-def test_nodes_that_have_gone_sign_nothing_new(story: Story) -> None:
+def test_signature_counts_only_while_node_is_member(story: Story) -> None:
     """Nor do nodes that joined later count for an earlier log size."""
     ledger, file, *_ = story
     history = file.verify(ledger.genesis)
@@ -206,7 +206,7 @@ def test_nodes_that_have_gone_sign_nothing_new(story: Story) -> None:
     assert late.cosigners == {3}
 
 
-def test_no_step_can_be_left_out_moved_or_repeated(story: Story) -> None:
+def test_omitted_reordered_or_repeated_change_is_rejected(story: Story) -> None:
     ledger, file, *_ = story
     steps = file.steps
     for wrong in (
@@ -219,7 +219,7 @@ def test_no_step_can_be_left_out_moved_or_repeated(story: Story) -> None:
             replace(file, steps=wrong, certificates=()).verify(ledger.genesis)
 
 
-def test_what_was_refused_or_waits_is_no_step() -> None:
+def test_rejected_or_pending_change_is_invalid_in_members_file() -> None:
     ledger = Ledger(quorum=2)
     waiting = ledger.send(OPERATORS[0], authority(1, b"z" * 32))
     refused = ledger.send(NODES[1].ledger, members(GONE, 2, 1, NODES[2].keys))
@@ -230,7 +230,7 @@ def test_what_was_refused_or_waits_is_no_step() -> None:
             MembersFile(ledger.genesis, (step,)).verify(ledger.genesis)
 
 
-def test_nobody_adds_a_tls_authority(story: Story) -> None:
+def test_unapproved_ca_certificate_is_rejected(story: Story) -> None:
     ledger, file, *_ = story
     with pytest.raises(ProofError, match="CA certificate that the operators have not approved"):
         replace(file, certificates=(b"a stranger's",)).verify(ledger.genesis)
@@ -240,7 +240,7 @@ def test_nobody_adds_a_tls_authority(story: Story) -> None:
         file.verify(genesis_of(quorum=2))
 
 
-def test_what_is_no_members_file(story: Story) -> None:
+def test_malformed_members_file_is_rejected(story: Story) -> None:
     _, file, *_ = story
     good = json.loads(file.encode())
     wrong = [{**good, key: value} for key in good for value in (None, 7, "x", [7], {"x": 7})]
@@ -250,7 +250,7 @@ def test_what_is_no_members_file(story: Story) -> None:
             MembersFile.parse(text)
 
 
-def test_who_lacks_a_newer_file_hears_that(story: Story) -> None:
+def test_outdated_members_file_raises_unknown_nodes_error(story: Story) -> None:
     """Only an outdated file gives UnknownNodesError: an unknown key's signature proves nothing."""
     ledger, file, first, last = story
     history = file.verify(ledger.genesis)

@@ -31,7 +31,7 @@ def test_the_first_membership_is_that_of_the_genesis() -> None:
 
 
 @pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (9, 5)])
-def test_a_majority_decides(count: int, majority: int) -> None:
+def test_membership_tolerates_losing_only_a_minority(count: int, majority: int) -> None:
     raft_ids = list(range(1, count + 1))
     membership = Membership.from_genesis(genesis_with(raft_ids))
     assert membership.majority == majority
@@ -39,11 +39,11 @@ def test_a_majority_decides(count: int, majority: int) -> None:
     assert not membership.can_lose(raft_ids[majority - 1 :])
 
 
-def test_strangers_are_no_loss() -> None:
+def test_can_lose_ignores_non_members() -> None:
     assert Membership.from_genesis(genesis_with([1, 2, 3])).can_lose([3, 7, 8])
 
 
-def test_nobody_names_more_nodes_than_a_ledger_can_have() -> None:
+def test_membership_with_too_many_nodes_is_rejected() -> None:
     """A hostile node could report many new members, which the others would all dial."""
     genesis, key = genesis_with([1]), SigningKey(bytes(32)).public_key
     keys = NodeKeys(bytes(32), key, key)

@@ -36,14 +36,14 @@ def by_definition(some: list[bytes]) -> bytes:
 
 
 @pytest.mark.parametrize("size", range(MAX_SIZE))
-def test_roots(size: int) -> None:
+def test_root_matches_reference_definition(size: int) -> None:
     expected = by_definition(leaves(size))
     assert merkle.tree_root(leaves(size)) == expected
     assert merkle.Frontier().extended(hashes(size)).root() == expected
 
 
 @pytest.mark.parametrize("size", range(MAX_SIZE))
-def test_frontiers_grow_in_any_steps(size: int) -> None:
+def test_frontier_is_independent_of_batch_boundaries(size: int) -> None:
     whole = merkle.Frontier().extended(hashes(size))
     for cut in range(size + 1):
         step = merkle.Frontier().extended(hashes(size)[:cut])
@@ -52,7 +52,7 @@ def test_frontiers_grow_in_any_steps(size: int) -> None:
 
 
 @given(st.integers(0, 70), st.sampled_from([1, 16, 128]))
-def test_equal_leaves_in_core_and_python(count: int, leaf_bytes: int) -> None:
+def test_native_and_python_roots_match_for_fixed_size_leaves(count: int, leaf_bytes: int) -> None:
     data = hashlib.shake_128(b"%d" % count).digest(count * leaf_bytes)
     expected = merkle.root_of_in_python(data, leaf_bytes)
     assert merkle.root_of(data, leaf_bytes) == expected
@@ -62,14 +62,14 @@ def test_equal_leaves_in_core_and_python(count: int, leaf_bytes: int) -> None:
     )
 
 
-def test_leaves_of_another_length() -> None:
+def test_wrong_leaf_length_is_rejected() -> None:
     with pytest.raises(FieldError):
         merkle.root_of(bytes(17), 16)
     with pytest.raises(FieldError):
         merkle.root_of(bytes(16), 0)
 
 
-def test_peaks_that_do_not_fit() -> None:
+def test_frontier_rejects_invalid_peaks() -> None:
     with pytest.raises(FieldError):
         merkle.Frontier(3, (bytes(32),))
     with pytest.raises(FieldError):
@@ -77,7 +77,7 @@ def test_peaks_that_do_not_fit() -> None:
 
 
 @pytest.mark.parametrize("size", range(1, MAX_SIZE))
-def test_inclusion(size: int) -> None:
+def test_inclusion_proof_verifies_unless_altered(size: int) -> None:
     some = hashes(size)
     root = merkle.root_of_hashes(some)
     for index in range(size):
@@ -97,7 +97,7 @@ def _refuse_inclusion(value: bytes, index: int, size: int, proof: list[bytes], r
 
 
 @pytest.mark.parametrize("size", range(1, MAX_SIZE))
-def test_consistency(size: int) -> None:
+def test_consistency_proof_verifies_unless_altered(size: int) -> None:
     some = hashes(size)
     new_root = merkle.root_of_hashes(some)
     for old_size in range(1, size + 1):
@@ -121,7 +121,7 @@ def _refuse_consistency(
 
 
 @pytest.mark.parametrize("index", [-1, 3])
-def test_no_such_leaf(index: int) -> None:
+def test_out_of_range_leaf_index_is_rejected(index: int) -> None:
     with pytest.raises(FieldError):
         merkle.inclusion_proof(hashes(3), index)
     with pytest.raises(ProofError):
@@ -129,6 +129,6 @@ def test_no_such_leaf(index: int) -> None:
 
 
 @pytest.mark.parametrize("old_size", [0, 4])
-def test_no_such_old_tree(old_size: int) -> None:
+def test_out_of_range_old_tree_size_is_rejected(old_size: int) -> None:
     with pytest.raises(FieldError):
         merkle.consistency_proof(hashes(3), old_size)

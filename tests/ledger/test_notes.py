@@ -26,7 +26,7 @@ def signed(*key_types: KeyType) -> Note:
 
 
 @pytest.mark.parametrize("kind", KeyType)
-def test_a_signature_is_of_its_key_text_and_type(kind: KeyType) -> None:
+def test_signature_is_bound_to_key_text_and_type(kind: KeyType) -> None:
     note = Note.parse(signed(kind).encode())
     assert note.signers([key(kind), key(kind, OTHER_KEY)]) == {key(kind)}
     other_kind = next(other for other in KeyType if other is not kind)
@@ -39,7 +39,7 @@ def test_a_signature_is_of_its_key_text_and_type(kind: KeyType) -> None:
         key(kind).sign(TEXT, OTHER_KEY)
 
 
-def test_one_bad_line_of_a_known_key_rejects_the_note() -> None:
+def test_invalid_signature_from_known_key_rejects_note() -> None:
     good = signed(*KeyType)
     assert good.signers([key(kind) for kind in KeyType]) == {key(kind) for kind in KeyType}
     bad = NoteSignature("example.org/log", key().key_id, bytes(64))
@@ -75,12 +75,12 @@ GOOD: Final = signed(KeyType.ED25519).encode()
         "x" * MAX_NOTE_CHARACTERS + GOOD,
     ],
 )
-def test_no_notes(text: str) -> None:
+def test_malformed_note_is_rejected(text: str) -> None:
     with pytest.raises(ProofError):
         Note.parse(text)
 
 
-def test_an_empty_line_belongs_to_the_text_unless_it_is_the_last() -> None:
+def test_note_text_with_blank_lines_round_trips() -> None:
     text = "one\n\ntwo\n"
     note = Note(text, (key().sign(text, SIGNING_KEY),))
     assert Note.parse(note.encode()) == note
@@ -99,7 +99,7 @@ def test_an_empty_line_belongs_to_the_text_unless_it_is_the_last() -> None:
         "example.org/log+00000000+Bg==",
     ],
 )
-def test_no_verifier_keys(text: str) -> None:
+def test_malformed_verifier_key_is_rejected(text: str) -> None:
     with pytest.raises(ProofError):
         NoteKey.parse(text)
 

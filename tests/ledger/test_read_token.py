@@ -30,7 +30,7 @@ def cases() -> list[Any]:
 
 
 @pytest.mark.parametrize("case", cases())
-def test_vector(case: Json) -> None:
+def test_token_validation_matches_vector(case: Json) -> None:
     data = bytes.fromhex(case["token"])
     if case["valid"]:
         token = read_token.verify(data, LEDGER_ID, METHOD, REQUEST, NOW_NS)
@@ -41,7 +41,7 @@ def test_vector(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases())
-def test_vector_with_the_core(case: Json) -> None:
+def test_native_token_verification_matches_vector(case: Json) -> None:
     """Checks the token as a node does: layout and time in Python, the signature in the core."""
 
     def good() -> bool:
@@ -58,20 +58,20 @@ def test_vector_with_the_core(case: Json) -> None:
     assert good() == case["valid"]
 
 
-def test_the_vectors_hold_good_and_bad() -> None:
+def test_vectors_include_valid_and_invalid_tokens() -> None:
     names = [case["name"] for case in VECTORS["cases"]]
     assert len(set(names)) == len(names)
     assert 3 <= sum(case["valid"] for case in VECTORS["cases"]) < len(names) - 15
 
 
-def test_what_is_signed() -> None:
+def test_signed_bytes_have_expected_layout() -> None:
     signed = read_token.signed_bytes(LEDGER_ID, PublicKey(b"\x02" * 32), METHOD, REQUEST, 3)
     assert signed.startswith(b"tallystick/read/v1\0" + LEDGER_ID + b"\x02" * 32)
     assert signed.endswith(b"\x03" + bytes(7))
     assert len(signed) == 19 + 4 * 32 + 8
 
 
-def test_a_token_says_what_is_wrong_with_it() -> None:
+def test_token_error_states_the_cause() -> None:
     token = read_token.sign(SigningKey(b"\x01" * 32), LEDGER_ID, METHOD, b"", TimestampNs(10**9))
     with pytest.raises(TokenError, match="expired 2000 ms ago"):
         token.check_time(3 * 10**9)
@@ -90,18 +90,18 @@ def test_a_token_says_what_is_wrong_with_it() -> None:
         ReadToken(PublicKey(b"\x01" * 32), TimestampNs(1), Signature(bytes(63))),
     ],
 )
-def test_what_does_not_fit_is_not_encoded(token: ReadToken) -> None:
+def test_encode_rejects_invalid_fields(token: ReadToken) -> None:
     with pytest.raises(FieldError):
         token.encode()
 
 
 @pytest.mark.parametrize(("ledger_id", "expiry"), [(b"\x01" * 31, 1), (LEDGER_ID, -1)])
-def test_what_does_not_fit_is_not_signed(ledger_id: bytes, expiry: int) -> None:
+def test_signing_rejects_invalid_fields(ledger_id: bytes, expiry: int) -> None:
     with pytest.raises(FieldError):
         read_token.sign(
             SigningKey(b"\x01" * 32), LedgerId(ledger_id), METHOD, b"", TimestampNs(expiry)
         )
 
 
-def test_it_is_as_long_as_it_says() -> None:
+def test_token_length_matches_constant() -> None:
     assert len(bytes.fromhex(VECTORS["cases"][0]["token"])) == limits.READ_TOKEN_BYTES

@@ -33,7 +33,7 @@ VECTORS: Final[dict[str, Any]] = json.loads(
 
 
 @pytest.mark.parametrize("index", range(3))
-def test_each_record_is_proved(index: int) -> None:
+def test_receipt_for_each_record_round_trips_and_verifies(index: int) -> None:
     made = receipt(index)
     read = SignedReceipt.parse(made.encode())
     assert read == made
@@ -46,7 +46,7 @@ def test_each_record_is_proved(index: int) -> None:
 
 
 @pytest.mark.parametrize("case", VECTORS["cases"], ids=lambda case: case["name"])
-def test_vector(case: dict[str, Any]) -> None:
+def test_receipt_verification_matches_vector(case: dict[str, Any]) -> None:
     if case["valid"]:
         endorsement = SignedReceipt.parse(case["receipt"]).verify(GENESIS)
         assert sorted(endorsement.cosigners) == case["cosigners"]
@@ -55,7 +55,7 @@ def test_vector(case: dict[str, Any]) -> None:
         SignedReceipt.parse(case["receipt"]).verify(GENESIS)
 
 
-def test_a_cont_proves_nothing_without_its_head() -> None:
+def test_receipt_for_continuation_record_is_rejected() -> None:
     made = receipt_with_conts()
     made.verify(GENESIS)
     head, conts = made.record[:RECORD_BYTES], made.record[RECORD_BYTES:]
@@ -64,14 +64,14 @@ def test_a_cont_proves_nothing_without_its_head() -> None:
         alone.verify(GENESIS)
 
 
-def test_a_receipt_is_of_one_ledger() -> None:
+def test_receipt_for_another_ledger_is_rejected() -> None:
     other = replace(GENESIS, random_bytes=b"\x07" * 32)
     with pytest.raises(ProofError, match="for a different ledger"):
         RECEIPT.verify(other)
 
 
 @given(st.data())
-def test_no_byte_can_be_changed(data: st.DataObject) -> None:
+def test_changing_any_receipt_byte_is_detected(data: st.DataObject) -> None:
     """Any changed byte makes the receipt unparsable or invalid, or removes a cosigner."""
     text = RECEIPT.encode()
     at = data.draw(st.integers(0, len(text) - 1))
@@ -116,11 +116,11 @@ def with_extra(extra: bytes) -> str:
         with_extra(EXTRA[:16] + bytes(4) + EXTRA[20:]),
     ],
 )
-def test_no_receipts(text: str) -> None:
+def test_malformed_receipt_is_rejected(text: str) -> None:
     with pytest.raises(ProofError):
         SignedReceipt.parse(text)
 
 
-def test_the_sample_is_one() -> None:
+def test_sample_receipt_is_well_formed() -> None:
     assert with_extra(EXTRA) == TEXT
     assert merkle.path_length(1, 3) == len(RECEIPT.record_path)

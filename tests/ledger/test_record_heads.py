@@ -10,7 +10,7 @@ from tallystick_ledger import records
 from tallystick_ledger.errors import FieldError
 
 
-def test_a_head_alone_says_what_stands_in_it() -> None:
+def test_decode_head_works_without_continuations() -> None:
     """Histories return only heads, so the terms in CONTs are missing."""
     heads: list[tuple[records.Record, records.Record]] = [
         (PRICED, replace(PRICED, terms=None)),

@@ -187,7 +187,7 @@ any_record = st.one_of(
 
 
 @given(any_record, st.lists(nonces, min_size=9, max_size=9))
-def test_what_is_written_is_read_again(record: records.Record, some: list[bytes]) -> None:
+def test_record_round_trips(record: records.Record, some: list[bytes]) -> None:
     nonce = b"".join(some)[: record.nonce_bytes]
     data = record.encode(nonce)
     assert len(data) == limits.RECORD_BYTES * record.record_count
@@ -437,7 +437,7 @@ def _patched(data: bytes, offset: int, value: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("spoiled", SPOILED, ids=str)
-def test_a_wrong_shape_gets_its_code(spoiled: Spoiled) -> None:
+def test_malformed_record_raises_expected_code(spoiled: Spoiled) -> None:
     data = _encode(spoiled.record)
     assert records.decode(data) == spoiled.record
     with pytest.raises(RecordError) as caught:
@@ -446,7 +446,7 @@ def test_a_wrong_shape_gets_its_code(spoiled: Spoiled) -> None:
 
 
 @pytest.mark.parametrize("record", [record for record in ALL if record not in WITH_CONTS])
-def test_others_have_no_conts(record: records.Record) -> None:
+def test_continuation_on_unsupported_kind_is_rejected(record: records.Record) -> None:
     data = _patched(_encode(record), 4, b"\1") + continuation_records.encode(b"x", b"n" * 16)
     with pytest.raises(RecordError) as caught:
         records.decode(data)
@@ -475,7 +475,7 @@ def test_the_first_check_that_fails_gives_the_code(changes: dict[int, bytes], co
 
 
 @pytest.mark.parametrize("amount", [-1, 2**128, 1.0, True, "5"])
-def test_an_amount_is_a_whole_number_that_fits(amount: int) -> None:
+def test_amount_must_be_integer_in_range(amount: int) -> None:
     with pytest.raises(FieldError):
         records.Transfer(A, B, amount)
 
@@ -492,19 +492,19 @@ def test_a_nonce_is_sixteen_bytes_not_all_zero(nonce: bytes) -> None:
         TRANSFER.encode(nonce)
 
 
-def test_the_nonce_of_a_cont_is_not_zero_either() -> None:
+def test_zero_continuation_nonce_is_rejected() -> None:
     with pytest.raises(FieldError):
         NAME.encode(b"n" * 16 + bytes(16))
 
 
-def test_a_capture_of_nothing_must_be_final() -> None:
+def test_zero_amount_capture_must_be_final() -> None:
     with pytest.raises(RecordError):
         records.Capture(HOLD, 0, kinds.CaptureSource.ESTIMATED)
     nothing = records.Capture(HOLD, 0, kinds.CaptureSource.ESTIMATED, final=True)
     assert records.decode(_encode(nothing)) == nothing
 
 
-def test_an_extension_of_nothing_by_nothing_is_none() -> None:
+def test_extend_without_amount_or_expiry_is_rejected() -> None:
     with pytest.raises(RecordError) as caught:
         records.Extend(HOLD)
     assert caught.value.code is Code.BAD_FIELD
@@ -513,7 +513,7 @@ def test_an_extension_of_nothing_by_nothing_is_none() -> None:
 
 
 @pytest.mark.parametrize("length", [1, 63, 64, 65, 168, 169, 255, 256])
-def test_names_fill_as_many_conts_as_they_need(length: int) -> None:
+def test_long_name_spans_continuation_records(length: int) -> None:
     name = records.Name(kinds.NameKind.LABEL, "x" * length)
     data = _encode(name)
     assert len(data) == 128 * (1 + -(-max(0, length - 64) // 104))
@@ -523,13 +523,13 @@ def test_names_fill_as_many_conts_as_they_need(length: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x" * 257, "é" * 129, "a\nb", "\ud800"])
-def test_text_that_is_no_name(text: str) -> None:
+def test_invalid_name_text_is_rejected(text: str) -> None:
     with pytest.raises(RecordError) as caught:
         records.Name(kinds.NameKind.LABEL, text)
     assert caught.value.code is Code.BAD_FIELD
 
 
-def test_unknown_kinds_are_kept_as_they_are() -> None:
+def test_unknown_kind_decodes_as_raw_record() -> None:
     data = _patched(_encode(NAME), 0, b"\x77\x77")
     raw = records.decode(data)
     assert raw == records.Raw(data)
@@ -538,12 +538,12 @@ def test_unknown_kinds_are_kept_as_they_are() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", bytes(127), _encode(TRANSFER) * 2, _encode(NAME)[:128]])
-def test_lengths_that_do_not_fit_the_head(data: bytes) -> None:
+def test_length_inconsistent_with_head_record_is_rejected(data: bytes) -> None:
     with pytest.raises(FieldError):
         records.decode(data)
 
 
-def test_another_kind_is_not_read() -> None:
+def test_decoding_as_wrong_kind_is_rejected() -> None:
     with pytest.raises(FieldError):
         records.Issue.decode(_encode(TRANSFER))
 
@@ -552,20 +552,20 @@ def test_another_kind_is_not_read() -> None:
 
 
 @given(st.binary(max_size=400))
-def test_conts_hold_their_content(content: bytes) -> None:
+def test_continuation_content_round_trips(content: bytes) -> None:
     count = continuation_records.cont_count(len(content))
     conts = continuation_records.encode(content, b"n" * 16 * count)
     assert len(conts) == 128 * count
     assert continuation_records.content(conts) == content.ljust(104 * count, b"\0")
 
 
-def test_no_more_than_64_conts() -> None:
+def test_more_than_64_continuations_are_rejected() -> None:
     assert len(continuation_records.encode(bytes(104 * 64), b"n" * 16 * 64)) == 128 * 64
     with pytest.raises(FieldError):
         continuation_records.encode(bytes(104 * 64 + 1), b"n" * 16 * 65)
 
 
-def test_torn_conts_have_no_content() -> None:
+def test_truncated_continuations_are_malformed() -> None:
     with pytest.raises(MalformedError):
         continuation_records.content(continuation_records.encode(b"x", b"n" * 16)[:-1])
     with pytest.raises(MalformedError):

@@ -24,13 +24,13 @@ def office_of(key: bytes) -> bytes | None:
     return {FIRST.public_key: b"first", SECOND.public_key: b"second"}.get(key)
 
 
-def test_bytes_and_file_say_the_same() -> None:
+def test_recovery_round_trips_as_bytes_and_text() -> None:
     assert SignedRecovery.decode(SIGNED.encode()) == SIGNED
     assert SignedRecovery.parse(SIGNED.text) == SIGNED
     assert SignedRecovery.parse("\n " + SIGNED.text.replace("\n", " \r\n")) == SIGNED
 
 
-def test_the_bytes_are_those_of_the_format() -> None:
+def test_recovery_encoding_matches_documented_format() -> None:
     """format.md section 6."""
     assert RECOVERY.encode() == (
         b"L" * 32
@@ -56,25 +56,25 @@ def test_the_bytes_are_those_of_the_format() -> None:
         (SIGNED.text.replace("signature ", "signature 00"), "line 4"),
     ],
 )
-def test_other_files_are_refused(text: str, why: str) -> None:
+def test_malformed_recovery_file_is_rejected(text: str, why: str) -> None:
     with pytest.raises(SavedTextError, match=why):
         SignedRecovery.parse(text)
 
 
 @pytest.mark.parametrize("size", range(0, len(SIGNED.encode()), 7))
-def test_a_part_is_refused(size: int) -> None:
+def test_truncated_recovery_is_rejected(size: int) -> None:
     with pytest.raises(SavedTextError):
         SignedRecovery.decode(SIGNED.encode()[:size])
 
 
-def test_nodes_that_are_not_in_order_are_refused() -> None:
+def test_unsorted_node_list_is_rejected() -> None:
     """Sorting gives each recovery a single encoding."""
     data = RECOVERY.encode()
     with pytest.raises(SavedTextError):
         Recovery.decode(data[:-36] + data[-18:] + data[-36:-18])
 
 
-def test_each_operator_counts_once_and_only_for_what_it_signed() -> None:
+def test_only_distinct_valid_operator_signatures_count() -> None:
     assert SIGNED.agreeing(office_of) == 2
     assert SIGNED.agreeing(lambda key: b"one" if office_of(key) else None) == 1
     assert SIGNED.agreeing(lambda _: None) == 0

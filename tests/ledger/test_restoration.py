@@ -32,7 +32,7 @@ def ended(text: str, *raft_ids: int) -> Note:
     return notes[0].with_signatures([line for each in notes for line in each.signatures])
 
 
-def test_a_quorum_of_the_operators_decides() -> None:
+def test_restore_requires_operator_quorum() -> None:
     one = signed(FIRST.encode(), OPERATORS[0])
     assert restore.check(one, TWO_OF_THREE).missing == 1
     with pytest.raises(ProofError, match="needs more operator signatures: 1 missing"):
@@ -42,7 +42,7 @@ def test_a_quorum_of_the_operators_decides() -> None:
     assert restore.check_all([two], TWO_OF_THREE) == (FIRST,)
 
 
-def test_the_thief_of_one_operators_key_cannot_sign_for_two() -> None:
+def test_one_operator_key_cannot_count_twice() -> None:
     text = FIRST.encode()
     again = signed(text, OPERATORS[0], OPERATORS[0])
     assert restore.check(again, TWO_OF_THREE).missing == 1
@@ -56,14 +56,14 @@ def test_the_thief_of_one_operators_key_cannot_sign_for_two() -> None:
         restore.sign(text, TWO_OF_THREE, SigningKey(b"\x77" * 32))
 
 
-def test_all_nodes_can_say_that_nothing_came_after_and_fewer_cannot() -> None:
+def test_node_signatures_authorize_restore_only_if_unanimous() -> None:
     text = FIRST.encode()
     assert restore.check(ended(text, 1, 2, 3), TWO_OF_THREE).missing == 0
     for raft_ids in ((1,), (1, 2), (2, 2, 3)):
         assert restore.check(ended(text, *raft_ids), TWO_OF_THREE).missing == 2
 
 
-def test_a_signature_is_good_for_one_text_and_one_ledger() -> None:
+def test_signature_is_bound_to_statement_and_ledger() -> None:
     whole = signed(FIRST.encode(), *OPERATORS)
     other = Note(replace(FIRST, size=4).encode(), whole.signatures)
     with pytest.raises(ProofError, match="invalid signature from"):
@@ -72,7 +72,7 @@ def test_a_signature_is_good_for_one_text_and_one_ledger() -> None:
         restore.check(whole, replace(TWO_OF_THREE, random_bytes=b"\x09" * 32))
 
 
-def test_restorations_follow_each_other() -> None:
+def test_restore_statement_must_reference_previous_one() -> None:
     first = signed(FIRST.encode(), *OPERATORS)
     second = replace(FIRST, size=9, time_ns=TIME_NS + 1, before=restore.hash_of(first))
     notes = (first, signed(second.encode(), *OPERATORS))
@@ -84,7 +84,7 @@ def test_restorations_follow_each_other() -> None:
     assert restore.parse_all("") == ()
 
 
-def test_each_restoration_begins_another_lineage() -> None:
+def test_each_restore_starts_new_epoch() -> None:
     notes = [signed(replace(FIRST, time_ns=at).encode(), *OPERATORS) for at in (1, 2)]
     found = {restore.lineage(GENESIS.ledger_id, each) for each in ([], notes[:1], notes[1:])}
     assert len(found) == 3
@@ -95,7 +95,7 @@ def test_each_restoration_begins_another_lineage() -> None:
     assert restore.lineage(b"", [fewer]) == restore.lineage(b"", notes[:1])
 
 
-def test_what_was_signed_after_a_restoration_is_not_explained_by_it() -> None:
+def test_restore_does_not_explain_checkpoint_signed_later() -> None:
     at_s = TIME_NS // 10**9
     assert checkpoints.signed_at_s(note((9, ROOT)), GENESIS) == at_s
     assert restore.explains([FIRST], 9, at_s) == FIRST
@@ -115,7 +115,7 @@ def test_what_was_signed_after_a_restoration_is_not_explained_by_it() -> None:
         FIRST.encode() + "more\n",
     ],
 )
-def test_other_texts_restore_nothing(wrong: str) -> None:
+def test_malformed_restore_statement_is_rejected(wrong: str) -> None:
     with pytest.raises(ProofError):
         Restoration.parse(wrong)
 

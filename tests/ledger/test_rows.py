@@ -395,7 +395,7 @@ def test_every_table_has_a_sample() -> None:
 
 
 @pytest.mark.parametrize(("row", "length", "zeros"), ROWS)
-def test_rows(row: Row, length: int, zeros: list[int]) -> None:
+def test_row_round_trips_with_expected_length(row: Row, length: int, zeros: list[int]) -> None:
     data = row.encode()
     assert len(data) == length
     assert type(row).decode(data) == row
@@ -437,7 +437,7 @@ def test_rows(row: Row, length: int, zeros: list[int]) -> None:
         (LIMIT, 2, b"\5"),  # a window
     ],
 )
-def test_rows_of_unknown_values(row: Row, offset: int, value: bytes) -> None:
+def test_row_with_unknown_field_value_is_rejected(row: Row, offset: int, value: bytes) -> None:
     data = row.encode()
     with pytest.raises(RowError):
         type(row).decode(data[:offset] + value + data[offset + len(value) :])
@@ -454,14 +454,14 @@ def test_a_list_has_1_to_256_ids() -> None:
                 state_rows.ListRow.decode(data)
 
 
-def test_when_a_grant_pays() -> None:
+def test_grant_is_live_only_while_open_and_unexpired() -> None:
     live = replace(GRANT, status=state_rows.GrantStatus.OPEN)
     assert [live.is_live(at_ns) for at_ns in (76, 77)] == [True, False]
     assert not GRANT.is_live(1)
     assert live.burn_order == (65_535, 77, 55)
 
 
-def test_what_an_account_can_spend() -> None:
+def test_available_balance_excludes_pending_debits() -> None:
     row = replace(
         ACCOUNT,
         credit_limit=Amount(10),
@@ -474,27 +474,27 @@ def test_what_an_account_can_spend() -> None:
     assert row.available == 60  # pending credits do not count
 
 
-def test_what_a_hold_can_still_pay() -> None:
+def test_hold_row_reports_remainder_and_open_status() -> None:
     assert (HOLD.rest, HOLD.is_open) == (5, False)
     assert replace(HOLD, status=HoldStatus.OPEN).is_open
 
 
-def test_what_is_left_of_a_claim() -> None:
+def test_claim_row_reports_remainder_and_open_status() -> None:
     assert (CLAIM.rest, CLAIM.is_open) == (2, True)
 
 
-def test_what_a_channel_can_still_pay() -> None:
+def test_channel_row_reports_remainder_and_open_status() -> None:
     assert (CHANNEL.rest, CHANNEL.is_open) == (5, True)
     assert not replace(CHANNEL, status=ChannelStatus.CLOSED).is_open
 
 
-def test_rows_back_to_back_are_split_again() -> None:
+def test_concatenated_rows_are_split() -> None:
     data = b"".join(state_rows.framed(row) for row, _, _ in ROWS)
     assert list(state_rows.split_rows(data)) == [(row.TABLE, row.encode()) for row, _, _ in ROWS]
     assert list(state_rows.split_rows(b"")) == []
 
 
-def test_the_digest_is_over_ordered_rows() -> None:
+def test_digest_sorts_rows_by_table_and_key() -> None:
     """Rows sort by table, then key. Sequence numbers sort numerically, not by their bytes."""
     ledger = LedgerId(b"l" * 32)
     low = replace(ROWS[8][0], sequence_number=SequenceNumber(255))  # type: ignore[type-var]
@@ -508,7 +508,7 @@ def test_the_digest_is_over_ordered_rows() -> None:
 
 
 @given(st.sampled_from(sorted(Code)), st.integers(0, 2**32 - 1))
-def test_results(code: Code, detail: int) -> None:
+def test_result_round_trips(code: Code, detail: int) -> None:
     data = Result(code, detail).encode()
     assert len(data) == 16
     if code.is_refusal:
@@ -530,12 +530,12 @@ def test_results(code: Code, detail: int) -> None:
         bytes(15) + b"\1",
     ],
 )
-def test_no_results(data: bytes) -> None:
+def test_malformed_result_is_rejected(data: bytes) -> None:
     with pytest.raises(RowError):
         Result.decode(data)
 
 
-def test_results_by_the_thousand() -> None:
+def test_bulk_result_scan_finds_failures() -> None:
     plain = bytes(16 * 8190)
     assert results.all_ok(plain)
     assert list(results.failures(plain)) == []
@@ -551,7 +551,9 @@ def test_results_by_the_thousand() -> None:
 
 
 @given(st.sampled_from(Cause), st.integers(0, 8189), st.integers(0, 2**128 - 1))
-def test_effects(cause: Cause, index: int, amount: int) -> None:
+def test_effect_round_trips_and_rejects_malformed_bytes(
+    cause: Cause, index: int, amount: int
+) -> None:
     effect = Effect(
         cause, index, AccountId(b"a" * 16), AccountId(b"b" * 16), Amount(amount), HoldId(b"h" * 16)
     )

@@ -34,7 +34,7 @@ from tallystick_ledger.errors import SavedTextError
         ("a = " + "9" * 5_000, "a number in the file has too many digits"),
     ],
 )
-def test_toml_is_refused_with_cause_and_place(text: str, told: str) -> None:
+def test_toml_error_reports_cause_and_position(text: str, told: str) -> None:
     with pytest.raises(SavedTextError) as caught:
         parse_toml(text)
     assert str(caught.value).startswith(told)
@@ -70,7 +70,7 @@ def test_toml_is_refused_with_cause_and_place(text: str, told: str) -> None:
         ("9" * 5_000, "a number in the file has too many digits"),
     ],
 )
-def test_json_is_refused_with_cause_and_place(text: str, told: str) -> None:
+def test_json_error_reports_cause_and_position(text: str, told: str) -> None:
     with pytest.raises(SavedTextError) as caught:
         parse_json(text)
     assert str(caught.value).startswith(told)
@@ -85,13 +85,13 @@ JSON = st.recursive(
 
 @settings(max_examples=30)
 @given(JSON, st.booleans())
-def test_good_json_is_what_it_says(value: object, ascii_only: bool) -> None:
+def test_valid_json_is_parsed(value: object, ascii_only: bool) -> None:
     text = json.dumps(value, ensure_ascii=ascii_only)
     assert parse_json(text) == value
     assert parse_json("[1.50]", parse_float=str) == ["1.50"]
 
 
-def test_a_wrong_value_is_found_by_its_keys() -> None:
+def test_error_position_is_located_by_key_path() -> None:
     toml = 'x = 1\n[a.b]\nlist = [\n "q = 3",\n]\n"odd key" = 4\n[c]\nin = { z = 1 }\n'
     assert str(toml_error(toml, ["x"], "is bad")) == "line 1: x is bad"
     assert toml_error(toml, ["a", "b", "list"], "bad").line == 3
@@ -104,7 +104,7 @@ def test_a_wrong_value_is_found_by_its_keys() -> None:
     assert json_error(text, ["c", "d"], "bad").column == 20
 
 
-def test_a_misspelt_word_has_a_neighbour() -> None:
+def test_misspelt_word_gets_suggestion() -> None:
     assert did_you_mean("name", ["names", "budgets"]) == "; did you mean names?"
     assert did_you_mean("CA", ["ca", "key"]) == "; did you mean ca?"
     assert did_you_mean("colour", ["ca", "key"]) == ""

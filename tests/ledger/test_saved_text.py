@@ -28,7 +28,7 @@ TEXT = 'ca = "zoë"\n\n# 李雷\nend\n'
         TEXT.replace("\n", "\r\n", 1).encode(),
     ],
 )
-def test_a_text_is_the_same_however_it_was_saved(data: bytes) -> None:
+def test_decoding_normalizes_encoding_and_line_endings(data: bytes) -> None:
     assert decode_text(data) == TEXT
 
 
@@ -38,11 +38,11 @@ def test_a_text_is_the_same_however_it_was_saved(data: bytes) -> None:
     st.sampled_from(["utf-8-sig", "utf-16", "utf-32"]),
     st.sampled_from(["\n", "\r\n", "\r"]),
 )
-def test_marks_say_the_encoding(text: str, encoding: str, line_end: str) -> None:
+def test_byte_order_mark_selects_encoding(text: str, encoding: str, line_end: str) -> None:
     assert decode_text(text.replace("\n", line_end).encode(encoding)) == text
 
 
-def test_a_code_fence_goes_and_the_lines_keep_their_numbers() -> None:
+def test_code_fence_is_stripped_preserving_line_numbers() -> None:
     assert decode_text(b"```toml\na = 1\n```\n") == "\na = 1\n"
     assert decode_text(b"\n``` json\r\n{}\r\n```") == "\n\n{}\n"
     assert decode_text(b"```\nunclosed") == "```\nunclosed"
@@ -61,7 +61,7 @@ def test_a_code_fence_goes_and_the_lines_keep_their_numbers() -> None:
         (b"{\\rtf1\\ansi", 0, 0, "plain text"),
     ],
 )
-def test_what_is_no_text_says_why_and_where(
+def test_invalid_text_error_reports_cause_and_position(
     data: bytes, line: int, column: int, reason: str
 ) -> None:
     with pytest.raises(SavedTextError, match=reason) as caught:
@@ -72,7 +72,7 @@ def test_what_is_no_text_says_why_and_where(
     )
 
 
-def test_lines_are_tidied() -> None:
+def test_tidy_lines_strips_surrounding_whitespace() -> None:
     assert strip_lines("\n one \n \t\n— two\t\n\n \n") == "one\n\n— two\n"
     assert strip_lines("one") == "one\n"
     assert strip_lines(" \n") == ""

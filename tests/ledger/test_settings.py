@@ -16,7 +16,7 @@ from tallystick_ledger.config.settings import misspelt_variable
         ("TALLYSTICK_RAFT__TICK_MSS", "RAFT__TICK_MS"),
     ],
 )
-def test_a_misspelt_variable_has_a_neighbour(name: str, meant: str) -> None:
+def test_misspelt_variable_gets_suggestion(name: str, meant: str) -> None:
     said = misspelt_variable(["PATH", name])
     assert said == f"unknown environment variable {name}; did you mean TALLYSTICK_{meant}?"
 
@@ -37,5 +37,5 @@ def test_a_misspelt_variable_has_a_neighbour(name: str, meant: str) -> None:
         "TALLYSTICK_LOG_PORT",
     ],
 )
-def test_other_variables_are_left_alone(name: str) -> None:
+def test_unrelated_variables_are_ignored(name: str) -> None:
     assert misspelt_variable([name]) == ""

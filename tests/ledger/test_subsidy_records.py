@@ -92,14 +92,14 @@ SPOILED: Final = (
 
 
 @given(STRATEGY, nonces)
-def test_what_is_written_is_read_again(record: records.Record, nonce: bytes) -> None:
+def test_subsidy_record_round_trips(record: records.Record, nonce: bytes) -> None:
     data = record.encode(nonce * record.record_count)
     assert len(data) == limits.RECORD_BYTES * record.record_count
     assert records.decode(data) == record
 
 
 @pytest.mark.parametrize("spoiled", SPOILED, ids=str)
-def test_a_wrong_shape_gets_its_code(spoiled: Spoiled) -> None:
+def test_malformed_subsidy_record_raises_expected_code(spoiled: Spoiled) -> None:
     record = spoiled.record
     data = record.encode(b"n" * 16 * record.record_count)
     end = spoiled.offset + len(spoiled.value)

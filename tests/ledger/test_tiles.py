@@ -38,11 +38,11 @@ def read(level: int, first: int, count: int) -> bytes:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 255, 256, 257, 600, 65_535, 65_536, 65_537, COUNT])
-def test_roots(size: int) -> None:
+def test_tile_root_matches_full_tree(size: int) -> None:
     assert merkle_tiles.root(read, size) == merkle.root_of_hashes(HASHES[:size])
 
 
-def test_the_empty_tree() -> None:
+def test_empty_tree_has_empty_root_and_no_proofs() -> None:
     assert merkle_tiles.root(read, 0) == merkle.EMPTY_ROOT
     with pytest.raises(FieldError):
         merkle_tiles.inclusion_proof(read, 0, 0)
@@ -51,7 +51,7 @@ def test_the_empty_tree() -> None:
 
 
 @given(st.data())
-def test_inclusion(data: st.DataObject) -> None:
+def test_tile_inclusion_proof_matches_full_tree(data: st.DataObject) -> None:
     size = data.draw(st.integers(1, 1_100))
     index = data.draw(st.integers(0, size - 1))
     proof = merkle_tiles.inclusion_proof(read, index, size)
@@ -60,7 +60,7 @@ def test_inclusion(data: st.DataObject) -> None:
 
 
 @given(st.data())
-def test_consistency(data: st.DataObject) -> None:
+def test_tile_consistency_proof_matches_full_tree(data: st.DataObject) -> None:
     size = data.draw(st.integers(1, 1_100))
     old = data.draw(st.integers(1, size))
     assert merkle_tiles.consistency_proof(read, old, size) == merkle.consistency_proof(
@@ -78,7 +78,7 @@ def test_proofs_over_all_levels_verify(index: int, size: int) -> None:
     )
 
 
-def test_no_leaf_has_no_path() -> None:
+def test_out_of_range_leaf_has_no_path() -> None:
     for index, size in ((0, 0), (1, 1), (-1, 3)):
         with pytest.raises(ProofError):
             merkle.path_length(index, size)

@@ -56,7 +56,7 @@ IDS: Final = load("ids.json")
 LEAVES: Final = load("leaf.json")
 
 
-def test_the_files_are_what_the_generator_writes() -> None:
+def test_vector_files_match_generator_output() -> None:
     for name, text in generate.render().items():
         written = (DIRECTORY / name).read_text(encoding="utf-8")
         assert written == text, f"{name} is old: python -m tests.vectors.generate"
@@ -68,7 +68,7 @@ def test_case_names_are_distinct(name: str) -> None:
     assert len(set(names)) == len(names)
 
 
-def test_every_code_of_the_bytes_has_a_case() -> None:
+def test_vectors_cover_every_stateless_validation_code() -> None:
     of_bytes = {code.name for code in Code if code <= Code.ID_IN_FUTURE}
     covered = {case["code"] for case in ENVELOPES["cases"] + BLOCKS["cases"]}
     assert covered == of_bytes
@@ -80,7 +80,7 @@ def test_every_code_of_the_bytes_has_a_case() -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("envelope.json"))
-def test_envelope(case: Json) -> None:
+def test_envelope_validation_matches_vector(case: Json) -> None:
     data = data_of(case)
     ledger_id = LedgerId(bytes.fromhex(ENVELOPES["ledger_id"]))
 
@@ -93,7 +93,7 @@ def test_envelope(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("block.json"))
-def test_block(case: Json) -> None:
+def test_block_validation_matches_vector(case: Json) -> None:
     data = data_of(case)
 
     def check() -> None:
@@ -109,7 +109,7 @@ def test_block(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("genesis.json"))
-def test_genesis(case: Json) -> None:
+def test_genesis_decoding_matches_vector(case: Json) -> None:
     data = data_of(case)
     if not case["valid"]:
         with pytest.raises(GenesisError):
@@ -121,13 +121,13 @@ def test_genesis(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("key.json"))
-def test_key(case: Json) -> None:
+def test_key_validation_matches_vector(case: Json) -> None:
     key = bytes.fromhex(case["key"])
     assert keys.is_acceptable_key(key) == case["acceptable"]
 
 
 @pytest.mark.parametrize("case", cases_of("signature.json"))
-def test_signature(case: Json) -> None:
+def test_signature_verification_matches_vector(case: Json) -> None:
     key, message = bytes.fromhex(case["key"]), bytes.fromhex(case["message"])
     signature = bytes.fromhex(case["signature"])
     assert ed25519_zip215.verify(key, message, signature) == case["equation"]
@@ -135,7 +135,7 @@ def test_signature(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("possession.json"))
-def test_possession(case: Json) -> None:
+def test_proof_of_possession_matches_vector(case: Json) -> None:
     key = keys.SigningKey(bytes.fromhex(case["seed"]))
     ledger_id = LedgerId(bytes.fromhex(case["ledger_id"]))
     principal = PrincipalId(bytes.fromhex(case["principal"]))
@@ -144,7 +144,7 @@ def test_possession(case: Json) -> None:
     assert keys.prove_possession(key, ledger_id, principal).hex() == case["possession"]
 
 
-def test_ids() -> None:
+def test_id_derivation_matches_vectors() -> None:
     ledger_id = LedgerId(bytes.fromhex(IDS["ledger_id"]))
     for case in IDS["objects"]:
         principal = PrincipalId(bytes.fromhex(case["principal"]))
@@ -163,7 +163,7 @@ def test_ids() -> None:
 
 
 @pytest.mark.parametrize("case", LEAVES["leaves"])
-def test_leaf(case: Json) -> None:
+def test_leaf_encoding_matches_vector(case: Json) -> None:
     leaf = Leaf.decode(bytes.fromhex(case["data"]))
     for name in ("rules_version", "record_count", "first_sequence", "timestamp_ns"):
         assert getattr(leaf, name) == case[name]
@@ -176,7 +176,7 @@ def test_leaf(case: Json) -> None:
         assert root.hex() == case[f"{part}_root"]
 
 
-def test_tree_of_leaves() -> None:
+def test_tree_root_matches_vector() -> None:
     hashes = [bytes.fromhex(case["leaf_hash"]) for case in LEAVES["leaves"]]
     frontier = merkle.Frontier().extended(hashes)
     assert frontier.size == LEAVES["tree"]["size"]
@@ -185,7 +185,7 @@ def test_tree_of_leaves() -> None:
 
 
 @pytest.mark.parametrize("case", LEAVES["invalid"], ids=lambda case: case["name"])
-def test_no_leaf(case: Json) -> None:
+def test_malformed_leaf_is_rejected(case: Json) -> None:
     with pytest.raises(RowError):
         Leaf.decode(bytes.fromhex(case["data"]))
 
@@ -208,13 +208,13 @@ def core_block_code(data: bytes, next_sequence: int, min_timestamp_ns: int) -> s
 
 
 @pytest.mark.parametrize("case", cases_of("block.json"))
-def test_block_in_core(case: Json) -> None:
+def test_native_block_validation_matches_vector(case: Json) -> None:
     answer = core_block_code(data_of(case), case["next_sequence"], case["min_timestamp_ns"])
     assert answer == case["code"]
 
 
 @pytest.mark.parametrize("case", cases_of("envelope.json"))
-def test_envelope_in_core(case: Json) -> None:
+def test_native_envelope_validation_matches_vector(case: Json) -> None:
     """Tests the envelope as the only one in an otherwise valid block."""
     data = data_of(case)
     claimed = int.from_bytes(data[12:16], "little") if len(data) >= 256 else 0
@@ -230,7 +230,7 @@ def test_envelope_in_core(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("genesis.json"))
-def test_genesis_in_core(case: Json) -> None:
+def test_native_genesis_validation_matches_vector(case: Json) -> None:
     data = data_of(case)
     if not case["valid"]:
         with pytest.raises(ValueError, match=r"."):
@@ -241,12 +241,12 @@ def test_genesis_in_core(case: Json) -> None:
 
 
 @pytest.mark.parametrize("case", cases_of("key.json"))
-def test_key_in_core(case: Json) -> None:
+def test_native_key_validation_matches_vector(case: Json) -> None:
     assert tallystick_core.key_is_acceptable(bytes.fromhex(case["key"])) == case["acceptable"]
 
 
 @pytest.mark.parametrize("case", cases_of("signature.json"))
-def test_signature_in_core(case: Json) -> None:
+def test_native_signature_verification_matches_vector(case: Json) -> None:
     holds = tallystick_core.verify_ed25519(
         bytes.fromhex(case["key"]),
         bytes.fromhex(case["message"]),
@@ -255,7 +255,7 @@ def test_signature_in_core(case: Json) -> None:
     assert holds == case["equation"]
 
 
-def test_sealed_as_the_vectors() -> None:
+def test_seal_reproduces_vector_bytes() -> None:
     """`seal` reproduces the first case's bytes from its parts."""
     data = data_of(ENVELOPES["cases"][0])
     parsed = envelope.Envelope.parse(data)
@@ -289,7 +289,7 @@ def _kernel_that_knows_the_payer() -> tallystick_core.Kernel:
 
 
 @pytest.mark.parametrize("case", cases_of("envelope.json"))
-def test_envelope_at_admission(case: Json) -> None:
+def test_envelope_admission_matches_vector(case: Json) -> None:
     """Submits the envelope as a client message. Unknown signers fail before costly checks."""
     data = data_of(case)
     admission = _kernel_that_knows_the_payer().admit([data], fixed.ID_TIME_NS)

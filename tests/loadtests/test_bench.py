@@ -87,20 +87,20 @@ def _entry_of(database: Database, digest: bytes) -> bytes:
     raise AssertionError("no entry holds the envelope")
 
 
-def test_what_was_acknowledged_is_found(lone: Session) -> None:
+def test_acknowledged_envelopes_are_found_in_the_store(lone: Session) -> None:
     assert len(lone.acknowledged.ids) > 10  # sent with the SDK
     assert len(lone.acknowledged.digests) > 10  # sent without it
     assert lone.count_lost() == 0
 
 
-def test_an_entry_that_is_deleted_is_told_as_lost(lone: Session) -> None:
+def test_deleted_entry_is_reported_as_lost(lone: Session) -> None:
     database = _database(lone)
     del database.log[_entry_of(database, lone.acknowledged.digests[-1])]
     database.close()
     assert lone.count_lost() == 1
 
 
-def test_an_entry_that_is_damaged_is_told_as_lost(lone: Session) -> None:
+def test_corrupt_entry_is_reported_as_lost(lone: Session) -> None:
     database = _database(lone)
     key = _entry_of(database, lone.acknowledged.digests[-1])
     payload = bytearray(_value(database.log, key))
@@ -110,7 +110,7 @@ def test_an_entry_that_is_damaged_is_told_as_lost(lone: Session) -> None:
     assert lone.count_lost() == 1
 
 
-def test_json_is_one_object_with_the_figures_of_the_run(run: Run) -> None:
+def test_json_output_is_one_object_with_the_run_statistics(run: Run) -> None:
     ran = run("--nodes", "1", "--profile", "unary", "--seconds", "0.5", "--json")
     assert ran.exit_code == 0, ran.stderr
     figures = json.loads(ran.stdout)
@@ -134,7 +134,7 @@ def test_json_is_one_object_with_the_figures_of_the_run(run: Run) -> None:
     assert list(Path().iterdir()) == []  # the cluster is gone
 
 
-def test_an_offered_rate_and_phases_are_told_when_asked_for(run: Run) -> None:
+def test_offered_rate_and_phase_latencies_are_reported_on_request(run: Run) -> None:
     ran = run(
         *("--nodes", "1", "--profile", "unary", "--seconds", "1", "--rate", "50"),
         *("--phases", "--json"),
@@ -162,7 +162,7 @@ def test_each_node_verifies_each_voucher(run: Run) -> None:
     _check_tokens(figures["tokens_per_day"], figures["vouchers_per_s"])
 
 
-def test_a_hold_is_two_records(run: Run) -> None:
+def test_holds_profile_counts_two_records_per_hold(run: Run) -> None:
     ran = run("--nodes", "1", "--profile", "holds", "--seconds", "0.5", "--json")
     assert ran.exit_code == 0, ran.stderr
     figures = json.loads(ran.stdout)
@@ -174,7 +174,7 @@ def test_a_hold_is_two_records(run: Run) -> None:
     _check_tokens(figures["tokens_per_day"], records / 2 / until_all_s)
 
 
-def test_a_usage_is_three_records(run: Run) -> None:
+def test_usage_profile_counts_three_records_per_charge(run: Run) -> None:
     """Slow, because a card needs a minute's notice."""
     ran = run("--nodes", "1", "--profile", "usage", "--seconds", "0.5", "--json")
     assert ran.exit_code == 0, ran.stderr
@@ -205,14 +205,14 @@ def test_a_table_ends_with_a_summary(run: Run) -> None:
     assert "lost 0" in ran.stdout.splitlines()[-1]
 
 
-def test_a_rate_that_makes_no_sense_is_refused(run: Run) -> None:
+def test_rate_option_is_rejected_for_unsupported_profiles(run: Run) -> None:
     ran = run("--profile", "callers", "--rate", "10")
     assert ran.exit_code == 1
     assert "--rate; use one of: bulk, packed, unary, vouchers, holds, usage" in ran.stderr
 
 
 @pytest.mark.parametrize(("peer", "profile"), [("etcd", "callers"), ("postgres", "bulk")])
-def test_a_peer_runs_in_turn_with_the_ledger_or_says_what_to_install(
+def test_baseline_alternates_with_the_ledger_or_prints_install_advice(
     run: Run,
     peer: str,
     profile: str,
@@ -254,7 +254,7 @@ def test_help_names_all_profiles(run: Run) -> None:
         assert f"\n   {profile} " in ran.stdout
 
 
-def test_a_benchmark_that_is_ended_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_interrupted_benchmark_cleans_up(tmp_path: Path) -> None:
     """Signals the benchmark and its workers as they sign, as a terminal or `timeout` would."""
     command = str(Path(sys.executable).with_name("tallystick"))
     with subprocess.Popen(

@@ -50,7 +50,7 @@ tps = 1441.5 (without initial connection time)
 PGBENCH_LOG = "0 1 400 0 1700000000 1\n0 2 600 0 1700000000 2\n1 1 600 0 1700000000 3\n"
 
 
-def test_the_summary_of_etcds_tool_is_read() -> None:
+def test_etcd_benchmark_summary_is_parsed() -> None:
     assert etcd.parse(ETCD_OUTPUT) == Figures(7109.2, 8.2, 22.1)
 
 
@@ -62,7 +62,7 @@ def test_the_summary_of_etcds_tool_is_read() -> None:
         ("", "failed to parse the rate and latencies"),
     ],
 )
-def test_a_summary_that_does_not_count_is_an_error(output: str, reason: str) -> None:
+def test_invalid_etcd_summary_raises_an_error(output: str, reason: str) -> None:
     with pytest.raises(PeerFailedError, match=reason):
         etcd.parse(output)
 
@@ -125,7 +125,7 @@ def test_the_newest_postgresql_is_found_where_debian_has_it(
         (["--beside", "postgres"], "PostgreSQL not found"),
     ],
 )
-def test_what_cannot_be_compared_is_refused_before_anything_starts(
+def test_invalid_comparison_is_rejected_before_startup(
     arguments: list[str], reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _program(tmp_path / "bin", "etcd", "etcd Version: 3.6.8")
@@ -162,7 +162,7 @@ def found() -> Comparisons:
     return Comparisons(3, 2.0, (Comparison(Profile.BULK, "Other 1.2", pairs),))
 
 
-def test_medians_are_those_of_the_pairs(found: Comparisons) -> None:
+def test_medians_are_computed_over_paired_runs(found: Comparisons) -> None:
     content = json.loads(json.dumps(found.as_json()))
     assert content["machine"]["verify_per_s"] == 1_000
     (only,) = content["comparisons"]
@@ -192,7 +192,7 @@ def test_the_table_is_markdown(found: Comparisons) -> None:
     assert "4.0 transfers in the time that one signature verification takes" in unwrapped
 
 
-def test_a_server_is_gone_after_an_error(tmp_path: Path) -> None:
+def test_baseline_server_is_stopped_after_an_error(tmp_path: Path) -> None:
     programs = Programs(tmp_path, environment_without("PG"))
     serving = programs.serving("sleep", "sleep", "60", stop=signal.SIGQUIT)
     server = serving.__enter__()
@@ -202,7 +202,7 @@ def test_a_server_is_gone_after_an_error(tmp_path: Path) -> None:
     assert not psutil.pid_exists(server.process.pid)
 
 
-def test_a_server_that_ends_is_quoted(tmp_path: Path) -> None:
+def test_server_exit_error_quotes_its_output(tmp_path: Path) -> None:
     programs = Programs(tmp_path, environment_without("PG"))
     failing = (sys.executable, "-c", "import sys; sys.exit('the port is taken')")
     with (
@@ -222,7 +222,7 @@ def test_a_program_that_fails_or_hangs_is_an_error(tmp_path: Path) -> None:
         programs.run("nothing-like-it")
 
 
-def test_a_peers_own_variables_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_baseline_environment_variables_are_not_inherited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PGHOST", "db.example.org")
     monkeypatch.setenv("LC_ALL", "de_DE.UTF-8")
     environment = environment_without("PG")
@@ -231,5 +231,5 @@ def test_a_peers_own_variables_are_left_out(monkeypatch: pytest.MonkeyPatch) -> 
     assert "PATH" in environment
 
 
-def test_ratios_are_of_each_figure() -> None:
+def test_ratios_are_computed_per_metric() -> None:
     assert astuple(Figures(3.0, 2.0, 1.0).ratio_to(Figures(2.0, 2.0, 3.0))) == (1.5, 1.0, 0.333)

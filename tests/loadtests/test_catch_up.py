@@ -56,7 +56,7 @@ class Story:
         return catch_up.wait(self.ask, clock_s=lambda: self.now_s, sleep=self._sleep)
 
 
-def test_it_waits_for_the_slowest_node() -> None:
+def test_catch_up_waits_for_the_slowest_node() -> None:
     leader = _node(1, 9, leads=True)
     story = Story(
         [leader, _node(2, 9), _node(3, 4)],
@@ -67,7 +67,7 @@ def test_it_waits_for_the_slowest_node() -> None:
     assert story.asked == 3
 
 
-def test_what_the_leader_has_but_has_not_applied_counts() -> None:
+def test_target_index_includes_the_leaders_unapplied_entries() -> None:
     story = Story(
         [_node(1, 7, 9, leads=True), _node(2, 7), _node(3, 7)],
         [_node(1, 9, 9, leads=True), _node(2, 9), _node(3, 9)],
@@ -76,7 +76,7 @@ def test_what_the_leader_has_but_has_not_applied_counts() -> None:
     assert story.asked == 2
 
 
-def test_a_silent_node_is_waited_for() -> None:
+def test_catch_up_waits_for_an_unresponsive_node() -> None:
     """The silent node may be the leader, which alone knows the log's length."""
     story = Story(
         [_silent(1), _node(2, 7), _node(3, 7)],
@@ -86,7 +86,7 @@ def test_a_silent_node_is_waited_for() -> None:
     assert story.wait() == 9
 
 
-def test_an_idle_log_that_still_grows_does_not_move_the_goal() -> None:
+def test_idle_log_growth_does_not_move_the_target_index() -> None:
     story = Story(
         [_node(1, 9, leads=True), _node(2, 8)],
         [_node(1, 11, leads=True), _node(2, 10)],
@@ -95,7 +95,7 @@ def test_an_idle_log_that_still_grows_does_not_move_the_goal() -> None:
     assert story.asked == 2
 
 
-def test_a_new_leader_is_a_new_goal() -> None:
+def test_new_leader_resets_the_target_index() -> None:
     story = Story(
         [_node(1, 9, leads=True), _node(2, 4), _node(3, 9)],
         [_node(1, 9), _node(2, 9), _node(3, 9, 10, leads=True, term=6)],
@@ -104,7 +104,7 @@ def test_a_new_leader_is_a_new_goal() -> None:
     assert story.wait() == 10
 
 
-def test_a_leader_that_was_replaced_sets_no_goal() -> None:
+def test_deposed_leader_does_not_set_the_target_index() -> None:
     story = Story(
         [_node(1, 4, leads=True), _node(2, 4), _node(3, 4, 9, leads=True, term=6)],
         [_node(1, 9), _node(2, 9), _node(3, 9, leads=True, term=6)],
@@ -112,7 +112,7 @@ def test_a_leader_that_was_replaced_sets_no_goal() -> None:
     assert story.wait() == 9
 
 
-def test_patience_lasts_while_the_slowest_gets_on() -> None:
+def test_timeout_is_extended_while_the_slowest_node_progresses() -> None:
     leader = _node(1, 2_000, leads=True)
     story = Story(*([leader, _node(2, applied)] for applied in range(2_001)))
     assert story.wait() == 2_000
@@ -130,7 +130,7 @@ def test_patience_lasts_while_the_slowest_gets_on() -> None:
         ([_node(1, 9), _node(2, 9)], "there is no leader"),
     ],
 )
-def test_who_stays_behind_is_an_error_and_no_loss(last: list[NodeState], says: str) -> None:
+def test_stalled_node_raises_not_caught_up(last: list[NodeState], says: str) -> None:
     story = Story(last)
     with pytest.raises(NotCaughtUpError, match=says):
         story.wait()
@@ -147,7 +147,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-def test_a_node_that_slept_through_the_load_has_lost_nothing(nodes: Nodes) -> None:
+def test_node_paused_during_the_load_reports_no_loss_after_catch_up(nodes: Nodes) -> None:
     """If read immediately, its store would be missing the whole load."""
     traffic = setup_traffic(nodes.layout)
     nodes.settled()

@@ -5,7 +5,7 @@ import pytest
 from tallystick_loadtests.concurrency import Outcome, Work, check_then_book, main
 
 
-def test_checking_first_and_booking_later_overspends() -> None:
+def test_check_then_charge_model_overspends() -> None:
     outcome = check_then_book(Work(1, 128))
     assert outcome.overspent > 0
     assert not outcome.is_good
@@ -20,6 +20,8 @@ def test_an_outcome_is_bad_if_overspent_unused_or_miscounted() -> None:
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-def test_streams_use_a_budget_up_and_never_more(capsys: pytest.CaptureFixture[str]) -> None:
+def test_concurrent_streams_exhaust_a_budget_without_overspending(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["--seeds", "1", "--streams", "32"]) == 0
     assert "never overspent" in capsys.readouterr().out

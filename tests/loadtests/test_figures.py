@@ -40,7 +40,7 @@ def _message(count: int) -> bytes:
     )
 
 
-def test_only_records_that_are_ok_count() -> None:
+def test_only_successful_records_count_as_ok() -> None:
     outcome = Outcome()
     results = OK_RESULT + REFUSED_RESULT
     assert outcome.take(_answer((Code.OK, 1), (Code.OK, 1), results=results), 0, 5.0)
@@ -48,7 +48,7 @@ def test_only_records_that_are_ok_count() -> None:
     assert outcome.latencies_ms == [5.0]
 
 
-def test_an_envelope_that_was_not_ordered_is_not_acknowledged() -> None:
+def test_unsequenced_envelope_is_not_counted_as_acknowledged() -> None:
     outcome = Outcome()
     answer = _answer((Code.OK, 1), (Code.BAD_SIGNATURE, 0), (Code.OK, 1), results=OK_RESULT * 2)
     assert outcome.take(answer, 0, 5.0)
@@ -59,13 +59,13 @@ def test_an_envelope_that_was_not_ordered_is_not_acknowledged() -> None:
 
 
 @pytest.mark.parametrize("code", [Code.NOT_LEADER, Code.UNAVAILABLE, Code.OVERLOADED])
-def test_what_has_to_be_sent_again_is_not_counted(code: Code) -> None:
+def test_retryable_outcomes_are_not_counted(code: Code) -> None:
     outcome = Outcome()
     assert not outcome.take(_answer((code, 0)), 0, 5.0)
     assert outcome == Outcome()
 
 
-def test_quantiles_are_those_of_the_latencies() -> None:
+def test_latency_quantiles_are_computed_correctly() -> None:
     found = quantiles([float(ms) for ms in range(1_001)])
     assert found == {"p50": 500.0, "p99": 990.0, "p99_9": 999.0, "max": 1_000.0}
     assert quantiles([7.0]) == dict.fromkeys(("p50", "p99", "p99_9", "max"), 7.0)
@@ -73,7 +73,7 @@ def test_quantiles_are_those_of_the_latencies() -> None:
 
 
 @pytest.mark.parametrize(("refused", "valid"), [(0, True), (10, True), (11, False)])
-def test_a_run_with_more_than_one_percent_refused_does_not_count(refused: int, valid: bool) -> None:
+def test_run_with_over_one_percent_rejections_is_invalid(refused: int, valid: bool) -> None:
     outcome = Outcome(ok_records=1_000 - refused, refused_records=refused)
     if valid:
         require_valid(outcome)
@@ -82,7 +82,7 @@ def test_a_run_with_more_than_one_percent_refused_does_not_count(refused: int, v
             require_valid(outcome)
 
 
-def test_a_run_without_answers_does_not_count() -> None:
+def test_run_without_responses_is_invalid() -> None:
     with pytest.raises(InvalidRunError):
         require_valid(Outcome())
 
@@ -99,14 +99,14 @@ def _metrics(fast: int, slow: int, total_s: float) -> str:
     )
 
 
-def test_a_phase_is_what_its_histogram_grew_by() -> None:
+def test_phase_latency_is_computed_from_the_histogram_delta() -> None:
     before, after = parse(_metrics(100, 100, 1.0)), parse(_metrics(190, 110, 1.5))
     assert set(after) == {"apply"}
     figures = after["apply"].since(before["apply"]).figures()
     assert figures == {"count": 100, "mean_ms": 5.0, "p50_ms": 0.556, "p99_ms": 9.1}
 
 
-def test_a_pool_that_runs_dry_says_so() -> None:
+def test_exhausted_envelope_pool_counts_late_signatures() -> None:
     made = iter(range(1_000))
     pool = Pool(lambda count: [bytes([next(made)]) for _ in range(count)], 4)
     pool.fill(10, lambda: None)
@@ -116,7 +116,7 @@ def test_a_pool_that_runs_dry_says_so() -> None:
     assert (pool.signed, pool.signed_late) == (14, 4)
 
 
-def test_a_pool_drops_what_would_expire(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_envelope_pool_drops_envelopes_near_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
     made = iter(range(1_000))
     pool = Pool(lambda count: [bytes([next(made)]) for _ in range(count)], 4)
     pool.fill(4, lambda: None)
@@ -140,7 +140,7 @@ def test_locusts_statistics_are_read() -> None:
     assert found.latency_ms == {"p50": 5.0, "p99": 7.0, "max": 91.24}
 
 
-def test_free_room_that_a_store_keeps_is_not_counted(tmp_path: Path) -> None:
+def test_directory_size_excludes_reserved_space(tmp_path: Path) -> None:
     (tmp_path / "db").mkdir()
     (tmp_path / "db" / "log").write_bytes(bytes(10_000))
     counted = directory_bytes(tmp_path)
@@ -149,13 +149,13 @@ def test_free_room_that_a_store_keeps_is_not_counted(tmp_path: Path) -> None:
     assert directory_bytes(tmp_path) == counted
 
 
-def test_a_directory_without_a_load_is_refused(tmp_path: Path) -> None:
+def test_unprepared_load_directory_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(LoadNotPreparedError, match="swarm prepare"):
         LoadDirectory.open(tmp_path)
 
 
 @pytest.mark.thorough
-def test_a_sweep_is_drawn(tmp_path: Path) -> None:
+def test_rate_sweep_is_plotted_as_png(tmp_path: Path) -> None:
     latency_ms = {"p50": 62.0, "p99": 290.0, "p99_9": 300.0, "max": 310.0}
     points = [
         {"transfers_per_s": rate, "latency_ms": latency_ms, "reached": rate < 9_000}

@@ -15,7 +15,7 @@ def part(days: float, rows: int, size: int = 1_000) -> Part:
     return Part(1, days, {}, rows, size, 1)
 
 
-def test_state_is_flat_if_it_stays_once_the_longest_memory_forgets() -> None:
+def test_is_flat_requires_stable_size_after_the_longest_retention() -> None:
     assert is_flat([part(40, 5), part(91, 100), part(120, 101), part(150, 100)])
     assert not is_flat([part(40, 5), part(91, 100), part(120, 102)])
     assert not is_flat([part(40, 5), part(91, 100), part(120, 100, 1_011)])
@@ -23,7 +23,7 @@ def test_state_is_flat_if_it_stays_once_the_longest_memory_forgets() -> None:
 
 
 @pytest.mark.thorough
-def test_ten_thousand_a_block_of_every_kind_leave_what_the_rules_remember() -> None:
+def test_state_size_plateaus_under_mixed_records() -> None:
     rows = measure(RECORDS).parts
     last = rows[-1]
     assert last.records >= RECORDS
@@ -35,7 +35,7 @@ def test_ten_thousand_a_block_of_every_kind_leave_what_the_rules_remember() -> N
 
 
 @pytest.mark.thorough
-def test_the_command_says_so() -> None:
+def test_command_reports_flat_state_size() -> None:
     ran = CliRunner().invoke(app, ["--records", str(RECORDS), "--json"])
     assert ran.exit_code == 0, ran.output
     found = json.loads(ran.output)

@@ -12,7 +12,9 @@ from tallystick_loadtests.growth import PARTS, app
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
-def test_it_grows_a_ledger(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_growth_benchmark_reports_throughput_and_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     count = PARTS * MAX_RECORDS
     done = CliRunner().invoke(app, ["--accounts", "300", "--transfers", str(count), "--json"])

@@ -27,7 +27,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]
     assert list(tmp_path.iterdir()) == []
 
 
-def test_every_page_is_measured_and_the_index_made_anew_is_the_same() -> None:
+def test_benchmark_times_every_page_and_verifies_the_rebuilt_index() -> None:
     code, told, complaint = run()
     assert code == 0, complaint
     figures = json.loads(told)
@@ -40,7 +40,7 @@ def test_every_page_is_measured_and_the_index_made_anew_is_the_same() -> None:
         assert 0 < page["median_ms"] <= page["max_ms"]
 
 
-def test_an_answer_that_is_not_what_was_sent_ends_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_history_response_fails_the_benchmark(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history, "BEFORE", 3)
     code, _, complaint = run()
     assert code == 1

@@ -32,7 +32,7 @@ def _locust(root: Path) -> tuple[str, ...]:
     return ("-m", "locust", "-f", str(root / "loadtests/locustfile.py"), "--headless")
 
 
-def test_one_command_loads_a_cluster_of_its_own(tmp_path: Path) -> None:
+def test_swarm_command_starts_and_load_tests_its_own_cluster(tmp_path: Path) -> None:
     done = _run(tmp_path, *SWARM, "run", "--users", "8", "--seconds", "2", "--json")
     assert done.returncode == 0, done.stderr
     figures = json.loads(done.stdout)
@@ -48,7 +48,7 @@ def test_one_command_loads_a_cluster_of_its_own(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_steps_and_workers(tmp_path: Path) -> None:
+def test_swarm_runs_with_load_steps_and_workers(tmp_path: Path) -> None:
     options = ("--steps", "2,4", "--step-s", "2", "--workers", "2", "--bulk-users", "0")
     done = _run(tmp_path, *SWARM, "run", "--nodes", "1", *options)
     assert done.returncode == 0, done.stderr
@@ -56,7 +56,7 @@ def test_steps_and_workers(tmp_path: Path) -> None:
     assert "transfers/s by 4 users, 0 requests failed, 0 of " in summary
 
 
-def test_locust_by_hand_makes_its_cluster_and_reads_back(
+def test_direct_locust_run_creates_a_cluster_and_verifies_envelopes(
     tmp_path: Path, repository_root: Path
 ) -> None:
     options = ("--users", "4", "--run-time", "2s", "--singles", "2000", "--only-summary")
@@ -67,7 +67,7 @@ def test_locust_by_hand_makes_its_cluster_and_reads_back(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_users_were_promised_and_is_not_there_fails_the_run(tmp_path: Path) -> None:
+def test_missing_acknowledged_envelope_fails_the_run(tmp_path: Path) -> None:
     assert _run(tmp_path, *SWARM, "up", "--dir", "own").returncode == 0
     (tmp_path / "own/load/acknowledged-1").write_bytes(bytes(32))
     done = _run(tmp_path, *SWARM, "check", "--dir", "own")
@@ -75,9 +75,7 @@ def test_what_users_were_promised_and_is_not_there_fails_the_run(tmp_path: Path)
     assert "locust: 1 of 1 acknowledged envelopes are missing" in done.stderr
 
 
-def test_a_worker_that_was_not_told_whom_to_load_ends(
-    tmp_path: Path, repository_root: Path
-) -> None:
+def test_worker_without_a_target_directory_exits(tmp_path: Path, repository_root: Path) -> None:
     """A worker needs its target as soon as it connects to its master. This test has no master."""
     code = f"""
 import sys

@@ -36,7 +36,7 @@ def _records(envelope: bytes) -> Iterator[bytes]:
 
 
 @pytest.mark.thorough
-def test_no_voucher_is_used_twice_and_each_is_for_more(population: Population) -> None:
+def test_vouchers_are_unique_and_cumulative_amounts_increase(population: Population) -> None:
     highest: dict[bytes, int] = {}
     for number in range(PAYEES + 2):
         (message,) = voucher_messages(number, population)
@@ -66,7 +66,7 @@ def test_each_voucher_is_signed_by_the_key_of_its_channel(population: Population
         assert is_valid_voucher(keys[voucher.channel], population.ledger_id, *parts)
 
 
-def test_each_hold_is_captured_in_its_own_message(population: Population) -> None:
+def test_each_hold_is_reserved_and_captured_in_the_same_message(population: Population) -> None:
     (message,) = hold_messages(7, population)
     assert len(message) <= MAX_ENVELOPE_BYTES
     reserving, capturing = split_envelopes(message)
@@ -86,7 +86,7 @@ def test_each_hold_is_captured_in_its_own_message(population: Population) -> Non
         assert 0 < capture.amount <= hold.maximum
 
 
-def test_each_usage_is_of_the_trace_and_at_the_price_of_a_card(population: Population) -> None:
+def test_usage_records_come_from_the_trace_at_card_prices(population: Population) -> None:
     (message,) = usage_messages(7, population)
     assert len(message) == MAX_ENVELOPE_BYTES
     heads = range(256, len(message), 3 * RECORD_BYTES)

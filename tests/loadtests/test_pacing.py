@@ -40,7 +40,7 @@ def _turns(pacer: Pacer) -> list[tuple[int, float]]:
     return found
 
 
-def test_a_closed_loop_ends_with_its_time(clock: Clock) -> None:
+def test_closed_loop_stops_after_its_duration(clock: Clock) -> None:
     pacer = Pacer(seconds=2)
     pacer.start()
     assert _turn(pacer) == (0, 100.0)
@@ -51,7 +51,7 @@ def test_a_closed_loop_ends_with_its_time(clock: Clock) -> None:
 
 
 @pytest.mark.usefixtures("clock")
-def test_messages_of_an_open_loop_are_due_at_equal_distances() -> None:
+def test_open_loop_messages_are_evenly_spaced() -> None:
     pacer = Pacer(seconds=1, interval_s=0.25)
     pacer.start()
     assert _turns(pacer) == [(0, 100.0), (1, 100.25), (2, 100.5), (3, 100.75)]
@@ -70,7 +70,7 @@ def test_latency_counts_from_when_a_message_was_due(clock: Clock) -> None:
     assert clock.now_s == 101.0  # all of them at once
 
 
-def test_what_had_not_left_in_time_is_late(clock: Clock) -> None:
+def test_delayed_messages_count_as_late(clock: Clock) -> None:
     pacer = Pacer(seconds=1, interval_s=0.25)
     pacer.start()
     _turn(pacer)
@@ -81,7 +81,7 @@ def test_what_had_not_left_in_time_is_late(clock: Clock) -> None:
     assert not arrears.reached
 
 
-def test_what_never_leaves_is_unsent(clock: Clock) -> None:
+def test_messages_never_sent_count_as_unsent(clock: Clock) -> None:
     pacer = Pacer(seconds=1, interval_s=0.25)
     pacer.start()
     _turn(pacer)

@@ -30,11 +30,11 @@ def key_row(
 
 
 @pytest.mark.parametrize("scope", list(Scope))
-def test_a_reader_is_what_the_key_row_says(scope: Scope) -> None:
+def test_reader_has_principal_and_scope_of_key_row(scope: Scope) -> None:
     assert access.look_up_reader(KEY, key_row(scope), 10) == Reader(ALICE, scope)
 
 
-def test_a_key_that_is_not_there_revoked_or_over_is_nobody() -> None:
+def test_unknown_revoked_or_expired_key_is_unauthenticated() -> None:
     with pytest.raises(UnauthenticatedError, match="not registered"):
         access.look_up_reader(KEY, None, 10)
     with pytest.raises(UnauthenticatedError, match="revoked"):
@@ -45,7 +45,7 @@ def test_a_key_that_is_not_there_revoked_or_over_is_nobody() -> None:
 
 
 @pytest.mark.parametrize("scope", list(Scope))
-def test_scopes_that_read_no_accounts_are_told_so(scope: Scope) -> None:
+def test_scope_without_account_access_is_denied(scope: Scope) -> None:
     reader = Reader(ALICE, scope)
     if scope in SEE_ACCOUNTS:
         access.require_account_reader(reader)
@@ -55,7 +55,7 @@ def test_scopes_that_read_no_accounts_are_told_so(scope: Scope) -> None:
 
 
 @pytest.mark.parametrize("scope", list(Scope))
-def test_envelopes_are_asked_for_by_their_principal(scope: Scope) -> None:
+def test_envelope_lookup_requires_matching_principal_and_scope(scope: Scope) -> None:
     reader = Reader(ALICE, scope)
     if scope not in SEE_ENVELOPES:
         with pytest.raises(DeniedError, match=f"scope {scope.name} cannot read envelopes"):
@@ -70,11 +70,11 @@ def test_envelopes_are_asked_for_by_their_principal(scope: Scope) -> None:
             access.require_envelope_reader(reader, BOB)
 
 
-def test_a_scope_without_a_name_is_written_as_a_number() -> None:
+def test_error_shows_unknown_scope_as_number() -> None:
     with pytest.raises(DeniedError, match="scope 77 "):
         access.require_account_reader(Reader(ALICE, 77))
 
 
-def test_an_envelope_without_a_principal_is_for_auditors_alone() -> None:
+def test_only_auditors_read_envelope_without_principal() -> None:
     assert not access.may_read_envelope(Reader(ALICE, Scope.OWNER), None)
     assert access.may_read_envelope(Reader(ALICE, Scope.AUDIT), None)

@@ -455,7 +455,7 @@ class AccessMachine(RuleBasedStateMachine):
             self.loop.close()
 
 
-def test_reads_are_answered_as_the_page_on_security_says() -> None:
+def test_read_access_matches_documented_policy() -> None:
     totals = AccessMachine.totals
     totals.clear()
     stateful.run_machine(AccessMachine, examples=250, steps=40)
@@ -512,7 +512,7 @@ def ever_fresh(_token: ReadToken, _now_ns: int) -> None:
         (access.ReaderView, "has_account", lambda *_: True, "ListRecords: "),
     ],
 )
-def test_a_hole_is_noticed(
+def test_injected_access_control_bug_is_detected(
     monkeypatch: pytest.MonkeyPatch, place: object, name: str, fault: object, match: str
 ) -> None:
     monkeypatch.setattr(place, name, fault)

@@ -60,7 +60,7 @@ def new_world() -> World:
     return World(net, leader, *net.others(leader))
 
 
-def test_it_asks_for_what_the_long_way_does_and_answers_only_after_the_sync() -> None:
+def test_fast_path_matches_general_path_and_acks_after_sync() -> None:
     short, long = new_world(), new_world()
     short.follower.hold_syncs = long.follower.hold_syncs = True
     assert short.offer(short.frame())
@@ -92,31 +92,31 @@ UNUSUAL: dict[str, Callable[[World], bytes]] = {
 
 
 @pytest.mark.parametrize("name", UNUSUAL)
-def test_an_unusual_frame_has_no_effect(name: str) -> None:
+def test_fast_path_declines_unusual_frame_without_side_effects(name: str) -> None:
     world = new_world()
     assert world.refuses(UNUSUAL[name](world))
     assert world.offer(world.frame())
 
 
-def test_only_the_leader_is_heard() -> None:
+def test_fast_path_declines_frame_from_non_leader() -> None:
     world = new_world()
     assert world.refuses(world.frame(sender=world.other), world.other)
 
 
-def test_it_overtakes_nothing() -> None:
+def test_fast_path_does_not_overtake_pending_work() -> None:
     world = new_world()
     world.follower.hold_checks = True
     world.long_way(world.frame(world.block(filler=1)))
     assert world.refuses(world.frame())
 
 
-def test_a_leader_that_sent_a_bad_block_is_not_heard() -> None:
+def test_fast_path_declines_leader_that_sent_invalid_block() -> None:
     world = new_world()
     world.long_way(world.frame(world.block(filler=BAD)))
     assert world.refuses(world.frame())
 
 
-def test_a_node_that_may_be_an_older_copy_goes_the_long_way() -> None:
+def test_fast_path_is_disabled_on_possibly_stale_replica() -> None:
     world = new_world()
     world.follower.shell.set_stale_guard(StaleReplicaGuard(set(NODES) - {world.follower.raft_id}))
     assert world.refuses(world.frame())

@@ -64,7 +64,7 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
 
 
 @pytest.mark.parametrize("by_specification", [False, True])
-async def test_a_whole_ledger_holds(ledger: Ledger, by_specification: bool) -> None:
+async def test_intact_ledger_passes_audit(ledger: Ledger, by_specification: bool) -> None:
     seen: list[int] = []
     found = ledger.audited(by_specification=by_specification, on_block=seen.append)
     assert (found.tree_root, found.state_digest) == (ledger.tree_root, ledger.state_digest)
@@ -73,7 +73,7 @@ async def test_a_whole_ledger_holds(ledger: Ledger, by_specification: bool) -> N
     assert found.signatures >= found.envelopes == found.tree_size == max(ledger.signed)
 
 
-async def test_no_bit_can_be_changed(ledger: Ledger) -> None:
+async def test_audit_detects_any_flipped_bit(ledger: Ledger) -> None:
     """The audit detects any flipped bit, because the last tree head was signed."""
     chance = random.Random(5)
     for at in [*range(BLOCK_HEADER_BYTES), *chance.sample(range(len(ledger.log)), 300)]:
@@ -83,7 +83,7 @@ async def test_no_bit_can_be_changed(ledger: Ledger) -> None:
             ledger.audited(bytes(changed))
 
 
-async def test_what_is_missing_is_noticed(ledger: Ledger) -> None:
+async def test_audit_detects_missing_blocks(ledger: Ledger) -> None:
     blocks = [*FileBlocks(io.BufferedReader(io.BytesIO(ledger.log)))]
     assert b"".join(blocks) == ledger.log
     with pytest.raises(AuditError, match="this log is shorter"):
@@ -96,13 +96,13 @@ async def test_what_is_missing_is_noticed(ledger: Ledger) -> None:
     assert ledger.audited(b"", signed={}).blocks == 0
 
 
-async def test_another_past_is_not_the_one_that_was_signed(ledger: Ledger) -> None:
+async def test_audit_rejects_log_that_differs_from_signed_checkpoint(ledger: Ledger) -> None:
     size = max(ledger.signed)
     with pytest.raises(AuditError, match="This is a different log, or it was modified"):
         ledger.audited(signed={size: bytes(32)})
 
 
-async def test_an_exported_log_is_for_its_owner(tmp_path: Path) -> None:
+async def test_exported_log_has_owner_only_permissions(tmp_path: Path) -> None:
     """The export contains the whole ledger in plain text."""
     path = tmp_path / "ledger.log"
     assert write_log([b"one", b"two"], path) == 2

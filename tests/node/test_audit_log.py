@@ -26,7 +26,7 @@ def times(file: AuditLogFile, wanted: AuditLogQuery) -> list[int]:
     return [each.at_ns for each in file.page(wanted).reads]
 
 
-def test_reads_are_found_by_whom_they_concern_by_key_and_by_time(tmp_path: Path) -> None:
+def test_audit_log_filters_by_subject_key_and_time(tmp_path: Path) -> None:
     path = tmp_path / "reads.sqlite"
     file = AuditLogFile(path, 5)
     file.append([read(10, ALICE), read(20, BOB, ALICE), read(30, BOB), read(40, BOB, more=True)])
@@ -45,7 +45,7 @@ def test_reads_are_found_by_whom_they_concern_by_key_and_by_time(tmp_path: Path)
     assert path.stat().st_mode & 0o077 == 0
 
 
-def test_the_oldest_reads_go_and_the_trail_says_so(tmp_path: Path) -> None:
+def test_audit_log_prunes_oldest_entries_and_reports_cutoff(tmp_path: Path) -> None:
     file = AuditLogFile(tmp_path / "reads.sqlite", 0, max_bytes=200_000)
     for start in range(0, 5_000, 100):
         file.append([read(start + each, ALICE) for each in range(100)])
@@ -75,7 +75,7 @@ async def trail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await made.stop()
 
 
-async def test_a_page_has_every_read_that_was_noted_before(trail: AuditLog) -> None:
+async def test_page_includes_all_previously_recorded_reads(trail: AuditLog) -> None:
     for at_ns in range(50):
         trail.append(read(at_ns))
         assert len((await trail.page(AuditLogQuery())).reads) == at_ns + 1
@@ -88,7 +88,7 @@ async def test_the_largest_page_token_does_not_stop_the_node(trail, oldest_first
     assert len(page.reads) == (0 if oldest_first else 1)
 
 
-async def test_what_is_queued_is_written_at_the_end(tmp_path: Path) -> None:
+async def test_queued_entries_are_flushed_on_shutdown(tmp_path: Path) -> None:
     trail = AuditLog(tmp_path / "reads.sqlite", Disk())
     for at_ns in range(50):
         trail.append(read(at_ns))
@@ -96,7 +96,7 @@ async def test_what_is_queued_is_written_at_the_end(tmp_path: Path) -> None:
     assert len(times(AuditLogFile(tmp_path / "reads.sqlite", 0), AuditLogQuery())) == 50
 
 
-async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
+async def test_recording_fails_when_disk_is_full(tmp_path: Path) -> None:
     disk = Disk()
     trail = AuditLog(tmp_path / "reads.sqlite", disk)
     disk.has_room = False
@@ -107,7 +107,7 @@ async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
     await trail.stop()
 
 
-async def test_a_file_that_fails_gets_what_it_missed_once_it_works(
+async def test_failed_entries_are_written_after_disk_recovers(
     trail: AuditLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> None:

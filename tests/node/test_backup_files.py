@@ -30,7 +30,7 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
         yield made
 
 
-async def test_full_files_wait_for_the_next_proved_change(
+async def test_full_backup_file_waits_for_next_membership_proof(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The nodes that could sign in between may have left."""
@@ -56,7 +56,7 @@ async def test_full_files_wait_for_the_next_proved_change(
     backup.verify_checksums()
 
 
-async def test_a_new_volume_counts_as_empty(tmp_path: Path) -> None:
+async def test_directory_with_only_lost_and_found_counts_as_empty(tmp_path: Path) -> None:
     (tmp_path / "lost+found").mkdir()
     Backup.create(tmp_path, members.genesis_of())
 

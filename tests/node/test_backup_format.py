@@ -40,7 +40,7 @@ def extend(log: SignedLog, backup: Backup, count: int) -> None:
         log.extend(writer, count)
 
 
-def test_files_of_many_chunks_are_read_in_any_order(tmp_path: Path) -> None:
+def test_multi_chunk_log_files_support_random_access(tmp_path: Path) -> None:
     chance, storage, parts = random.Random(1), DirectoryStorage(tmp_path), []
     piece = chance.randbytes(CHUNK_BYTES).hex().encode() + b"end"
     for first, is_compressed in enumerate((True, False, True), 1):
@@ -78,7 +78,7 @@ def test_a_chunk_cannot_change_between_two_reads(tmp_path: Path) -> None:
             joined._load(0)  # as after its eviction from the cache
 
 
-def test_a_missing_full_file_is_noticed(
+def test_missing_log_file_is_reported_as_damage(
     log: SignedLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(DirectoryStorage, "part_bytes", 1)
@@ -126,7 +126,7 @@ def test_a_backup_of_format_1_is_continued_in_format_2(log: SignedLog, tmp_path:
     assert [each.suffix for each in sorted(tmp_path.glob("log/*"))] == [".log", ".gz"]
 
 
-def test_a_run_keeps_what_another_committed_before_it_got_the_lock(
+def test_backup_run_keeps_blocks_committed_by_concurrent_run(
     log: SignedLog, tmp_path: Path
 ) -> None:
     extend(log, Backup.create(tmp_path, log.genesis), 1)

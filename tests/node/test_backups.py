@@ -126,7 +126,7 @@ def audited(backup: Backup) -> bytes:
         return audit(backup.genesis, FileBlocks(log), signed={tree.size: tree.root}).state_digest
 
 
-async def test_a_second_run_copies_only_what_is_new(world: World, backup: Backup) -> None:
+async def test_second_backup_run_is_incremental(world: World, backup: Backup) -> None:
     await pay(world, 3)
     assert await run(world, backup, part_bytes=2_000) == []
     first = backup.contents
@@ -148,7 +148,7 @@ async def test_a_second_run_copies_only_what_is_new(world: World, backup: Backup
     assert again.private_keys() == []
 
 
-async def test_old_log_is_copied_from_its_segments(world: World, backup: Backup) -> None:
+async def test_backup_includes_sealed_segments(world: World, backup: Backup) -> None:
     await pay(world, 5)
     await world.node.applier._sealer.stop()  # it would write the same file
     store, cutter = world.node.store, SegmentBuilder(world.node.store, segment_entries=4)
@@ -167,7 +167,7 @@ async def test_only_auditors_read_the_log(world: World, backup: Backup) -> None:
     assert backup.contents.tree.size == 0
 
 
-async def test_a_node_that_gives_another_log_is_not_believed(world: World, backup: Backup) -> None:
+async def test_backup_rejects_tampered_log_from_node(world: World, backup: Backup) -> None:
     """The node omits a block, alters one, or misreports its results."""
     with pytest.raises(InsufficientFunds):
         await pay(world, amount=1 << 50)
@@ -189,7 +189,7 @@ async def test_a_node_that_gives_another_log_is_not_believed(world: World, backu
     assert audited(backup) == world.node.kernel.state_digest()
 
 
-async def test_another_node_helps_out(
+async def test_backup_falls_back_to_another_node_on_invalid_block(
     world: World, backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await pay(world)
@@ -209,7 +209,7 @@ async def test_another_node_helps_out(
     assert audited(backup) == world.node.kernel.state_digest()
 
 
-async def test_a_run_that_ended_halfway_is_written_over(world: World, backup: Backup) -> None:
+async def test_backup_overwrites_leftovers_of_interrupted_run(world: World, backup: Backup) -> None:
     await run(world, backup)
     (part,) = backup.contents.parts
     path = backup.storage.path / part.name
@@ -240,7 +240,7 @@ async def test_damage_is_found_and_stops_the_next_run(world: World, backup: Back
             BackupWriter(backup)
 
 
-async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
+async def test_tampered_backup_with_updated_hashes_is_detected(
     world: World, backup: Backup
 ) -> None:
     """The nodes' signatures expose the edit."""
@@ -280,16 +280,14 @@ async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
         {"parts": None},
     ],
 )
-async def test_contents_that_make_no_sense_are_refused(
-    backup: Backup, change: dict[str, Any]
-) -> None:
+async def test_invalid_backup_manifest_is_rejected(backup: Backup, change: dict[str, Any]) -> None:
     path = backup.storage.path / CONTENTS_FILE
     path.write_text(json.dumps(json.loads(path.read_text()) | change))
     with pytest.raises(BackupError):
         Backup(backup.storage.path)
 
 
-async def test_nodes_that_join_are_signed_for_by_those_before(
+async def test_backup_requires_previous_members_to_sign_for_new_nodes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise an attacker could invent a node and sign the rest of the log with its keys."""
@@ -327,7 +325,7 @@ async def test_nodes_that_join_are_signed_for_by_those_before(
     assert Backup(backup.storage.path).signed_checkpoint() != signed
 
 
-async def test_one_process_at_a_time_writes_a_back_up(backup: Backup) -> None:
+async def test_concurrent_backup_writer_is_rejected(backup: Backup) -> None:
     writer = BackupWriter(backup)
     with pytest.raises(StorageError, match="another process"):
         BackupWriter(backup)
@@ -335,7 +333,7 @@ async def test_one_process_at_a_time_writes_a_back_up(backup: Backup) -> None:
     BackupWriter(backup).close()
 
 
-async def test_a_full_directory_is_no_new_back_up(backup: Backup) -> None:
+async def test_new_backup_rejects_non_empty_directory(backup: Backup) -> None:
     with pytest.raises(BackupError, match="is not empty"):
         Backup.create(backup.storage.path, backup.genesis)
 
@@ -360,7 +358,7 @@ def kept(world: World, directory: Path) -> Path:
     return directory
 
 
-async def test_who_edits_a_decision_decides_nothing(
+async def test_tampered_restore_decision_is_rejected(
     world: World, backup: Backup, tmp_path: Path
 ) -> None:
     await run(world, backup)
@@ -378,7 +376,7 @@ async def test_who_edits_a_decision_decides_nothing(
     assert not (home / INCARNATION_FILE).exists()
 
 
-async def test_a_ledger_that_lives_is_not_given_up(
+async def test_restore_of_running_ledger_is_rejected(
     world: World, backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await run(world, backup)
@@ -393,7 +391,7 @@ async def test_a_ledger_that_lives_is_not_given_up(
 
 
 @pytest.mark.thorough
-async def test_a_node_with_another_log_adds_nothing(tmp_path: Path) -> None:
+async def test_node_with_forked_log_does_not_change_backup(tmp_path: Path) -> None:
     """Two nodes share a genesis but never met, so the second one's log is fabricated."""
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     home, other = layout.node_directory(1), tmp_path / "other"
@@ -413,7 +411,7 @@ async def test_a_node_with_another_log_adds_nothing(tmp_path: Path) -> None:
     assert Backup(backup).contents == before
 
 
-async def test_it_takes_as_many_operators_as_the_genesis_says(tmp_path: Path) -> None:
+async def test_restore_requires_genesis_operator_quorum(tmp_path: Path) -> None:
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     thief, other = layout.operator_key, SigningKey(b"\x52" * 32)
     operators = sorted(key.public_key for key in (thief, other))
@@ -435,7 +433,7 @@ async def test_it_takes_as_many_operators_as_the_genesis_says(tmp_path: Path) ->
     assert NodeIdentity.load(new, 1).restorations == Backup(backup).restorations
 
 
-async def test_a_revoked_key_decides_nothing(tmp_path: Path) -> None:
+async def test_revoked_key_cannot_authorize_restore(tmp_path: Path) -> None:
     """A decision that the key's thief signed earlier cannot restore nodes either."""
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     heir, thief = SigningKey(b"\x52" * 32), layout.operator_key
@@ -457,7 +455,7 @@ async def test_a_revoked_key_decides_nothing(tmp_path: Path) -> None:
     assert not (new / INCARNATION_FILE).exists()
 
 
-async def test_a_copy_keeps_to_its_rate() -> None:
+async def test_backup_respects_rate_limit() -> None:
     now_s, rests = 0.0, list[float]()
     pace = Throttle(100.0, lambda: now_s)
     for size_bytes, pause_s in ((50, 0.0), (50, 1.0), (50, 10.0), (100, 0.0)):
@@ -466,7 +464,7 @@ async def test_a_copy_keeps_to_its_rate() -> None:
     assert rests == [0.5, 1.0, 0.5, 1.0]  # idle time earns no burst
 
 
-async def test_a_node_that_is_made_from_it_has_the_same_ledger(
+async def test_restored_node_has_same_state_and_tree_root(
     world: World, backup: Backup, tmp_path: Path
 ) -> None:
     await pay(world, 2)
@@ -489,7 +487,7 @@ async def test_a_node_that_is_made_from_it_has_the_same_ledger(
         await node.stop()
 
 
-async def test_half_a_node_does_not_start_and_is_made_again(
+async def test_interrupted_restore_blocks_startup_and_can_be_repeated(
     world: World, backup: Backup, tmp_path: Path
 ) -> None:
     await run(world, backup)
@@ -509,7 +507,7 @@ async def test_half_a_node_does_not_start_and_is_made_again(
     assert NodeIdentity.load(home, 1).restorations
 
 
-async def test_a_store_without_its_incarnation_is_not_written_over(
+async def test_restore_does_not_overwrite_store_missing_incarnation_file(
     world: World, backup: Backup, tmp_path: Path
 ) -> None:
     home = kept(world, tmp_path / "node-1")

@@ -54,7 +54,7 @@ def grow(leader: Shell, count: int) -> None:
 
 @pytest.mark.parametrize("trouble", ["none", "new blocks", "lost appends", "reconnection"])
 @pytest.mark.parametrize(("blocks", "ticks_per_append"), [(3, 20), (21, 20), (240, 6)])
-def test_a_slow_follower_is_sent_at_most_twice_the_log(
+def test_slow_follower_receives_at_most_twice_the_log_size(
     blocks: int, ticks_per_append: int, trouble: str
 ) -> None:
     net = SlowNet()
@@ -92,7 +92,7 @@ def append(term: int, previous: tuple[int, int], *entries: tuple[int, bytes]) ->
     return frame
 
 
-def test_a_trimmed_append_names_the_entry_before_it() -> None:
+def test_trimmed_append_references_preceding_entry() -> None:
     sent, entries = SentEntries(), [(2, b"one"), (3, b""), (4, b"three")]
     first, whole = append(4, (1, 10), *entries[:2]), append(4, (1, 10), *entries)
     assert sent.trim(2, first) == first

@@ -54,7 +54,7 @@ def hash_of(pem: bytes) -> bytes:
     return x509.load_pem_x509_certificate(pem).fingerprint(SHA256())
 
 
-def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, now_ns: int) -> None:
+def test_newer_certificate_for_same_key_is_installed(identity: NodeIdentity, now_ns: int) -> None:
     newer = pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
     offers = CertificateUpdates(identity)
     assert offers.install([der(newer), der(newer)], ()) == 2
@@ -75,7 +75,7 @@ def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, n
     ],
     ids=["by another authority", "for another key", "an authority that nobody has named"],
 )
-def test_a_stranger_changes_nothing(
+def test_untrusted_or_malformed_certificate_is_ignored(
     identity: NodeIdentity, now_ns: int, tmp_path: Path, make: Callable[[int, bytes], bytes]
 ) -> None:
     own = _init_node(INVITATION, tmp_path / "other", PLACE).certificate
@@ -85,7 +85,7 @@ def test_a_stranger_changes_nothing(
     assert trusted_authorities(identity) == identity.ca_pem
 
 
-def test_hosts_stay_as_they_are(identity: NodeIdentity, now_ns: int) -> None:
+def test_certificate_with_different_hosts_is_rejected(identity: NodeIdentity, now_ns: int) -> None:
     """Otherwise a holder of the CA key could divert clients to or from the node."""
     for hosts in ((), (*HOSTS, "node1.example")):
         other = pki.renew_node_certificate(
@@ -94,7 +94,7 @@ def test_hosts_stay_as_they_are(identity: NodeIdentity, now_ns: int) -> None:
         assert CertificateUpdates(identity).install([der(other)], ()) == 0
 
 
-def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: int) -> None:
+def test_trusted_cas_follow_operator_proposals(identity: NodeIdentity, now_ns: int) -> None:
     second = pki.make_ca(now_ns=now_ns)
     offers, new, old = (
         CertificateUpdates(identity),
@@ -112,7 +112,7 @@ def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: in
     assert trusted_authorities(identity) == new
 
 
-def test_nobody_has_the_hosts_of_others_renewed(
+def test_forged_certificate_is_not_accepted_for_renewal(
     identity: NodeIdentity, now_ns: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An operator forges a certificate with other nodes' hosts and waits for its renewal."""
@@ -132,7 +132,7 @@ def test_nobody_has_the_hosts_of_others_renewed(
         nodes.fetch_certificate(member)
 
 
-async def test_hosts_take_turns_with_what_they_bring() -> None:
+async def test_certificate_offers_are_fair_queued_by_host() -> None:
     """Any host that can connect can make a node check unlimited certificates."""
     parties: list[str] = []
 
@@ -152,7 +152,7 @@ async def test_hosts_take_turns_with_what_they_bring() -> None:
     assert parties == ["ipv4:10.0.0.9"]
 
 
-def test_the_key_backup_follows_unless_it_was_moved(identity: NodeIdentity, now_ns: int) -> None:
+def test_key_backup_gets_new_certificate_unless_moved(identity: NodeIdentity, now_ns: int) -> None:
     directory, offers = identity.certificate_path.parents[1], CertificateUpdates(identity)
     newer, newest = (
         pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + days)

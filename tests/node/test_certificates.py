@@ -86,7 +86,7 @@ async def until_logged(logs: Sequence[Mapping[str, object]], why: str) -> None:
             await asyncio.sleep(0.05)
 
 
-async def test_a_node_warns_from_60_days_before_the_end(cluster: Cluster) -> None:
+async def test_node_warns_60_days_before_certificate_expiry(cluster: Cluster) -> None:
     node = cluster.nodes[1]
     for left, expected in ((61, []), (59.5, [("warning", 59)]), (-0.5, [("error", None)])):
         replace_certificate(node, days_old=LIFETIME_DAYS - left)
@@ -94,7 +94,7 @@ async def test_a_node_warns_from_60_days_before_the_end(cluster: Cluster) -> Non
         assert await events_of(node) == expected
 
 
-async def test_a_file_that_cannot_be_used_changes_nothing(cluster: Cluster) -> None:
+async def test_invalid_certificate_file_keeps_current_certificate(cluster: Cluster) -> None:
     identity = cluster.nodes[1].identity
     now_ns = time.time_ns()
     stranger = pki.issue_node_certificate(cluster.ca, 1, now_ns=now_ns).certificate_pem
@@ -111,7 +111,7 @@ async def test_a_file_that_cannot_be_used_changes_nothing(cluster: Cluster) -> N
     assert current_certificate(identity) == identity.certificate_pem
 
 
-async def test_links_never_show_a_file_that_cannot_be_used(cluster: Cluster) -> None:
+async def test_direct_connections_never_serve_invalid_certificate(cluster: Cluster) -> None:
     """This includes an unusable file that replaces a valid one."""
     node = cluster.nodes[1]
     certificates = TlsContexts(node.identity)
@@ -124,7 +124,7 @@ async def test_links_never_show_a_file_that_cannot_be_used(cluster: Cluster) -> 
     assert served(certificates) == first
 
 
-async def test_running_nodes_take_renewed_certificates(cluster: Cluster) -> None:
+async def test_renewed_certificates_load_without_restart(cluster: Cluster) -> None:
     """Expired certificates disconnect the nodes, which log it and recover without a restart."""
     for node in cluster.nodes.values():
         replace_certificate(node, days_old=LIFETIME_DAYS + 1)

@@ -48,7 +48,7 @@ def forged(world: World) -> bytes:
     ],
     ids=["good", "forged", "a stranger's", "not the next", "two envelopes", "and rubbish"],
 )
-def test_only_an_approved_next_version_changes_the_ledger_over(
+def test_only_approved_next_version_triggers_upgrade(
     message: Callable[[World], bytes], version: int
 ) -> None:
     world = make_world()
@@ -58,7 +58,7 @@ def test_only_an_approved_next_version_changes_the_ledger_over(
     assert admission.upgrades_to(0) == version
 
 
-async def test_a_forged_approval_costs_no_signature_in_python(
+async def test_forged_approval_triggers_no_python_signature_check(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def verify(*_: bytes) -> bool:
@@ -72,7 +72,7 @@ async def test_a_forged_approval_costs_no_signature_in_python(
     assert rig.log.tip.rules_version == 1
 
 
-async def test_old_approvals_get_no_blocks_of_their_own(rig: Rig) -> None:
+async def test_replayed_upgrade_approvals_get_no_dedicated_blocks(rig: Rig) -> None:
     rig.pipeline.all_know_rules = lambda version: version == 2
     changes = rig.submit(upgrade(rig.world))
     await rig.proposed(1)

@@ -43,7 +43,7 @@ def engine(tmp_path: Path) -> NodeEngine:
     return NodeEngine(Book(SpecEngine).genesis.encode(), store)
 
 
-def test_citations_come_from_the_store(engine: NodeEngine, tmp_path: Path) -> None:
+def test_cited_records_are_loaded_from_store(engine: NodeEngine, tmp_path: Path) -> None:
     book = Book(lambda _: engine)
     payment = raw.transfer(book.alice.account, book.bob.account, 10)
     refused = raw.transfer(book.alice.account, book.bob.account, 10_000)
@@ -65,7 +65,7 @@ def test_citations_come_from_the_store(engine: NodeEngine, tmp_path: Path) -> No
     engine.store.close()
 
 
-def test_what_priced_a_record_comes_from_the_store(engine: NodeEngine) -> None:
+def test_pricing_of_cited_record_is_loaded_from_store(engine: NodeEngine) -> None:
     book = Book(lambda _: engine)
     shop = Shop.of(book, book.bob)
     names = shop.names
@@ -82,7 +82,7 @@ def test_what_priced_a_record_comes_from_the_store(engine: NodeEngine) -> None:
     engine.store.close()
 
 
-def test_what_is_cited_and_gone_is_no_answer(engine: NodeEngine, tmp_path: Path) -> None:
+def test_missing_cited_record_raises_damaged_log_error(engine: NodeEngine, tmp_path: Path) -> None:
     book = Book(lambda _: engine)
     payment = raw.transfer(book.alice.account, book.bob.account, 10)
     sequence = book.ok(book.alice.key, payment).first_sequence

@@ -37,7 +37,7 @@ def pour(port: int, authority: bytes, data: bytes) -> None:
 
 
 @pytest.mark.thorough
-async def test_no_more_than_a_window_of_a_link_is_under_way(tmp_path: Path) -> None:
+async def test_in_flight_messages_per_connection_are_bounded_by_window(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
         taken_before, most = list[Submission](), 0
@@ -58,7 +58,9 @@ async def test_no_more_than_a_window_of_a_link_is_under_way(tmp_path: Path) -> N
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("message", [EMPTY, JUNK])
-async def test_others_get_a_turn_among_many_small_messages(tmp_path: Path, message: bytes) -> None:
+async def test_small_message_flood_does_not_starve_event_loop(
+    tmp_path: Path, message: bytes
+) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
         taken, most = 0, 0
@@ -79,7 +81,7 @@ async def test_others_get_a_turn_among_many_small_messages(tmp_path: Path, messa
         assert 0 < most <= 2 * STREAM_WINDOW
 
 
-async def test_sizes_of_messages(tmp_path: Path) -> None:
+async def test_direct_connection_enforces_message_size_bounds(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
         link = await connect(node, layout)
@@ -91,7 +93,7 @@ async def test_sizes_of_messages(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-async def test_a_busy_link_ends_with_its_age(
+async def test_busy_direct_connection_closes_at_max_age(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(direct_connections, "REQUEST_TIMEOUT_S", 0.05)
@@ -112,7 +114,7 @@ async def test_a_busy_link_ends_with_its_age(
 
 
 @pytest.mark.thorough
-async def test_a_slow_message_takes_little_memory() -> None:
+async def test_slowly_sent_message_uses_bounded_memory() -> None:
     link = DirectConnection(lambda _: None, MAX_LINK_MESSAGE_BYTES)
     link.data_received(MAX_LINK_MESSAGE_BYTES.to_bytes(4, "little"))
     tracemalloc.start()
@@ -126,7 +128,7 @@ async def test_a_slow_message_takes_little_memory() -> None:
 
 
 @pytest.mark.thorough
-async def test_a_stopping_node_answers_what_it_accepted(tmp_path: Path) -> None:
+async def test_stopping_node_responds_to_accepted_messages(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)
         link = await connect(node, layout)
@@ -145,7 +147,9 @@ async def test_a_stopping_node_answers_what_it_accepted(tmp_path: Path) -> None:
         assert (await asked).outcomes
 
 
-async def test_a_host_with_two_addresses_has_one_port(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_listener_uses_same_port_on_all_host_addresses(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     kind = (socket.AF_INET, socket.SOCK_STREAM, 6, "")
     found = [(*kind, (host, 0)) for host in ("127.0.0.1", "127.0.0.2")]
     monkeypatch.setattr(listener.socket, "getaddrinfo", lambda *_, **__: found)

@@ -15,7 +15,9 @@ from tallystick_node.peers.certificates import TlsContexts
 @pytest.mark.parametrize(
     "says", [b"", b"\x05\0\0\0hello", b"\xff" * 64, b"HTTP/1.1 400 Bad Request\r\n\r\n"]
 )
-async def test_one_payment_is_late_at_most(tmp_path: Path, says: bytes) -> None:
+async def test_impostor_on_direct_port_delays_at_most_one_payment(
+    tmp_path: Path, says: bytes
+) -> None:
     asked = 0
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

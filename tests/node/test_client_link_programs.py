@@ -107,7 +107,7 @@ async def run(program: str, directory: Path) -> tuple[int | None, str, str]:
         FORKS,
     ],
 )
-async def test_programs_end_quietly(
+async def test_program_with_direct_connection_exits_cleanly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: str, links: str
 ) -> None:
     monkeypatch.setenv("TALLYSTICK_LISTEN_LINKS", links)
@@ -118,7 +118,7 @@ async def test_programs_end_quietly(
         assert not [each for each in COMPLAINTS if each in err], err
 
 
-async def test_a_port_that_cannot_be_is_left_alone(tmp_path: Path) -> None:
+async def test_client_ignores_invalid_advertised_port(tmp_path: Path) -> None:
     async with running_node(tmp_path / "cluster") as (node, _):
         node.links.port = 99_999
         code, out, err = await run(NOBODY_CLOSES, tmp_path / "cluster")

@@ -68,7 +68,7 @@ async def until_ended(link: DirectConnection) -> None:
         await link.ended.wait()
 
 
-async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) -> None:
+async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, _, client):
         link = await until_linked(client)
         calls = node.connections.open_calls
@@ -81,7 +81,9 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
 
 @pytest.mark.parametrize("turns", [1, 2, 3])  # before and after it is sent
 @pytest.mark.thorough
-async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns: int) -> None:
+async def test_close_during_message_building_resolves_all_callers(
+    tmp_path: Path, turns: int
+) -> None:
     async with ledger(tmp_path) as (_, _, client):
         await until_linked(client)
         made = (client.register_principal(next(KEYS)) for _ in range(48))
@@ -95,7 +97,7 @@ async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns
         assert [type(each) for each in ends] == [end] * 48
 
 
-async def test_each_gets_its_own_row_of_a_mixed_answer_although_one_has_gone(
+async def test_batched_callers_get_own_results_when_one_cancels(
     tmp_path: Path,
 ) -> None:
     async with ledger(tmp_path) as (_, _, client):
@@ -119,7 +121,7 @@ async def test_each_gets_its_own_row_of_a_mixed_answer_although_one_has_gone(
         assert refusal.value.refusal is Code.UNKNOWN_SIGNER
 
 
-async def test_a_link_on_which_nothing_arrives_is_replaced(
+async def test_unresponsive_direct_connection_is_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with ledger(tmp_path) as (_, _, client):
@@ -133,7 +135,7 @@ async def test_a_link_on_which_nothing_arrives_is_replaced(
         assert node._channel is not channel
 
 
-async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
+async def test_broken_direct_connection_keeps_exactly_once_delivery(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with ledger(tmp_path) as (node, _, client):
@@ -151,7 +153,7 @@ async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
         await make_principals(client, 3)
 
 
-async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
+async def test_response_timeout_does_not_block_other_responses() -> None:
     answer = wire.encode_submit_response(wire.SubmitResponse(bytes(32)))
     answer = len(answer).to_bytes(4, "little") + answer
     link = DirectConnection()
@@ -166,7 +168,7 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
     assert (await other).outcomes == bytes(32)
 
 
-async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
+async def test_each_message_has_its_own_timeout() -> None:
     link = DirectConnection()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
     answers = [link.send(b"", seconds) for seconds in (60, 0.2, 0.05)]
@@ -206,7 +208,7 @@ def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
     assert reported == [TypeError] * (case == "defect")
 
 
-def test_without_a_link_no_envelope_overtakes_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_envelope_past_deadline_is_not_sent_over_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
     pool, node = NodePool(["127.0.0.1:1"], None), Mock(connect=AsyncMock(), submit=AsyncMock())
     monkeypatch.setattr(NodePool, "node", lambda *_: node)
     submitter = Submitter(pool, None, Environment(), 60)
@@ -222,7 +224,7 @@ def test_without_a_link_no_envelope_overtakes_its_deadline(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("end", ["deadline", "cancellation"])
-async def test_an_envelope_that_ends_during_a_slow_connect_is_not_sent(monkeypatch, end):
+async def test_envelope_timed_out_during_slow_connect_is_not_sent(monkeypatch, end):
     connected = asyncio.Event()
     node = Mock(connect=lambda _: connected.wait(), submit=AsyncMock())
     monkeypatch.setattr(NodePool, "node", lambda *_: node)
@@ -235,7 +237,7 @@ async def test_an_envelope_that_ends_during_a_slow_connect_is_not_sent(monkeypat
     node.submit.assert_not_called()
 
 
-def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
+def test_sending_resumes_after_connection_closed_between_loop_runs() -> None:
     """This happens after a fork between two runs of one event loop."""
     pool, sent = NodePool(["127.0.0.1:1"], None), list[bytes]()
     submitter = Submitter(pool, None, Environment(), 60)
@@ -273,7 +275,7 @@ class Gone:
         raise OSError(errno.ENOTCONN, "Transport endpoint is not connected")
 
 
-async def test_a_node_stops_although_a_client_has_just_gone(tmp_path: Path) -> None:
+async def test_node_stops_cleanly_right_after_client_disconnects(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         await connect(node, layout)
         while not node.links._clients:  # noqa: ASYNC110
@@ -282,7 +284,9 @@ async def test_a_node_stops_although_a_client_has_just_gone(tmp_path: Path) -> N
         client.link._transport._connection = Gone(client.link._transport._connection)
 
 
-async def test_nobody_needs_a_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_falls_back_to_grpc_without_direct_connection(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("TALLYSTICK_LISTEN_LINKS", "")
     async with ledger(tmp_path) as (node, _, client):
         assert not node.links.port
@@ -291,7 +295,7 @@ async def test_nobody_needs_a_link(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         assert client._connection.pool.target._link is None
 
 
-async def test_a_link_shows_the_nodes_certificate(tmp_path: Path) -> None:
+async def test_direct_connection_verifies_node_certificate(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         (await connect(node, layout)).end()
         other = make_ca(now_ns=time.time_ns()).certificate_pem
@@ -310,7 +314,7 @@ def half_a_message() -> Iterator[bytes]:
 
 @pytest.mark.parametrize("say", [too_long, half_a_message])
 @pytest.mark.thorough
-async def test_a_link_ends_that_sends_no_whole_message(
+async def test_incomplete_message_closes_direct_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, say: "object"
 ) -> None:
     monkeypatch.setattr(direct_connections, "REQUEST_TIMEOUT_S", 0.1)
@@ -324,7 +328,7 @@ async def test_a_link_ends_that_sends_no_whole_message(
         await make_principals(client)
 
 
-async def test_junk_is_answered_and_bad_signatures_end_a_link(tmp_path: Path) -> None:
+async def test_garbage_gets_response_and_bad_signatures_close_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         forged = bytearray(await envelope_of(client))
         forged[HEADER.slice_of("envelope_id").start] ^= 1  # another payment, with this signature
@@ -355,7 +359,7 @@ async def envelope_of(client: AsyncClient) -> bytes:
     return seen[0]
 
 
-async def test_a_host_gets_half_of_the_links_that_are_free(
+async def test_host_is_limited_to_half_of_free_direct_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(direct_connections, "max_direct_connections", lambda: 8)

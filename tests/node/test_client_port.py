@@ -76,7 +76,7 @@ def _trailers(connection: RawConnection, patience_s: float) -> bytes:
     return b"".join(payload for kind, *_, payload in connection.seen if kind == HEADERS)
 
 
-async def test_who_takes_an_answer_too_late_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_reading_response_too_late_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     async with echoing(monkeypatch) as (address, book):
         with await asyncio.to_thread(_deaf, address) as connection:
             # Wait twice the write timeout. A longer wait does no harm.
@@ -91,7 +91,9 @@ async def test_who_takes_an_answer_too_late_is_cut_off(monkeypatch: pytest.Monke
         await asyncio.wait_for(book.emptied.wait(), 20)
 
 
-async def test_who_takes_none_goes_with_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_non_reading_client_is_dropped_at_max_connection_age(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The client still answers pings, so only the maximum connection age closes it."""
     age = ("grpc.max_connection_age_ms", 500), ("grpc.max_connection_age_grace_ms", 200)
     async with echoing(monkeypatch, *age) as (address, book):
@@ -99,7 +101,7 @@ async def test_who_takes_none_goes_with_its_connection(monkeypatch: pytest.Monke
             await asyncio.wait_for(book.emptied.wait(), 20)
 
 
-async def test_more_calls_than_a_connection_takes_wait_for_their_turn(
+async def test_calls_over_connection_limit_are_queued(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with echoing(monkeypatch) as (address, _), aio.insecure_channel(address) as channel:

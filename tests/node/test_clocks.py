@@ -47,14 +47,14 @@ def at(off_s: float = 0, later_s: float = 0) -> ClockReading:
         (-15, (0,), 0),
     ],
 )
-def test_a_clock_is_off_if_a_majority_says_so(
+def test_clock_offset_is_determined_by_majority(
     own_s: float, peers_s: tuple[float, ...], off_s: float
 ) -> None:
     assert heard(*peers_s).clock_skew_ns(at(own_s), NOW_NS) == off_s * SECOND_NS
 
 
 @pytest.mark.parametrize("liar_s", [-(10**9), 0, 10**9])
-def test_one_node_talks_no_good_leader_out_of_leading(liar_s: int) -> None:
+def test_one_peers_reports_cannot_depose_healthy_leader(liar_s: int) -> None:
     """One peer's clock and disk reports change nothing while another peer responds."""
     clocks = heard(0, sync_ns=SLOW_SYNC_NS)
     clocks.record_response(3, HealthProbe(NOW_NS + liar_s * SECOND_NS, 0, 1), 0, 0)
@@ -64,7 +64,7 @@ def test_one_node_talks_no_good_leader_out_of_leading(liar_s: int) -> None:
     assert clocks.is_disk_slow(SLOW_SYNC_NS, at()), "by the word of both"
 
 
-def test_the_log_is_a_witness_against_a_clock_that_is_days_ahead() -> None:
+def test_log_time_exposes_clock_that_is_far_ahead() -> None:
     """Two nodes remain, and one was started with a clock in another century."""
     century_s = 73 * 365 * 86_400
     assert heard(0).clock_skew_ns(at(century_s), NOW_NS - SECOND_NS) == century_s * SECOND_NS
@@ -84,7 +84,7 @@ def test_the_log_is_a_witness_against_a_clock_that_is_days_ahead() -> None:
         (0, (), None),
     ],
 )
-def test_how_late_a_block_may_be(
+def test_maximum_block_timestamp_depends_on_peer_clocks(
     own_s: float, peers_s: tuple[float, ...], until_s: float | None
 ) -> None:
     wanted_ns = 0 if until_s is None else NOW_NS + int(until_s * SECOND_NS)
@@ -93,19 +93,19 @@ def test_how_late_a_block_may_be(
 
 
 @pytest.mark.parametrize(("own_s", "is_taken"), [(0, False), (-0.4, False), (-2, True)])
-def test_an_id_from_the_future_says_nothing_about_a_clock_that_is_right(own_s, is_taken):
+def test_future_envelope_id_does_not_discredit_correct_clock(own_s, is_taken):
     """Any client can pick an id that is just too new here but valid for peers a moment later."""
     own = at(own_s)
     id_time_ns = own.clock_ns + 5 * SECOND_NS + 1
     assert heard(0, 0).would_accept_id(id_time_ns, own, 5 * SECOND_NS) == is_taken
 
 
-def test_what_the_others_have_in_their_logs_is_taken() -> None:
+def test_timestamps_already_in_peer_logs_are_accepted() -> None:
     later_ns = NOW_NS + 3600 * SECOND_NS
     assert heard(0, 0, log_time_ns=later_ns).max_accepted_time_ns(at()) == later_ns
 
 
-def test_a_clock_that_jumps_is_noticed_before_the_others_are_asked_again() -> None:
+def test_clock_jump_is_detected_before_next_health_probe() -> None:
     clocks = heard(0, 0)
     assert clocks.clock_skew_ns(at(later_s=2), NOW_NS) == 0
     jumped = ClockReading(NOW_NS + 3602 * SECOND_NS, 2 * SECOND_NS)
@@ -113,13 +113,13 @@ def test_a_clock_that_jumps_is_noticed_before_the_others_are_asked_again() -> No
     assert clocks.clock_skew_ns(at(-15, later_s=11), NOW_NS) == 0, "what was heard long ago"
 
 
-def test_vitals_of_later_versions_are_read_and_others_are_not() -> None:
+def test_health_probe_decodes_extra_bytes_and_rejects_empty_input() -> None:
     vitals = HealthProbe(1, 2, 3)
     assert HealthProbe.decode(vitals.encode() + b"more") == vitals
     assert HealthProbe.decode(b"") is None
 
 
-def test_vitals_of_earlier_releases_say_less() -> None:
+def test_health_probe_from_older_release_decodes_with_defaults() -> None:
     former = HealthProbe(1, 2, 3, durable_commit_index=9)
     assert HealthProbe.decode(former.encode()[:-8]) == replace(former, durable_commit_index=0)
     first = HealthProbe(1, 2, 3)
@@ -186,7 +186,7 @@ class Judged:
         return [alarm.kind for alarm in self.alarms]
 
 
-def test_a_leader_whose_clock_is_off_says_so_and_hands_over() -> None:
+def test_leader_with_skewed_clock_alarms_and_transfers_leadership() -> None:
     node = Judged(heard(0, 0), -15)
     node.fitness.evaluate()
     node.fitness.evaluate()
@@ -198,7 +198,7 @@ def test_a_leader_whose_clock_is_off_says_so_and_hands_over() -> None:
     assert not Judged(heard(0, 0), 15).fitness.may_timestamp_blocks()
 
 
-def test_a_leader_with_a_block_that_the_others_refuse_falls_silent() -> None:
+def test_leader_with_block_rejected_by_peers_steps_down() -> None:
     """No successor could get the whole log, so a leadership transfer would never finish."""
     node = Judged(heard(0, 0), 15)
     node.tip = ChainTip(9, NOW_NS + 15 * SECOND_NS)
@@ -212,7 +212,7 @@ def test_a_leader_with_a_block_that_the_others_refuse_falls_silent() -> None:
     assert node.done[4:] == ["reluctant", "hands over"]
 
 
-def test_a_leader_that_refuses_ids_which_the_others_take_hands_over() -> None:
+def test_leader_rejecting_ids_valid_for_peers_transfers_leadership() -> None:
     """This includes two remaining nodes, where neither clock is known to be right."""
     made_ns = NOW_NS
     for peers_s in ((0, 0), (0,)):
@@ -231,7 +231,7 @@ def test_a_leader_that_refuses_ids_which_the_others_take_hands_over() -> None:
     )
 
 
-def test_a_leader_with_a_slow_disk_hands_over_if_the_others_are_faster() -> None:
+def test_leader_with_slow_disk_transfers_leadership_to_faster_peer() -> None:
     slow_ns = SECOND_NS // 2
     node = Judged(heard(0, 0, sync_ns=5_000_000), sync_ns=slow_ns)
     node.fitness.evaluate()
@@ -242,7 +242,7 @@ def test_a_leader_with_a_slow_disk_hands_over_if_the_others_are_faster() -> None
         assert (node.done, node.kinds) == ([], [])
 
 
-def test_a_clock_in_another_century_dates_nothing_unless_the_operator_vouches_for_it() -> None:
+def test_huge_clock_leap_blocks_leadership_unless_operator_allows() -> None:
     """Nodes on one machine share a clock, so the peers agree with the wrong time."""
     off_s = CLOCK_LEAP_NS / SECOND_NS + 1
     node = Judged(heard(off_s, off_s), off_s)
@@ -253,7 +253,7 @@ def test_a_clock_in_another_century_dates_nothing_unless_the_operator_vouches_fo
     assert (node.done, node.kinds) == ([], [])
 
 
-def test_a_leader_says_until_when_log_time_is_ahead() -> None:
+def test_log_time_ahead_alarm_reports_end_time() -> None:
     node = Judged(heard(0, 0))
     node.tip = ChainTip(9, NOW_NS + 3600 * SECOND_NS)
     node.fitness.evaluate()
@@ -270,7 +270,7 @@ def test_a_leader_says_until_when_log_time_is_ahead() -> None:
 # -- stale replicas -------------------------------------------------------------------------------
 
 
-def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None:
+def test_restored_node_probes_all_peers_before_voting(tmp_path: Path) -> None:
     home, backup = tmp_path / "node", tmp_path / "backup"
     (home / "db").mkdir(parents=True)
     (home / "INCARNATION").write_text("0123")
@@ -302,7 +302,7 @@ def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None
     assert not is_copy(home)
 
 
-def test_a_leader_names_the_peer_that_has_less_than_it_acknowledged() -> None:
+def test_leader_alarms_on_peer_that_lost_acknowledged_entries() -> None:
     node = Judged(heard(0, 0))
     node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 40)
     node.fitness.compare_logs(
@@ -315,7 +315,7 @@ def test_a_leader_names_the_peer_that_has_less_than_it_acknowledged() -> None:
     assert node.done == ["hands over, not to 3"]
 
 
-def test_only_most_of_the_others_can_end_a_node_by_saying_that_it_left() -> None:
+def test_node_exits_only_when_peer_majority_reports_its_removal() -> None:
     node = Judged(heard(0, 0))
     node.fitness.on_removal_committed(2)
     node.fitness.on_removal_committed(2)

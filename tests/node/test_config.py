@@ -46,7 +46,7 @@ def write(directory: Path, text: str) -> Path:
     return directory
 
 
-def test_a_file_with_the_least_is_enough(tmp_path: Path) -> None:
+def test_minimal_config_loads_with_defaults(tmp_path: Path) -> None:
     config = NodeConfig.load(write(tmp_path, MINIMAL))
     assert config.raft_id == 2
     assert config.directory == tmp_path
@@ -57,14 +57,14 @@ def test_a_file_with_the_least_is_enough(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("longer", ["dns:///", "dns:", "ipv4:"])
-def test_peers_in_the_longer_forms_of_release_0_1(tmp_path: Path, longer: str) -> None:
+def test_legacy_peer_address_formats_are_accepted(tmp_path: Path, longer: str) -> None:
     text = MINIMAL.replace('peer = "', f'peer = "{longer}')
     config = NodeConfig.load(write(tmp_path, text))
     assert config.listen_peer == "127.0.0.1:7102"
     assert config.nodes[1].peer == "127.0.0.1:7101"
 
 
-def test_the_settings_place_each_node_of_the_ledger(tmp_path: Path) -> None:
+def test_config_must_have_address_for_every_node(tmp_path: Path) -> None:
     config = NodeConfig.load(write(tmp_path, MINIMAL))
     genesis = make_genesis(node_count=2)
     members = config.membership(genesis).members.values()
@@ -90,14 +90,16 @@ def test_the_settings_place_each_node_of_the_ledger(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.parametrize("place", ['listen_peer = "127.0.0.1:7102"', 'peer = "127.0.0.1:7101"'])
-def test_addresses_that_links_cannot_use(tmp_path: Path, place: str, bad: str, why: str) -> None:
+def test_unsupported_address_is_rejected_with_line_number(
+    tmp_path: Path, place: str, bad: str, why: str
+) -> None:
     name = place.partition(" = ")[0]
     text = MINIMAL.replace(place, f'{name} = "{bad}"')
     with pytest.raises(ConfigError, match=rf"line \d+: .*{name} {why}"):
         NodeConfig.load(write(tmp_path, text))
 
 
-def test_the_environment_beats_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_overrides_config_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TALLYSTICK_LISTEN_CLIENT", "0.0.0.0:9000")
     monkeypatch.setenv("TALLYSTICK_WORK__NODES_PER_MACHINE", "4")
     monkeypatch.setenv("TALLYSTICK_RAFT__TICK_MS", "77")
@@ -136,7 +138,7 @@ def test_the_environment_beats_the_file(tmp_path: Path, monkeypatch: pytest.Monk
         ("raft_id = " + "[" * 5_000, "node.toml"),
     ],
 )
-def test_a_bad_setting_is_named(tmp_path: Path, text: str, named: str) -> None:
+def test_error_names_invalid_setting(tmp_path: Path, text: str, named: str) -> None:
     with pytest.raises(ConfigError, match=named):
         NodeConfig.load(write(tmp_path, text))
 
@@ -156,7 +158,7 @@ def test_a_bad_setting_is_named(tmp_path: Path, text: str, named: str) -> None:
         ("RAFT", "{'", "raft"),
     ],
 )
-def test_a_bad_variable_is_named(
+def test_error_names_invalid_environment_variable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, value: str, told: str
 ) -> None:
     monkeypatch.setenv(f"TALLYSTICK_{name}", value)
@@ -164,13 +166,15 @@ def test_a_bad_variable_is_named(
         NodeConfig.load(write(tmp_path, MINIMAL))
 
 
-def test_variables_of_others_do_not_matter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unrelated_environment_variables_are_ignored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for name in ("KEY", "PROFILE", "LOAD_DIR", "SERVICE_HOST", "PORT", "RAFT_PORT_7401_TCP_ADDR"):
         monkeypatch.setenv(f"TALLYSTICK_{name}", "x")
     assert NodeConfig.load(write(tmp_path, MINIMAL)).raft_id == 2
 
 
-def test_all_variables_are_known() -> None:
+def test_known_variable_list_matches_config_fields() -> None:
     names = {
         f"{name}__{inner}" if inner else name
         for name, field in NodeConfig.model_fields.items()
@@ -181,12 +185,12 @@ def test_all_variables_are_known() -> None:
     assert NodeConfig.model_config["env_prefix"] == PREFIX
 
 
-def test_no_more_is_in_flight_than_the_queue_to_a_peer_holds(tmp_path: Path) -> None:
+def test_max_inflight_messages_is_capped_by_peer_queue_size(tmp_path: Path) -> None:
     text = f"{MINIMAL}[raft]\nmax_inflight_messages = 256\n"
     assert NodeConfig.load(write(tmp_path, text)).raft.max_inflight_messages == 30
 
 
-def test_a_file_is_read_as_people_save_it(tmp_path: Path) -> None:
+def test_config_loads_in_common_text_encodings(tmp_path: Path) -> None:
     (write(tmp_path, "") / "node.toml").write_bytes(MINIMAL.replace("\n", "\r\n").encode("utf-16"))
     assert NodeConfig.load(tmp_path).raft_id == 2
 
@@ -195,7 +199,7 @@ def test_a_file_is_read_as_people_save_it(tmp_path: Path) -> None:
     ("said", "meant"),
     [('"[::1]:7601"', "[::1]:7601"), ('"7601"', "7601"), ('":7601"', ":7601"), ('""', None)],
 )
-def test_where_metrics_are_served(tmp_path: Path, said: str, meant: str | None) -> None:
+def test_listen_metrics_setting_is_parsed(tmp_path: Path, said: str, meant: str | None) -> None:
     text = f"listen_metrics = {said}\n{MINIMAL}"
     assert NodeConfig.load(write(tmp_path, text)).listen_metrics == meant
 
@@ -205,19 +209,19 @@ def test_a_grpc_address_is_rejected_for_metrics(tmp_path):
         NodeConfig.load(write(tmp_path, f'listen_metrics = "unix:metrics"\n{MINIMAL}'))
 
 
-def test_a_file_that_is_no_text_is_named(tmp_path: Path) -> None:
+def test_error_names_undecodable_config_file(tmp_path: Path) -> None:
     directory = write(tmp_path, MINIMAL)
     (directory / "node.toml").write_bytes(b"raft_id = '\x9d'")
     with pytest.raises(ConfigError, match=r"node\.toml"):
         NodeConfig.load(directory)
 
 
-def test_a_missing_file_is_named(tmp_path: Path) -> None:
+def test_error_names_missing_config_file(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"node\.toml"):
         NodeConfig.load(tmp_path)
 
 
-def test_what_a_launcher_sets_itself_stays() -> None:
+def test_launch_environment_keeps_existing_variables() -> None:
     environment = launch_environment({"MALLOC_TOP_PAD_": "1", "PATH": "/bin"})
     assert environment["MALLOC_TOP_PAD_"] == "1"
     assert environment["PATH"] == "/bin"
@@ -228,7 +232,7 @@ def test_what_a_launcher_sets_itself_stays() -> None:
     ("quota", "count"),
     [("150000 100000", 2), ("50000 100000", 1), ("900000 100000", 4), ("max 100000", 4), ("", 4)],
 )
-def test_a_container_has_fewer_processors_than_its_machine(
+def test_processor_count_respects_container_quota(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, quota: str, count: int
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {1, 2, 5, 6})
@@ -262,7 +266,7 @@ def test_a_container_has_fewer_processors_than_its_machine(
         ("5:cpuset:/b", {"b/cpu.max": "100000 100000"}, 4),
     ],
 )
-def test_a_service_has_the_processors_of_its_groups(
+def test_processor_count_respects_nested_cgroup_quotas(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     groups: str,
@@ -282,7 +286,7 @@ def test_a_service_has_the_processors_of_its_groups(
 @pytest.mark.parametrize(
     ("files", "connections", "links"), [(200, 50, 12), (700, 175, 43), (1_024, 256, 64)]
 )
-def test_where_few_files_may_be_open_some_are_left_for_clients(
+def test_connection_limits_scale_with_open_file_limit(
     monkeypatch: pytest.MonkeyPatch, files: int, connections: int, links: int
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))
@@ -293,13 +297,13 @@ def test_where_few_files_may_be_open_some_are_left_for_clients(
     assert max_direct_connections() == links
 
 
-def test_a_node_that_may_open_too_few_files_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_low_open_file_limit_prevents_startup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (64, 64))
     with pytest.raises(StartRefusedError, match=r"open file limit is 64.*ulimit -Hn"):
         max_client_connections()
 
 
-def test_a_node_without_its_environment_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_reexecs_once_to_set_launch_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     started = []
     monkeypatch.setattr(os, "execve", lambda *arguments: started.append(arguments))
     monkeypatch.setattr(sys, "orig_argv", ["python", "-m", "tallystick_node", "node-1"])
@@ -320,7 +324,7 @@ def test_a_node_without_its_environment_starts_again(monkeypatch: pytest.MonkeyP
 @pytest.mark.parametrize(
     ("address", "host"), [("[::1]:7601", "::1"), ("0.0.0.0:7601", "0.0.0.0"), ("7601", "127.0.0.1")]
 )
-def test_metrics_are_served_where_the_setting_says(
+def test_metrics_server_binds_configured_address(
     monkeypatch: pytest.MonkeyPatch, address: str, host: str
 ) -> None:
     asked = []
@@ -338,7 +342,7 @@ def test_metrics_are_served_where_the_setting_says(
     ("number", "said"),
     [(errno.EADDRINUSE, "the address is in use"), (errno.EMFILE, "Too many open files")],
 )
-def test_a_port_that_cannot_be_opened_is_explained(
+def test_metrics_bind_error_reports_address_and_cause(
     monkeypatch: pytest.MonkeyPatch, number: int, said: str
 ) -> None:
     def start(*_: object, **__: object) -> None:
@@ -349,7 +353,7 @@ def test_a_port_that_cannot_be_opened_is_explained(
         metrics.serve_metrics(metrics.NodeMetrics(), "127.0.0.1:7601", str)
 
 
-def test_an_entry_is_a_fallback_for_the_address_in_the_ledger(tmp_path: Path) -> None:
+def test_configured_address_is_fallback_for_ledger_address(tmp_path: Path) -> None:
     config = NodeConfig.load(write(tmp_path, MINIMAL))
     members = config.membership(make_genesis(node_count=2)).members
     own, entry = members[2], members[1]

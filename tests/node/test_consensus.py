@@ -83,7 +83,7 @@ def test_applying_an_older_entry_does_not_allow_proposals(net: Net) -> None:
     assert allowed == [False] * (last - 1) + [True]
 
 
-def test_a_proposal_that_does_not_continue_the_log_is_a_defect(net: Net) -> None:
+def test_proposal_that_does_not_extend_log_raises(net: Net) -> None:
     leader = net.elect()
     made = block(ChainTip(7, 0))
     with pytest.raises(ValueError, match="does not extend the chain"):
@@ -125,7 +125,7 @@ def test_a_commit_index_alone_is_not_written(net: Net) -> None:
     assert state.commit >= 2
 
 
-def test_reads_are_answered_with_an_index_that_covers_what_was_committed(net: Net) -> None:
+def test_read_index_covers_committed_entries(net: Net) -> None:
     leader = net.elect()
     leader.propose()
     net.settle()
@@ -157,7 +157,7 @@ def test_an_unchecked_block_is_neither_written_nor_acknowledged(net: Net) -> Non
     assert leader.blocks == [made]
 
 
-def test_appends_are_checked_ahead_but_stepped_in_order(net: Net) -> None:
+def test_appends_are_validated_concurrently_but_processed_in_order(net: Net) -> None:
     leader = net.elect()
     follower, other = net.others(leader)
     net.cut_off = {other.raft_id}
@@ -178,7 +178,7 @@ def test_appends_are_checked_ahead_but_stepped_in_order(net: Net) -> None:
     assert leader.blocks == blocks
 
 
-def test_a_bad_block_leaves_evidence_and_ends_trust_for_the_term(net: Net) -> None:
+def test_invalid_block_raises_alarm_and_leader_is_distrusted_for_term(net: Net) -> None:
     leader = net.elect()
     term = leader.shell.term
     leader.force(block(leader.shell.tip, filler=BAD))
@@ -214,7 +214,7 @@ def test_entries_that_are_in_the_log_are_not_checked_again(net: Net) -> None:
     assert leader.blocks == [made]
 
 
-def test_two_appends_for_one_place_are_both_checked(net: Net) -> None:
+def test_two_appends_for_same_index_are_both_validated(net: Net) -> None:
     """A dishonest leader sends a second block for an index that is already being checked."""
     leader = net.elect()
     follower, other = net.others(leader)
@@ -234,7 +234,7 @@ def test_two_appends_for_one_place_are_both_checked(net: Net) -> None:
     assert follower.log[2].payload == block(tip, filler=7)
 
 
-def test_what_was_checked_against_another_log_is_checked_again(net: Net) -> None:
+def test_block_is_revalidated_when_predecessor_differs(net: Net) -> None:
     """Two blocks compete for one index. A block that continues the loser must be rejected."""
     leader = net.elect()
     follower, other = net.others(leader)
@@ -256,7 +256,7 @@ def test_what_was_checked_against_another_log_is_checked_again(net: Net) -> None
     assert [alarm.kind for alarm in follower.alarms] == [AlarmKind.BAD_BLOCK]
 
 
-def test_what_was_in_the_log_and_is_not_any_more_is_checked(net: Net) -> None:
+def test_known_entry_is_validated_after_being_replaced_in_log(net: Net) -> None:
     """An entry skipped its check as already known, then another leader replaced the known one."""
     leader = net.elect()
     follower, other = net.others(leader)
@@ -282,7 +282,7 @@ def test_what_was_in_the_log_and_is_not_any_more_is_checked(net: Net) -> None:
     assert [alarm.kind for alarm in follower.alarms] == [AlarmKind.BAD_BLOCK]
 
 
-def test_an_empty_append_does_not_overtake_the_ones_under_check(net: Net) -> None:
+def test_empty_append_does_not_overtake_appends_being_validated(net: Net) -> None:
     """It would be rejected, and the leader would fall back to probing."""
     leader = net.elect()
     slow = net.others(leader)[0]
@@ -331,7 +331,7 @@ def _append_frames(
     return frames
 
 
-def test_a_frame_in_anothers_name_is_refused(net: Net) -> None:
+def test_frame_with_forged_sender_is_rejected(net: Net) -> None:
     leader = net.elect()
     follower, other = net.others(leader)
     frame = _append_frames(leader, follower, block(leader.shell.tip))[0]
@@ -371,7 +371,7 @@ def test_a_block_from_the_future_is_dropped_and_its_leader_replaced(net: Net) ->
     assert same_everywhere(net, blocks)
 
 
-def test_a_block_a_little_ahead_is_taken(net: Net) -> None:
+def test_block_slightly_in_future_is_accepted(net: Net) -> None:
     leader = net.elect()
     made = leader.propose(timestamp_ns=START_NS + 499_000_000)
     net.settle()
@@ -379,7 +379,7 @@ def test_a_block_a_little_ahead_is_taken(net: Net) -> None:
     assert not any(shell.alarms for shell in net.shells.values())
 
 
-def test_a_late_block_is_taken_by_the_word_of_the_others_and_not_of_its_sender(net: Net) -> None:
+def test_future_block_is_accepted_only_on_other_peers_confirmation(net: Net) -> None:
     """A node with a slow clock catches up. The sender's claim of a commit is not enough."""
     leader = net.elect()
     slow = net.others(leader)[0]
@@ -397,7 +397,7 @@ def test_a_late_block_is_taken_by_the_word_of_the_others_and_not_of_its_sender(n
     assert slow.blocks == [made]
 
 
-def test_one_node_cannot_date_the_log_to_the_end_of_time(net: Net) -> None:
+def test_far_future_block_claimed_as_committed_is_rejected(net: Net) -> None:
     """The node claims that its block is committed, in a term that it has not won."""
     liar, follower = net[3], net[1]
     last_ns = 2**64 - 2
@@ -410,7 +410,7 @@ def test_one_node_cannot_date_the_log_to_the_end_of_time(net: Net) -> None:
     assert follower.committed == []
 
 
-def test_log_time_that_is_ahead_of_all_clocks_goes_on_by_the_smallest_steps(net: Net) -> None:
+def test_log_time_ahead_of_all_clocks_advances_minimally(net: Net) -> None:
     leader = net.elect()
     first = leader.propose(timestamp_ns=START_NS)
     net.settle()
@@ -423,7 +423,7 @@ def test_log_time_that_is_ahead_of_all_clocks_goes_on_by_the_smallest_steps(net:
     assert leader.blocks == blocks, "a step that is not needed"
 
 
-def test_reluctant_nodes_leave_an_election_to_others_and_stand_if_there_are_none(
+def test_deprioritized_nodes_campaign_only_as_last_resort(
     net: Net,
 ) -> None:
     leader = net.elect()
@@ -436,7 +436,7 @@ def test_reluctant_nodes_leave_an_election_to_others_and_stand_if_there_are_none
     assert net.elect(among=tuple(shell.raft_id for shell in rest), ticks=100) in rest
 
 
-def test_another_leads_at_once_when_a_leader_falls_silent(net: Net) -> None:
+def test_new_leader_is_elected_immediately_after_step_down(net: Net) -> None:
     """This works although the followers just heard from it and lack the rejected block."""
     leader = net.elect()
     returning, follower = net.others(leader)
@@ -456,7 +456,7 @@ def test_another_leads_at_once_when_a_leader_falls_silent(net: Net) -> None:
     assert same_everywhere(net, blocks)
 
 
-def test_a_silent_leader_speaks_again_when_nobody_takes_over(net: Net) -> None:
+def test_stepped_down_leader_is_reelected_without_successor(net: Net) -> None:
     leader = net.elect()
     for shell in net.others(leader):
         shell.hold_checks = True
@@ -482,7 +482,7 @@ def test_a_silent_leader_speaks_again_when_nobody_takes_over(net: Net) -> None:
 # -- changes of leader -----------------------------------------------------------------------------
 
 
-def test_an_uncommitted_suffix_is_replaced_and_the_tip_goes_back(net: Net) -> None:
+def test_replacing_uncommitted_suffix_rewinds_log_tip(net: Net) -> None:
     leader = net.elect()
     common = leader.propose()
     net.settle()
@@ -514,7 +514,7 @@ def test_leadership_is_handed_to_the_longest_log(net: Net) -> None:
 
 
 @pytest.mark.thorough
-def test_random_schedules_never_commit_two_blocks_for_one_place() -> None:
+def test_random_schedules_never_commit_conflicting_blocks() -> None:
     """Under partitions, delays and dishonest leaders, all nodes commit prefixes of one log."""
     lies = committed = 0
     for seed in range(100):
@@ -578,7 +578,7 @@ def _heal(net: Net) -> None:
 # -- the chain -------------------------------------------------------------------------------------
 
 
-def test_the_chain_refuses_gaps_and_replacing_what_is_applied() -> None:
+def test_chain_rejects_gaps_and_overwriting_applied_entries() -> None:
     chain = Chain(5, 1, ChainTip(10, 100))
     made = block(ChainTip(10, 100), records=3)
     assert chain.extend([(6, 1, made), (7, 2, b"")]) == 0

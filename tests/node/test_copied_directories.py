@@ -66,7 +66,9 @@ def _move(home: Path) -> None:
 
 
 @pytest.mark.parametrize("act", [lambda _: None, _set_owner, _set_mode, _link, _move])
-def test_an_original_stays_one(home: Path, act: Callable[[Path], None]) -> None:
+def test_original_directory_stays_original_after_marker_renewal(
+    home: Path, act: Callable[[Path], None]
+) -> None:
     act(home)
     before = inode_and_content(home)
     assert not is_copy(home)
@@ -79,7 +81,7 @@ class PowerCutError(BaseException):
 
 
 @pytest.mark.parametrize("step", ["_file_identity", "os.fsync", "Path.rename", "Path.unlink"])
-def test_no_crash_makes_a_copy_of_an_original_or_the_reverse(
+def test_crash_during_marker_renewal_preserves_copy_detection(
     home: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     """The last step may or may not be done, and unsynced writes may or may not survive."""
@@ -101,7 +103,7 @@ def test_no_crash_makes_a_copy_of_an_original_or_the_reverse(
             assert is_copy(directory) == expected
 
 
-def test_a_full_disk_leaves_the_mark_as_it_is(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_leaves_marker_unchanged(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     before = inode_and_content(home)
 
     def full(_descriptor: int) -> None:
@@ -183,7 +185,7 @@ def _a_second_later(home: Path) -> None:
 
 
 @pytest.mark.parametrize("put_back", WAYS)
-def test_a_back_up_that_is_put_back_is_a_copy(
+def test_restored_directory_is_detected_as_copy(
     home: Path, put_back: Callable[[Path, Path], None]
 ) -> None:
     backup = home.with_name("backup")
@@ -198,14 +200,14 @@ def test_a_back_up_that_is_put_back_is_a_copy(
         assert not is_copy(home)
 
 
-def test_what_did_not_change_since_is_no_older_copy(home: Path) -> None:
+def test_unchanged_directory_is_not_flagged_as_stale_copy(home: Path) -> None:
     backup = home.with_name("backup")
     shutil.copytree(home, backup)
     _in_place(backup, home)
     assert not is_copy(home)
 
 
-def test_without_birth_times_the_inode_has_to_do(
+def test_copy_detection_falls_back_to_inode_without_birth_time(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup = home.with_name("backup")
@@ -219,7 +221,7 @@ def test_without_birth_times_the_inode_has_to_do(
     assert not is_copy(home)
 
 
-def test_a_back_up_of_hard_links_does_not_start_once_it_lacks_something(tmp_path: Path) -> None:
+def test_outdated_hard_link_backup_fails_to_start(tmp_path: Path) -> None:
     live, links = tmp_path / "db", tmp_path / "links"
     store = new_store(live)
     append(store, [entry(1)])
@@ -236,7 +238,7 @@ def test_a_back_up_of_hard_links_does_not_start_once_it_lacks_something(tmp_path
 # -- a running node --------------------------------------------------------------------------------
 
 
-async def test_a_running_node_makes_a_new_mark_after_it_wrote(
+async def test_running_node_renews_marker_after_writes(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stale_replica, "ORIGINAL_INTERVAL_S", 0)
@@ -280,7 +282,9 @@ def old(home: Path) -> Path:
 
 
 @pytest.mark.parametrize("act", [lambda _: None, _set_owner, _set_mode, _link, _move])
-def test_an_older_mark_is_renewed_without_an_alarm(old: Path, act: Callable[[Path], None]) -> None:
+def test_legacy_marker_is_migrated_without_flagging_copy(
+    old: Path, act: Callable[[Path], None]
+) -> None:
     act(old)
     assert not is_copy(old)
     assert not (old / ORIGINAL_FILE).exists()
@@ -288,7 +292,7 @@ def test_an_older_mark_is_renewed_without_an_alarm(old: Path, act: Callable[[Pat
 
 
 @pytest.mark.parametrize("put_back", [_copy, _tar, _synchronise])
-def test_an_older_mark_still_tells_copies(
+def test_legacy_marker_still_detects_copies(
     old: Path, put_back: Callable[[Path, Path], None]
 ) -> None:
     backup = old.with_name("backup")
@@ -315,7 +319,7 @@ def _in_place_without_times(backup: Path, home: Path) -> None:
 @pytest.mark.parametrize(
     "put_back", [_copy, _tar, _synchronise, _in_place, _in_place_without_times]
 )
-def test_a_back_up_from_before_the_new_release_is_a_copy(
+def test_backup_from_before_marker_migration_is_detected_as_copy(
     old: Path, put_back: Callable[[Path, Path], None]
 ) -> None:
     backup = old.with_name("backup")

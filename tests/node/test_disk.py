@@ -40,7 +40,7 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> Disk:
     return disk
 
 
-async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
+async def test_filling_disk_warns_rejects_transfers_leadership_and_recovers(
     tmp_path: Path, disk: Disk
 ) -> None:
     store = new_store(tmp_path)
@@ -72,9 +72,7 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
     store.close()
 
 
-async def test_what_the_store_has_in_memory_is_room_that_it_needs(
-    tmp_path: Path, disk: Disk
-) -> None:
+async def test_unflushed_data_counts_toward_required_disk_space(tmp_path: Path, disk: Disk) -> None:
     store = new_store(tmp_path)
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
     assert store.unwritten_bytes() > 20 << 20
@@ -85,7 +83,7 @@ async def test_what_the_store_has_in_memory_is_room_that_it_needs(
     store.close()
 
 
-async def test_another_program_takes_the_rest_of_the_disk(
+async def test_reserved_space_allows_flush_when_disk_fills_externally(
     tmp_path: Path, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Flushing the data in memory needs the reserved space."""
@@ -115,9 +113,7 @@ async def test_another_program_takes_the_rest_of_the_disk(
     store.close()
 
 
-async def test_a_follower_without_room_holds_blocks_back_and_votes(
-    tmp_path: Path, disk: Disk
-) -> None:
+async def test_full_disk_defers_blocks_but_persists_votes(tmp_path: Path, disk: Disk) -> None:
     store = new_store(tmp_path)
     durable: asyncio.Queue[int] = asyncio.Queue()
     persist = Persister(store, NodeMetrics(), durable.put_nowait, THIS_MACHINE)
@@ -137,7 +133,7 @@ async def test_a_follower_without_room_holds_blocks_back_and_votes(
     store.close()
 
 
-def test_a_full_disk_has_room_for_a_start(tmp_path: Path, disk: Disk) -> None:
+def test_reserve_file_is_freed_for_startup_on_full_disk(tmp_path: Path, disk: Disk) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
     store.room.measure()

@@ -16,9 +16,7 @@ from tallystick_node.storage.rules_version_guard import DRAFT_FILE, refuse_draft
 
 
 @pytest.mark.parametrize("in_force", [1, 2])
-def test_a_ledger_that_never_followed_the_draft_can_change_over(
-    tmp_path: Path, in_force: int
-) -> None:
+def test_ledger_that_never_used_draft_rules_can_upgrade(tmp_path: Path, in_force: int) -> None:
     (tmp_path / DRAFT_FILE).write_text("2 2\n")
     refuse_draft(tmp_path, in_force)
     refuse_draft(tmp_path, 3)
@@ -34,14 +32,14 @@ def test_a_ledger_that_never_followed_the_draft_can_change_over(
         (b"", "an unknown draft"),
     ],
 )
-def test_each_draft_is_refused(tmp_path: Path, noted: bytes, draft: str) -> None:
+def test_every_draft_rules_version_is_rejected(tmp_path: Path, noted: bytes, draft: str) -> None:
     (tmp_path / DRAFT_FILE).write_bytes(noted)
     for _ in range(2):
         with pytest.raises(DraftRulesError, match=f"uses {draft} of rules version 3"):
             refuse_draft(tmp_path, 3)
 
 
-def test_a_node_of_a_draft_does_not_start(tmp_path: Path) -> None:
+def test_node_with_draft_rules_does_not_start(tmp_path: Path) -> None:
     node = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns()).node_directory(1)
     (node / DRAFT_FILE).write_text("2 2\n")
     ran = subprocess.run(

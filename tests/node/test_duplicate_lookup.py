@@ -75,7 +75,7 @@ def past(tmp_path: Path) -> Iterator[Past]:
     store.close()
 
 
-async def test_too_late_is_said_once_log_time_has_passed_and_not_before(past: Past) -> None:
+async def test_too_late_is_returned_only_after_log_time_passes_expiry(past: Past) -> None:
     until_ns = past.log_time_ns + SECOND_NS
     late = past.envelope(1, until_ns)
     assert await past.originals.by_header([late]) == [Code.OVERLOADED]
@@ -89,7 +89,7 @@ async def test_too_late_is_said_once_log_time_has_passed_and_not_before(past: Pa
     assert await past.originals.by_header([late]) == [Code.UNAVAILABLE]
 
 
-async def test_an_envelope_in_a_damaged_segment_is_not_denied(
+async def test_lookup_in_damaged_segment_returns_unavailable(
     past: Past, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def damaged(index: int) -> bytes:
@@ -104,7 +104,7 @@ async def test_an_envelope_in_a_damaged_segment_is_not_denied(
     assert past.originals._read([1, 2], []) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
 
 
-async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:
+async def test_unindexed_in_flight_duplicate_is_not_reported_too_late(past: Past) -> None:
     """The copy is sequenced after its resend was admitted, and is not in the id index yet."""
     until_ns = past.log_time_ns + SECOND_NS
     late = past.envelope(1, until_ns)
@@ -113,14 +113,14 @@ async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:
     assert await past.originals.by_header([late]) == [Code.OVERLOADED]
 
 
-async def test_who_does_not_hold_the_key_makes_nobody_wait(past: Past) -> None:
+async def test_expired_envelope_with_bad_signature_causes_no_wait(past: Past) -> None:
     late = bytearray(past.envelope(1, past.log_time_ns + SECOND_NS))
     late[130] ^= 1  # invalidates the signature
     assert await past.originals.by_header([bytes(late)]) == [Code.BAD_SIGNATURE]
     assert past.originals.undecided_until_ns == 0
 
 
-async def test_an_idle_ledger_ticks_so_that_a_late_client_gets_its_answer(tmp_path: Path) -> None:
+async def test_idle_ledger_ticks_to_resolve_expired_envelope(tmp_path: Path) -> None:
     async with running_node(tmp_path / "cluster") as (node, layout):
         slow_clock = Environment(lambda: time.time_ns() - 60 * SECOND_NS)
         client = AsyncClient(

@@ -62,7 +62,7 @@ def change_keys(cluster, thief, **keys):
 
 @pytest.mark.usefixtures("_either_way")
 @pytest.mark.thorough
-async def test_open_lanes_end_with_their_keys(cluster):
+async def test_peer_streams_close_when_keys_are_retired(cluster):
     thief = await start(cluster)
     others = [node for node in cluster.up if node is not thief]
     change_keys(cluster, thief, transport_identity=b"n" * 32)
@@ -84,7 +84,7 @@ async def test_open_lanes_end_with_their_keys(cluster):
         assert await thief.running.links.probe_health(node.raft_id) is None
 
 
-async def test_lanes_stay_while_new_keys_are_only_announced(cluster):
+async def test_peer_streams_stay_open_while_new_keys_are_pending(cluster):
     node = await start(cluster)
     change_keys(cluster, node, next_identity=b"n" * 32)
     change_keys(cluster, node, next_identity=b"")  # the proposal was withdrawn
@@ -110,7 +110,7 @@ def table(keys, next_keys):
 
 
 @pytest.mark.parametrize("heard", ["only the order", "from a peer, then from its log"])
-async def test_a_node_that_lags_gets_links_with_new_keys(cluster, heard):
+async def test_lagging_node_connects_to_peer_with_rotated_keys(cluster, heard):
     """Neither node has its genesis keys, so they cannot fall back to gRPC streams."""
     lagging, changed, _ = cluster.nodes.values()
     before = {node.raft_id: new_keys(cluster, node) for node in cluster.nodes.values()}
@@ -126,7 +126,7 @@ async def test_a_node_that_lags_gets_links_with_new_keys(cluster, heard):
     await cluster.until(lambda: changed.running.links.is_connected(lagging.raft_id), "and back")
 
 
-async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, monkeypatch):
+async def test_late_response_from_retired_key_is_ignored(cluster, monkeypatch):
     """A late response could add accomplice nodes after the earlier ones were dropped."""
     thief = await start(cluster)
     links = (await cluster.leader()).running.links
@@ -140,7 +140,7 @@ async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, mo
 
 
 @pytest.mark.usefixtures("_either_way")
-async def test_a_refusal_with_ended_keys_ends_no_node(cluster, monkeypatch):
+async def test_rejection_from_retired_key_does_not_stop_node(cluster, monkeypatch):
     """With valid keys, a peer's report of another incarnation would stop the node."""
     thief = await start(cluster)
 
@@ -159,7 +159,7 @@ async def test_a_refusal_with_ended_keys_ends_no_node(cluster, monkeypatch):
     assert not any(node.ended for node in cluster.up)
 
 
-async def test_accomplices_go_with_the_keys_that_named_them(cluster, monkeypatch):
+async def test_peers_announced_by_retired_key_are_dropped(cluster, monkeypatch):
     thief = await start(cluster)
     node = await cluster.leader()
     accomplice = pki.issue_node_certificate(cluster.ca, 99, now_ns=time.time_ns())
@@ -180,7 +180,7 @@ async def test_accomplices_go_with_the_keys_that_named_them(cluster, monkeypatch
 
 
 @pytest.mark.parametrize(("address", "is_believed"), [("recorded:1", True), ("abandoned:1", False)])
-async def test_ended_keys_can_disown_a_node_only_at_the_recorded_address(address, is_believed):
+async def test_rejection_from_retired_key_counts_only_at_recorded_address(address, is_believed):
     stream = Mock(addresses=("recorded:1", "abandoned:1"), address=address)
     stream._has_expected_key.return_value = False
     greeting = AsyncMock(side_effect=transport.PeerRefusalError(Refusal.UNKNOWN_PEER, "who?"))

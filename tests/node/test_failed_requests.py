@@ -119,7 +119,7 @@ async def test_panic_in_admission_fails_only_the_message_that_caused_it(world, m
     assert alarms(world) == before + 2
 
 
-async def test_slow_pages_end_early_and_together_have_every_record(world, monkeypatch):
+async def test_slow_history_pages_are_cut_short_without_losing_records(world, monkeypatch):
     history, alice = world.client.history, world.alice
     expected = [each async for each in history(alice.account, signer=alice.owner)]
     monkeypatch.setattr(world.node.history_reads, "_monotonic_s", count().__next__)

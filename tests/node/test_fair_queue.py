@@ -16,7 +16,7 @@ from tallystick_node.reading.state_digest import StateDigests
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 
-async def test_parties_take_turns_on_a_thread() -> None:
+async def test_shared_thread_schedules_callers_fairly() -> None:
     turns, order, gate = FairThreadPool(1, "test"), [], threading.Event()
     first = asyncio.create_task(turns.run("greedy", gate.wait))
     await asyncio.sleep(0)
@@ -33,7 +33,7 @@ async def test_parties_take_turns_on_a_thread() -> None:
     turns.close()
 
 
-async def test_a_caller_that_goes_away_leaves_its_turn() -> None:
+async def test_cancelled_callers_job_is_skipped() -> None:
     turns, done, gate = FairThreadPool(1, "test"), [], threading.Event()
     first = asyncio.create_task(turns.run("a", gate.wait))
     second = asyncio.create_task(turns.run("a", lambda: done.append("in vain")))
@@ -47,7 +47,7 @@ async def test_a_caller_that_goes_away_leaves_its_turn() -> None:
     turns.close()
 
 
-def test_one_party_gets_half_of_the_places() -> None:
+def test_one_caller_gets_at_most_half_of_free_slots() -> None:
     places = SlotPool()
     greedy = [places.try_acquire("greedy", 100) for _ in range(100)]
     assert greedy == [True] * 50 + [False] * 50

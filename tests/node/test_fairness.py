@@ -29,7 +29,7 @@ def drained(queue: FairQueue[str]) -> list[str]:
     return items
 
 
-def test_a_flood_waits_for_itself() -> None:
+def test_flooding_caller_does_not_delay_others() -> None:
     queue: FairQueue[str] = FairQueue(QUANTUM)
     for number in range(1_000):
         queue.push("flood", f"flood-{number}", QUANTUM)
@@ -37,7 +37,7 @@ def test_a_flood_waits_for_itself() -> None:
     assert drained(queue).index("lone") <= 1
 
 
-def test_bytes_are_shared_not_items() -> None:
+def test_fair_queue_balances_bytes_not_item_counts() -> None:
     queue: FairQueue[str] = FairQueue(QUANTUM)
     for number in range(40):
         queue.push("large", f"large-{number}", 10 * QUANTUM)
@@ -48,7 +48,7 @@ def test_bytes_are_shared_not_items() -> None:
     assert served["small"] == pytest.approx(100, abs=10)
 
 
-def test_a_large_item_is_not_overtaken_by_small_ones_for_ever() -> None:
+def test_large_item_is_not_starved_by_small_items() -> None:
     queue: FairQueue[str] = FairQueue(QUANTUM)
     queue.push("large", "large", QUANTUM)
     queue.push("small", "small", 1)
@@ -56,7 +56,7 @@ def test_a_large_item_is_not_overtaken_by_small_ones_for_ever() -> None:
     assert queue.pop_fitting(QUANTUM) == ("large", "large")
 
 
-def test_what_was_put_back_comes_first_and_costs_no_turn() -> None:
+def test_requeued_item_is_served_first_without_penalty() -> None:
     queue: FairQueue[str] = FairQueue(QUANTUM)
     queue.push("a", "a1", QUANTUM)
     queue.push("b", "b1", QUANTUM)
@@ -73,7 +73,7 @@ def test_what_was_put_back_comes_first_and_costs_no_turn() -> None:
         )
     )
 )
-def test_nothing_is_lost_doubled_or_reordered_within_a_party(
+def test_queue_delivers_each_item_once_in_per_caller_order(
     steps: list[tuple[str, int, int]],
 ) -> None:
     queue: FairQueue[tuple[int, int]] = FairQueue(QUANTUM)
@@ -104,7 +104,7 @@ def test_nothing_is_lost_doubled_or_reordered_within_a_party(
 SIZE = 1 << 20
 
 
-def test_a_connection_has_a_quota_and_gets_it_back() -> None:
+def test_connection_byte_quota_is_enforced_and_released() -> None:
     book = ConnectionTable()
     taken = 0
     while book.admit("a", SIZE):
@@ -116,7 +116,7 @@ def test_a_connection_has_a_quota_and_gets_it_back() -> None:
 
 
 @pytest.mark.parametrize("hogs", [4, 20, 60])
-def test_however_many_take_all_they_can_a_newcomer_finds_room(hogs: int) -> None:
+def test_new_connection_is_admitted_despite_greedy_connections(hogs: int) -> None:
     book = ConnectionTable()
     for _ in range(MAX_IN_FLIGHT_BYTES // SIZE):
         for number in range(hogs):
@@ -126,13 +126,13 @@ def test_however_many_take_all_they_can_a_newcomer_finds_room(hogs: int) -> None
         assert book.admit("newcomer", 400)
 
 
-def test_messages_without_size_are_bounded_too() -> None:
+def test_number_of_empty_in_flight_messages_is_bounded() -> None:
     book = ConnectionTable()
     taken = sum(book.admit(str(number % 10_000), 1) for number in range(100_000))
     assert taken <= MAX_IN_FLIGHT_BYTES // MESSAGE_OVERHEAD_BYTES
 
 
-def test_there_is_room_for_the_nodes_own_messages() -> None:
+def test_nodes_own_messages_are_admitted_at_capacity() -> None:
     book = ConnectionTable()
     for number in range(1_000):
         book.admit(str(number % 200), SIZE)
@@ -141,7 +141,7 @@ def test_there_is_room_for_the_nodes_own_messages() -> None:
 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 5), st.integers(1, 9 << 20)), max_size=200))
-def test_what_is_charged_is_what_is_in_flight(steps: list[tuple[bool, int, int]]) -> None:
+def test_in_flight_bytes_equal_sum_of_charges(steps: list[tuple[bool, int, int]]) -> None:
     book = ConnectionTable()
     held: list[tuple[str, int]] = []
     for admits, number, size in steps:
@@ -156,7 +156,7 @@ def test_what_is_charged_is_what_is_in_flight(steps: list[tuple[bool, int, int]]
     assert (book.in_flight_bytes, len(book)) == (0, 0)
 
 
-def test_calls_are_shared_and_some_stay_free() -> None:
+def test_call_slots_remain_for_new_connection() -> None:
     book = ConnectionTable()
     for _ in range(MAX_OPEN_CALLS):
         for number in range(50):
@@ -170,7 +170,7 @@ def test_calls_are_shared_and_some_stay_free() -> None:
     assert (book.open_calls, len(book)) == (0, 0)
 
 
-def test_many_connections_of_one_host_leave_half_to_others() -> None:
+def test_one_host_gets_at_most_half_of_free_call_slots() -> None:
     book = ConnectionTable()
     many = [f"ipv4:192.0.2.1:{port}" for port in range(5_000)]
     assert sum(map(book.begin_call, many)) == MAX_OPEN_CALLS // 2
@@ -194,11 +194,11 @@ def test_many_connections_of_one_host_leave_half_to_others() -> None:
         ("", ""),
     ],
 )
-def test_a_host_is_who_is_behind_a_connection(connection: str, host: str) -> None:
+def test_host_is_parsed_from_connection_address(connection: str, host: str) -> None:
     assert parse_host(connection) == host
 
 
-def test_strikes_make_suspect_then_bar_and_are_forgotten() -> None:
+def test_strikes_escalate_to_ban_and_then_expire() -> None:
     now_s = 0.0
     book = ConnectionTable(lambda: now_s)
     assert book.reputation("a") is Reputation.NEW
@@ -215,7 +215,7 @@ def test_strikes_make_suspect_then_bar_and_are_forgotten() -> None:
     assert book.reputation("a") is Reputation.NEW
 
 
-def test_many_bad_signatures_at_once_are_enough_and_so_is_a_bad_sample() -> None:
+def test_bad_signature_burst_or_failed_sample_bans_connection() -> None:
     book = ConnectionTable()
     book.penalize("a", MAX_BAD_SIGNATURES)
     assert book.is_blocked("a")
@@ -223,7 +223,7 @@ def test_many_bad_signatures_at_once_are_enough_and_so_is_a_bad_sample() -> None
     assert book.is_blocked("b")
 
 
-def test_what_is_answered_is_forgotten_and_the_book_is_bounded() -> None:
+def test_number_of_tracked_connections_is_bounded() -> None:
     book = ConnectionTable()
     for number in range(100):
         assert book.admit(str(number), 10)

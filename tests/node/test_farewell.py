@@ -12,7 +12,7 @@ from tallystick_node.app import announce_stop
 STUBBORN = (("grpc.http2.lookahead_bytes", 5), ("grpc.http2.bdp_probe", 0))
 
 
-async def test_a_watcher_that_takes_no_answers_does_not_hold_up_the_stop() -> None:
+async def test_non_reading_health_watcher_does_not_block_shutdown() -> None:
     server, servicer = grpc.aio.server(), health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     port = server.add_insecure_port("127.0.0.1:0")

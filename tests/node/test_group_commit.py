@@ -40,14 +40,14 @@ def timers() -> FakeTimers:
     return FakeTimers()
 
 
-def test_who_is_alone_or_nearly_so_never_waits(timers: FakeTimers) -> None:
+def test_group_commit_does_not_wait_at_low_concurrency(timers: FakeTimers) -> None:
     for messages in range(1, GROUP_WAIT_ABOVE + 1):
         timers.company.on_proposed(messages)
         timers.company.on_committed(0.003)
         assert not timers.company.is_collecting
 
 
-def test_a_group_is_complete_when_it_is_as_large_as_the_last(timers: FakeTimers) -> None:
+def test_group_completes_at_size_of_previous_group(timers: FakeTimers) -> None:
     company = timers.company
     company.on_proposed(MANY)
     company.on_arrival(MANY)
@@ -67,7 +67,7 @@ def test_a_group_is_complete_when_it_is_as_large_as_the_last(timers: FakeTimers)
         (1.0, GROUP_WAIT_LONGEST_S),
     ],
 )
-def test_the_wait_follows_what_commits_take(
+def test_group_wait_adapts_to_commit_latency(
     timers: FakeTimers, commit_s: float, wait_s: float
 ) -> None:
     for _ in range(100):

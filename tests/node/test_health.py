@@ -28,7 +28,7 @@ async def test_a_watcher_that_does_not_read_blocks_no_check() -> None:
     assert response.status == HealthCheckResponse.SERVING
 
 
-async def test_a_backup_reported_under_a_wrong_clock_is_forgotten(tmp_path: Path) -> None:
+async def test_backup_time_reported_under_wrong_clock_is_discarded(tmp_path: Path) -> None:
     clock = Mock(return_value=900_000 * 10**9)
     last = LastBackup(tmp_path, clock)
     await last.record()

@@ -62,7 +62,7 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 @pytest.mark.parametrize("page_size", [1, 7, 16, 1_000])
 @pytest.mark.parametrize("oldest_first", [False, True])
 @pytest.mark.thorough
-async def test_pages_of_any_size_are_the_history(
+async def test_pagination_returns_full_history_at_any_page_size(
     world: World, page_size: int, oldest_first: bool
 ) -> None:
     expected = world.market.histories["alice"]
@@ -70,7 +70,7 @@ async def test_pages_of_any_size_are_the_history(
     assert sequences(found) == (expected if oldest_first else expected[::-1])
 
 
-async def test_a_page_says_where_the_next_one_begins(world: World) -> None:
+async def test_page_token_resumes_at_next_record(world: World) -> None:
     expected = world.market.histories["alice"][::-1]
     first = await world.client.list_records(world.alice, page_size=5, signer=world.market.alice)
     assert sequences(first.records) == expected[:5]
@@ -94,7 +94,7 @@ async def test_a_page_says_where_the_next_one_begins(world: World) -> None:
     [("MAX_PAGE_BLOCK_BYTES", 1), ("MAX_PAGE_BYTES", 1), ("MAX_PAGE_CANDIDATES", 3)],
 )
 @pytest.mark.thorough
-async def test_bounded_pages_leave_nothing_out(
+async def test_pages_cut_short_by_limits_omit_no_records(
     world: World, monkeypatch: pytest.MonkeyPatch, bound: str, value: int, oldest_first: bool
 ) -> None:
     filtered = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.REFUSED)
@@ -119,7 +119,7 @@ async def test_bounded_pages_leave_nothing_out(
 @pytest.mark.parametrize("oldest_first", [False, True])
 @pytest.mark.parametrize("candidates", [1, 3, 4_096])
 @pytest.mark.thorough
-async def test_two_accounts_share_the_same_records(
+async def test_counterparty_filter_returns_only_shared_records(
     world: World, monkeypatch: pytest.MonkeyPatch, candidates: int, oldest_first: bool
 ) -> None:
     monkeypatch.setattr(history_reads, "MAX_PAGE_CANDIDATES", candidates)
@@ -150,7 +150,7 @@ async def test_two_accounts_share_the_same_records(
 
 
 @pytest.mark.parametrize("oldest_first", [False, True])
-async def test_no_page_tells_how_many_records_a_stranger_has(
+async def test_page_token_does_not_leak_other_accounts_record_count(
     world: World, monkeypatch: pytest.MonkeyPatch, oldest_first: bool
 ) -> None:
     for bound in ("MAX_PAGE_CANDIDATES", "MAX_PAGE_COMPARED"):
@@ -172,7 +172,7 @@ async def test_no_page_tells_how_many_records_a_stranger_has(
 # --- what a record shows --------------------------------------------------------------------------
 
 
-async def test_records_are_those_of_their_envelopes(world: World) -> None:
+async def test_history_records_match_get_envelope(world: World) -> None:
     """Compares each record with GetEnvelope's response, for both sides of a payment."""
     for record in await world.listed():
         if record.envelope_sequence is None or record.signer != world.market.alice.public_key:
@@ -195,7 +195,7 @@ async def test_records_are_those_of_their_envelopes(world: World) -> None:
         assert shared[record.sequence] == record
 
 
-async def test_of_a_strangers_record_only_the_expiry_is_shown(world: World) -> None:
+async def test_unrelated_record_shows_only_its_expiry_effect(world: World) -> None:
     (record,) = [each for each in await world.listed() if each.hold_expired]
     assert record.sequence == world.expiry
     (effect,) = record.effects
@@ -206,7 +206,7 @@ async def test_of_a_strangers_record_only_the_expiry_is_shown(world: World) -> N
 # --- filters --------------------------------------------------------------------------------------
 
 
-async def test_filters_choose_by_what_a_record_is(world: World) -> None:
+async def test_history_filters_select_matching_records(world: World) -> None:
     everything = await world.listed()
 
     async def check(wanted: HistoryFilter, *expected: HistoryRecord) -> None:
@@ -233,7 +233,7 @@ async def test_filters_choose_by_what_a_record_is(world: World) -> None:
     assert world.expiry in sequences(shared)
 
 
-async def test_times_cut_between_any_two_records(world: World) -> None:
+async def test_time_filter_is_exact_between_any_two_records(world: World) -> None:
     everything = await world.listed(oldest_first=True)
     chance = random.Random(3)
     times = [record.timestamp_ns for record in everything]
@@ -252,7 +252,7 @@ async def test_times_cut_between_any_two_records(world: World) -> None:
 # --- access control and rejections ----------------------------------------------------------------
 
 
-async def test_a_foreign_history_answers_as_that_of_nobody(world: World) -> None:
+async def test_unauthorized_history_looks_like_missing_account(world: World) -> None:
     question = pb.ListRecordsRequest(account=world.alice)
     nobody = pb.ListRecordsRequest(account=NOBODY)
     for signer in (world.market.bob, world.market.stranger):
@@ -309,7 +309,7 @@ async def test_page_tokens_of_other_lists_are_refused(world: World) -> None:
 
 @pytest.mark.parametrize("position", [0, 1, 2**63, 2**64 - 1])
 @pytest.mark.parametrize("oldest_first", [False, True])
-async def test_a_made_up_position_is_one_like_any_other(
+async def test_forged_page_token_returns_only_own_history(
     world: World, position: int, oldest_first: bool
 ) -> None:
     """A page token is no secret: any position returns only the caller's own history."""
@@ -348,7 +348,7 @@ async def test_a_made_up_position_is_one_like_any_other(
         ),
     ],
 )
-async def test_questions_that_are_none_are_refused(
+async def test_invalid_history_request_is_rejected(
     world: World, bad: pb.ListRecordsRequest
 ) -> None:
     assert (await world.refusal(bad, world.market.alice.key))[0] is INVALID
@@ -357,7 +357,7 @@ async def test_questions_that_are_none_are_refused(
 # --- CONTs ----------------------------------------------------------------------------------------
 
 
-async def test_conts_are_shown_to_whoever_asks_for_them(
+async def test_continuation_records_are_returned_on_request(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This applies to the account's own records. Only its signer sees a rejected record."""
@@ -415,7 +415,7 @@ async def test_conts_are_shown_to_whoever_asks_for_them(
 # --- watching -------------------------------------------------------------------------------------
 
 
-async def test_a_watch_begins_where_it_is_told_and_goes_on(world: World) -> None:
+async def test_watch_starts_at_given_sequence_and_streams_new_records(world: World) -> None:
     expected = world.market.histories["alice"]
     watch = world.client.watch(world.alice, from_sequence=expected[-30], signer=world.market.alice)
     async with asyncio.timeout(30):
@@ -428,7 +428,9 @@ async def test_a_watch_begins_where_it_is_told_and_goes_on(world: World) -> None
     await watch.aclose()
 
 
-async def test_a_foreign_watch_stays_empty(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_watch_on_unauthorized_account_stays_empty(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(service, "WATCH_PROGRESS_S", 0.0)
     request = pb.WatchRequest(account=world.alice, from_sequence=1).SerializeToString()
     expiry = TimestampNs(time.time_ns() + 30_000_000_000)
@@ -445,7 +447,7 @@ async def test_a_foreign_watch_stays_empty(world: World, monkeypatch: pytest.Mon
         call.cancel()
 
 
-async def test_a_watch_ends_with_its_key(world: World) -> None:
+async def test_watch_ends_when_key_is_revoked(world: World) -> None:
     key, signer = SigningKey(b"\xcc" * 32), world.market.alice
     await world.client.add_key(key, Scope.METER, signer=signer)
     watch = world.client.watch(world.alice, from_sequence=1, signer=key)
@@ -457,7 +459,7 @@ async def test_a_watch_ends_with_its_key(world: World) -> None:
                 pass
 
 
-async def test_a_node_has_so_many_watches_and_no_more(
+async def test_number_of_open_watches_is_capped(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "MAX_WATCHES", 0)
@@ -499,7 +501,7 @@ async def test_the_command_prints_a_history(world: World) -> None:
 # --- ids ------------------------------------------------------------------------------------------
 
 
-async def test_both_sides_are_told_the_id_of_what_a_record_made(world: World) -> None:
+async def test_history_shows_created_object_id_to_both_parties(world: World) -> None:
     alice, bob, client = world.alice, world.bob, world.client
     draft = client.draft(world.market.alice)
     draft.add(Transfer(alice, bob, 1))

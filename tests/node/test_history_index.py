@@ -109,7 +109,7 @@ def contents(store: Store) -> list[tuple[bytes, bytes]]:
     return [(run.prefix, page) for run in runs.runs if run.level for page in store.run_pages(run)]
 
 
-async def test_the_index_has_what_the_log_has(tmp_path: Path, ledger: Ledger) -> None:
+async def test_history_index_matches_log(tmp_path: Path, ledger: Ledger) -> None:
     store, kernel = new_store(tmp_path), Kernel(ledger.genesis)
     history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS)
     replay(store, ledger, history, kernel, 0)
@@ -128,7 +128,7 @@ async def test_the_index_has_what_the_log_has(tmp_path: Path, ledger: Ledger) ->
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_stops_at_any_block_leave_the_same_runs(
+async def test_interrupted_indexing_matches_single_rebuild(
     tmp_path: Path, ledger: Ledger, seed: int
 ) -> None:
     """Compares a single rebuild with one interrupted by snapshots, restarts and lost tails."""
@@ -165,9 +165,7 @@ async def test_stops_at_any_block_leave_the_same_runs(
     store.close()
 
 
-async def test_searches_miss_nothing_while_chunks_and_runs_move(
-    tmp_path: Path, ledger: Ledger
-) -> None:
+async def test_search_is_complete_during_flushes_and_merges(tmp_path: Path, ledger: Ledger) -> None:
     store, kernel = new_store(tmp_path), Kernel(ledger.genesis)
     history = HistoryIndex(kernel, store, chunk_records=4)
     failures: list[str] = []
@@ -199,7 +197,7 @@ async def test_searches_miss_nothing_while_chunks_and_runs_move(
     store.close()
 
 
-async def test_other_chunks_build_it_anew(tmp_path: Path, ledger: Ledger) -> None:
+async def test_changed_chunk_size_rebuilds_index(tmp_path: Path, ledger: Ledger) -> None:
     store, kernel = new_store(tmp_path), Kernel(ledger.genesis)
     history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS)
     replay(store, ledger, history, kernel, 0)
@@ -216,9 +214,7 @@ async def test_other_chunks_build_it_anew(tmp_path: Path, ledger: Ledger) -> Non
 
 
 @pytest.mark.parametrize("damage", ["catalogue", "version", "family", "gap", "any"])
-async def test_an_index_that_is_not_there_is_built_from_the_log(
-    tmp_path: Path, damage: str
-) -> None:
+async def test_missing_index_is_rebuilt_from_log(tmp_path: Path, damage: str) -> None:
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     home = layout.node_directory(1)
     async with node_at(home), client_of(layout) as client:
@@ -255,7 +251,7 @@ async def test_an_index_that_is_not_there_is_built_from_the_log(
                 ) == (expected[::-1] if newest_first else expected)
 
 
-async def test_a_whole_index_is_gone_on_with(tmp_path: Path, ledger: Ledger) -> None:
+async def test_intact_index_is_reused_after_restart(tmp_path: Path, ledger: Ledger) -> None:
     del ledger
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     home = layout.node_directory(1)
@@ -273,7 +269,7 @@ async def test_a_whole_index_is_gone_on_with(tmp_path: Path, ledger: Ledger) -> 
     store.close()
 
 
-async def test_catalogues_are_read_as_written_or_not_at_all() -> None:
+async def test_catalogue_round_trips_and_rejects_malformed_rows() -> None:
     runs = (SortedRun(2, 1, 40, True), SortedRun(1, 40, 50, True), SortedRun(0, 50, 52, False))
     catalogue = RunCatalog(16, runs)
     row = catalogue.encode()

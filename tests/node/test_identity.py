@@ -35,7 +35,7 @@ def genesis(tmp_path: Path) -> Genesis:
     )
 
 
-def test_what_was_made_is_loaded(tmp_path: Path, genesis: Genesis) -> None:
+def test_initialised_identity_loads_unchanged(tmp_path: Path, genesis: Genesis) -> None:
     incarnation = initialise(tmp_path, genesis.encode(), 7)
     identity = NodeIdentity.load(tmp_path, 7)
     assert identity.incarnation == incarnation
@@ -54,7 +54,7 @@ def test_secrets_are_not_shown_and_not_readable_by_others(tmp_path: Path, genesi
         assert stat.S_IMODE((tmp_path / "identity" / name).stat().st_mode) == 0o600
 
 
-def test_nothing_is_made_twice(tmp_path: Path, genesis: Genesis) -> None:
+def test_initialising_twice_is_rejected(tmp_path: Path, genesis: Genesis) -> None:
     initialise(tmp_path, genesis.encode(), 7)
     with pytest.raises(AlreadyInitialisedError):
         initialise(tmp_path, genesis.encode(), 7)
@@ -62,7 +62,7 @@ def test_nothing_is_made_twice(tmp_path: Path, genesis: Genesis) -> None:
         create_seeds(tmp_path)
 
 
-def test_each_making_is_another_incarnation(tmp_path: Path, genesis: Genesis) -> None:
+def test_each_initialisation_gets_new_incarnation(tmp_path: Path, genesis: Genesis) -> None:
     first = initialise(tmp_path, genesis.encode(), 7)
     (tmp_path / "INCARNATION").rename(tmp_path / "gone")
     (tmp_path / "genesis.bin").unlink()
@@ -110,7 +110,7 @@ def _torn_genesis(genesis: Genesis, _: Path) -> bytes:
 @pytest.mark.parametrize(
     "spoil", [_other_genesis, _other_seed, _short_seed, _no_certificate, _torn_genesis]
 )
-def test_keys_that_the_genesis_does_not_list_make_no_node(
+def test_initialisation_rejects_keys_not_in_genesis(
     tmp_path: Path, genesis: Genesis, spoil: Callable[[Genesis, Path], bytes]
 ) -> None:
     content = spoil(genesis, tmp_path)

@@ -70,7 +70,7 @@ def authority(tmp_path: Path) -> Path:
     return tmp_path / "authority"
 
 
-def test_the_file_says_the_same_after_each_way(answer: JoinFile) -> None:
+def test_join_file_round_trips_at_every_stage(answer: JoinFile) -> None:
     for each in (INVITATION, answer):
         assert JoinFile.parse(each.text) == each
     with pytest.raises(JoiningError, match="has no proposal yet"):
@@ -104,7 +104,9 @@ def test_a_node_does_not_start_before_it_is_admitted(answer: JoinFile, node: Pat
     assert (node / IDENTITY_DIRECTORY / CERTIFICATE_FILE).read_bytes() == answer.certificate
 
 
-def test_a_node_takes_no_file_of_another_one(answer: JoinFile, node: Path, tmp_path: Path) -> None:
+def test_join_file_for_another_node_is_rejected(
+    answer: JoinFile, node: Path, tmp_path: Path
+) -> None:
     second = _init_node(INVITATION, tmp_path / "second", PLACE)
     foreign = replace(answer, genesis=replace(GENESIS, origin="other.example"))
     for file in (second, foreign):
@@ -113,7 +115,7 @@ def test_a_node_takes_no_file_of_another_one(answer: JoinFile, node: Path, tmp_p
             complete_join(node)
 
 
-def test_damaged_files_say_so() -> None:
+def test_corrupted_join_file_is_rejected() -> None:
     text = INVITATION.text
     changed = text.replace('"raft_id": 4', '"raft_id": 5')
     for damaged in ("", "{}", "[]", text[:-100], text.replace("genesis", "genesys"), changed):
@@ -121,13 +123,13 @@ def test_damaged_files_say_so() -> None:
             JoinFile.parse(damaged)
 
 
-def test_an_old_invitation_ends() -> None:
+def test_expired_invitation_is_rejected() -> None:
     INVITATION.require_time(NOW_NS + VALID_NS)
     with pytest.raises(JoiningError, match="has expired"):
         INVITATION.require_time(NOW_NS + VALID_NS + 1)
 
 
-def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_path: Path) -> None:
+def test_join_file_with_wrong_fingerprint_is_rejected(answer: JoinFile, tmp_path: Path) -> None:
     """Whoever delivers the file could substitute their own node."""
     swapped = _init_node(INVITATION, tmp_path / "thief", PLACE)
     for fingerprint in (answer.fingerprint, swapped.fingerprint[:15], ""):
@@ -143,7 +145,9 @@ def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_pat
         Node(NodeOperation.REMOVE, 1),
     ],
 )
-def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum | Node) -> None:
+def test_join_file_with_substituted_proposal_is_rejected(
+    answer: JoinFile, order: Quorum | Node
+) -> None:
     """A different proposal is rejected even if the provider gives its correct fingerprint."""
     other = replace(answer, order=order.encode(os.urandom(order.nonce_bytes)))
     with pytest.raises(JoiningError, match="does not invite node 4"):
@@ -153,7 +157,7 @@ def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum |
         _check(as_another, answer.fingerprint, MEMBERSHIP)
 
 
-def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) -> None:
+def test_invitation_cannot_be_reused_by_another_node(answer: JoinFile, tmp_path: Path) -> None:
     first = _init_node(INVITATION, tmp_path / "first", PLACE)
     taken = Membership.from_rows(GENESIS, first.nodes_with_invitee)
     with pytest.raises(JoiningError, match="another node has already joined as node 4"):
@@ -165,7 +169,7 @@ def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) 
     "host",
     ["node1.example", "Node1.Example.", "*.example", "10.0.0.1", "node-1", "NODE-2", "node-2."],
 )
-def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) -> None:
+def test_certificate_impersonating_another_node_is_rejected(tmp_path: Path, host: str) -> None:
     """Clients identify a node by its TLS host name, and peers by a name like `node-1`."""
     answer = _init_node(
         INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2")
@@ -178,7 +182,7 @@ def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) 
         _check(answer, answer.fingerprint, MEMBERSHIP, shared_host=True)
 
 
-def test_a_node_is_somewhere(tmp_path: Path) -> None:
+def test_join_rejects_invalid_endpoint(tmp_path: Path) -> None:
     place = NodeAddresses("node4.example:1", "nowhere")
     answer = make_keys(INVITATION, tmp_path / "node", place, NodeOperation.INVITE)
     with pytest.raises(ConfigurationError, match="Invalid endpoint: 'nowhere'"):
@@ -193,13 +197,13 @@ def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
         _check(answer, answer.fingerprint, left)
 
 
-def test_a_broken_certificate_says_so(answer: JoinFile) -> None:
+def test_corrupt_certificate_in_join_file_is_rejected(answer: JoinFile) -> None:
     broken = replace(answer, certificate=b"none")
     with pytest.raises(JoiningError, match="certificate in the file is corrupt"):
         _check(broken, broken.fingerprint, MEMBERSHIP)
 
 
-def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
+def test_certificate_key_must_match_membership_record(
     answer: JoinFile, authority: Path, tmp_path: Path
 ) -> None:
     """The file pairs the provider's own proposal with another node's certificate."""
@@ -217,7 +221,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
         _ensure_certificate(answer, tmp_path, AUTHORITY.certificate_pem)
 
 
-def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -> None:
+def test_key_rotation_file_for_wrong_node_is_rejected(tmp_path: Path) -> None:
     """Node 4's provider asks an operator to sign a file that changes node 2's keys."""
     known = JoinFile(GENESIS, 2, NOW_NS + VALID_NS, b"", AUTHORITY.certificate_pem)
     place = NodeAddresses("node2.example:7401", "node2.example:7501")
@@ -231,7 +235,7 @@ def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -
         _check(unknown, unknown.fingerprint, MEMBERSHIP, 7)
 
 
-def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_lying_node_cannot_determine_membership(monkeypatch: pytest.MonkeyPatch) -> None:
     """A lying node omits node 1, so that the new node gets a certificate for that host."""
     rows = list(map(NodeRow.decode, NodeRow.split(MEMBERSHIP.table)))
     lie = [replace(row, addresses="") for row in rows[1:]]
@@ -265,7 +269,7 @@ def test_a_listed_key_is_certified_again_by_a_new_ca(answer: JoinFile, authority
     assert is_valid_certificate(certificate, answer.details.keys.transport_identity, trusted)
 
 
-def test_a_certificate_that_a_node_signed_itself_is_not_trusted() -> None:
+def test_self_signed_node_certificate_is_not_trusted() -> None:
     own = pki.issue_node_certificate(AUTHORITY, 2, now_ns=NOW_NS)
     key, trusted = pki.transport_identity(own.certificate_pem), AUTHORITY.certificate_pem
     itself = pki.CertificateAuthority(own.certificate_pem, own.key_pem)
@@ -277,7 +281,7 @@ def test_a_certificate_that_a_node_signed_itself_is_not_trusted() -> None:
 
 
 @pytest.mark.parametrize("name", ["node1.example", "node-1", "*.example", "10.0.0.1"])
-def test_carried_over_names_never_pass_for_another_node(tmp_path: Path, name: str) -> None:
+def test_carried_over_host_names_cannot_impersonate_another_node(tmp_path: Path, name: str) -> None:
     answer = _init_node(INVITATION, tmp_path / "node", PLACE)
     _check(answer, answer.fingerprint, MEMBERSHIP, None, ["lb.example", "::1", "127.0.0.1"])
     with pytest.raises(JoiningError, match="impersonate another node"):

@@ -65,7 +65,7 @@ def keys_of(node: Path) -> bytes:
     return NodeIdentity.load(node, 4).member.transport_identity
 
 
-def test_a_node_waits_for_the_ledger(node: Path) -> None:
+def test_node_switches_keys_only_after_ledger_lists_them(node: Path) -> None:
     """With keys that its peers do not know, the node would be isolated."""
     assert not rotated_node_table(node, known(node, has_keys=False))
     assert not rotated_node_table(node, known(node, has_keys=True, is_proved=False))
@@ -80,7 +80,7 @@ def test_a_node_waits_for_the_ledger(node: Path) -> None:
         assert found.transport_identity == next_keys(node).details.keys.transport_identity
 
 
-def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
+def test_previous_keys_are_kept_until_rotation_is_proved(node: Path) -> None:
     former, now = NodeIdentity.load(node, 4).member, known(node, has_keys=True)
     before = Membership({4: former})
     activate_staged_keys(node, rotated_node_table(node, now))
@@ -92,7 +92,7 @@ def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
     assert not (node / previous_keys.FORMER_FILE).exists()
 
 
-def test_a_node_takes_only_what_an_operator_has_certified(node: Path) -> None:
+def test_key_switch_requires_operator_issued_certificate(node: Path) -> None:
     now, good = known(node, has_keys=True), next_keys(node)
     other = pki.make_ca(now_ns=NOW_NS)
     own = pki.create_certificate_request(4, authorities=b"", now_ns=NOW_NS)
@@ -107,7 +107,9 @@ def test_a_node_takes_only_what_an_operator_has_certified(node: Path) -> None:
 
 
 @pytest.mark.parametrize("after", range(len(key_backup.KEPT_FILES)))
-def test_a_crash_leaves_no_mixture(node: Path, monkeypatch: pytest.MonkeyPatch, after: int) -> None:
+def test_crash_during_key_switch_never_mixes_old_and_new_keys(
+    node: Path, monkeypatch: pytest.MonkeyPatch, after: int
+) -> None:
     """This is true however many files were replaced before the crash."""
     before, wanted = keys_of(node), next_keys(node).details.keys.transport_identity
     table = rotated_node_table(node, known(node, has_keys=True))
@@ -128,7 +130,7 @@ def test_a_crash_leaves_no_mixture(node: Path, monkeypatch: pytest.MonkeyPatch, 
     assert not (node / NEXT_DIRECTORY).exists()
 
 
-def test_new_keys_do_not_bring_back_the_cas_of_the_day_they_were_made(node: Path) -> None:
+def test_key_switch_keeps_current_trusted_cas(node: Path) -> None:
     table, path = rotated_node_table(node, known(node, has_keys=True)), node / "identity" / "ca.pem"
     path.write_bytes(trusted := path.read_bytes() + pki.make_ca(now_ns=NOW_NS).certificate_pem)
     activate_staged_keys(node, table)

@@ -88,7 +88,7 @@ def send_records(port: int, authority: bytes, keys: Path, plain_texts: list[byte
     return b""
 
 
-async def test_a_link_whose_tls_takes_no_answer_ends_and_the_node_goes_on(
+async def test_tls_write_failure_closes_connection_and_node_keeps_serving(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with ledger(tmp_path) as (node, layout, client):
@@ -104,7 +104,7 @@ async def test_a_link_whose_tls_takes_no_answer_ends_and_the_node_goes_on(
     assert "failed to respond" not in capsys.readouterr().out
 
 
-async def test_a_link_ends_with_too_many_records_without_data(tmp_path: Path) -> None:
+async def test_too_many_empty_tls_records_close_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
         for number, record in enumerate((KEY_UPDATE, DATA)):
@@ -117,7 +117,7 @@ async def test_a_link_ends_with_too_many_records_without_data(tmp_path: Path) ->
                 assert bool(answer) == (count == MAX_RECORDS_WITHOUT_DATA)
 
 
-async def test_others_get_a_turn_among_tiny_records_and_these_do_not_pile_up(
+async def test_tiny_tls_records_are_processed_in_bounded_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read, most_read, most_unread = 0, 0, 0
@@ -151,9 +151,7 @@ async def test_others_get_a_turn_among_tiny_records_and_these_do_not_pile_up(
 
 @pytest.mark.parametrize("tickets", [MAX_RECORDS_WITHOUT_DATA, MAX_RECORDS_WITHOUT_DATA + 1])
 @pytest.mark.thorough
-async def test_the_sdk_takes_few_records_without_data_from_a_node(
-    tmp_path: Path, tickets: int
-) -> None:
+async def test_sdk_limits_empty_tls_records_from_node(tmp_path: Path, tickets: int) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)
         node.links._certificates.for_clients().num_tickets = tickets
@@ -165,7 +163,7 @@ async def test_the_sdk_takes_few_records_without_data_from_a_node(
             link.end()
 
 
-async def test_a_link_takes_no_message_after_a_damaged_record(tmp_path: Path) -> None:
+async def test_connection_accepts_no_message_after_corrupt_tls_record(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         link = await connect(node, layout)
         assert link.can_send(1)
@@ -174,7 +172,7 @@ async def test_a_link_takes_no_message_after_a_damaged_record(tmp_path: Path) ->
         await until_ended(link)
 
 
-def test_a_step_of_the_handshake_gets_one_read() -> None:
+def test_reading_pauses_during_each_handshake_step() -> None:
     context, connection = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), Mock(is_closing=lambda: False)
     transport = SecureTransport(asyncio.Protocol(), context, "node", None)
     transport.connection_made(connection)
@@ -182,19 +180,19 @@ def test_a_step_of_the_handshake_gets_one_read() -> None:
     connection.pause_reading.assert_called_once()
 
 
-def test_all_answers_to_a_client_are_read_in_one_turn() -> None:
+def test_all_in_flight_responses_fit_in_one_read_batch() -> None:
     """Otherwise a deadline that passed while the loop was busy would fail answered calls."""
     assert MESSAGES_IN_FLIGHT < RECORDS_AT_ONCE
 
 
-async def test_the_sdk_opens_no_link_to_a_node_of_another_name(tmp_path: Path) -> None:
+async def test_sdk_rejects_certificate_hostname_mismatch(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
             await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "other.example")
 
 
 @pytest.mark.thorough
-async def test_under_gevent_a_host_name_gets_a_link_and_the_program_ends(tmp_path: Path) -> None:
+async def test_gevent_program_connects_by_hostname_and_exits_cleanly(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (_, layout, _):
         endpoint = layout.endpoints[0].replace("127.0.0.1", "localhost")
         known = (layout.genesis, layout.ca_pem, layout.operator_key.seed)

@@ -10,14 +10,18 @@ from tallystick_node.errors import AddressTakenError, ConfigError
 
 
 @pytest.mark.parametrize("address", ["7402", "127.0.0.1", "127.0.0.1:70000", "unix:/tmp/links"])
-async def test_no_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, address: str) -> None:
+async def test_invalid_listen_address_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, address: str
+) -> None:
     monkeypatch.setenv("TALLYSTICK_LISTEN_LINKS", address)
     with pytest.raises(ConfigError, match="LISTEN_LINKS"):
         async with running_node(tmp_path / "cluster"):
             pass
 
 
-async def test_a_taken_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_address_in_use_error_names_the_setting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         monkeypatch.setenv("TALLYSTICK_LISTEN_LINKS", f"127.0.0.1:{other.getsockname()[1]}")
         with pytest.raises(AddressTakenError, match="listen_links") as told:
@@ -26,6 +30,8 @@ async def test_a_taken_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert "[nodes]" not in str(told.value)
 
 
-async def test_the_log_names_the_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_direct_connection_port_is_logged(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     async with running_node(tmp_path / "cluster") as (node, _):
         assert f"port={node.links.port}" in capsys.readouterr().out

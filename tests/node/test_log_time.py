@@ -17,7 +17,7 @@ def clock_ns() -> int:
     return time.time_ns()
 
 
-async def test_payments_go_on_when_the_clock_is_right_again(
+async def test_payments_continue_after_fast_clock_is_corrected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     right_ns = time.time_ns

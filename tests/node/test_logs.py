@@ -37,14 +37,14 @@ def run(level: str, form: str) -> list[str]:
     return done.stderr.splitlines()
 
 
-def test_json_is_one_object_a_line_and_names_the_node() -> None:
+def test_json_log_has_one_object_per_line_with_node_id() -> None:
     first, second = (json.loads(line) for line in run("info", "json"))
     assert (first["event"], first["port"], first["node"]) == ("peer port open", 7, 3)
     assert second["level"] == "error"
     assert second["timestamp"].endswith("Z")
 
 
-def test_a_traceback_is_in_the_line_of_its_event(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_json_log_includes_traceback_in_event(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules[__name__], "CODE", CODE + FAILURE)
     last = json.loads(run("error", "json")[-1])
     assert "Traceback" in last["exception"]
@@ -53,12 +53,12 @@ def test_a_traceback_is_in_the_line_of_its_event(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("form", ["json", "console"])
 @pytest.mark.thorough
-def test_what_is_below_the_level_is_not_written(form: str) -> None:
+def test_events_below_log_level_are_dropped(form: str) -> None:
     (line,) = run("error", form)
     assert "bad_block" in line
 
 
-def test_a_frame_that_is_refused_again_and_again_is_told_once(
+def test_repeated_frame_rejection_is_logged_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told: list[tuple[str, int, str]] = []

@@ -5,7 +5,7 @@ from pathlib import Path
 from tests.node.long_log import found, grow, start
 
 
-async def test_a_start_reads_the_open_part_only(tmp_path: Path) -> None:
+async def test_startup_reads_only_unsealed_log_entries(tmp_path: Path) -> None:
     home = await found(tmp_path / "cluster")
     starts = []
     for entries in (250, 950):

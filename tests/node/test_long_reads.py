@@ -53,7 +53,7 @@ def _spied(
     return service(reads, authenticator, Spied(kernel, calls), **arguments)
 
 
-async def test_long_reads_leave_the_event_loop_alone(
+async def test_long_reads_run_off_event_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[tuple[str, bool]] = []

@@ -32,14 +32,14 @@ def signed(
     return [each.key + each.signature for each in found]
 
 
-def test_a_quorum_names_lost_nodes_for_one_version() -> None:
+def test_quorum_declares_lost_nodes_per_rules_version() -> None:
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
     assert nodes.for_version(2) == {3}
     assert nodes.for_version(3) == frozenset()
 
 
-def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
+def test_replayed_declaration_does_not_undo_newer_one() -> None:
     """Anyone who has seen the older declaration can replay it."""
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
@@ -63,7 +63,7 @@ def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
         ([2, 3], lambda: signed(FIRST, SECOND, lost=(2, 3)), "not form a majority"),
     ],
 )
-def test_less_than_that_names_nobody(
+def test_invalid_lost_node_declaration_is_rejected(
     lost: list[int], approvals: Callable[[], list[bytes]], why: str
 ) -> None:
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
@@ -71,7 +71,7 @@ def test_less_than_that_names_nobody(
     assert nodes.for_version(2) == frozenset()
 
 
-def test_a_lost_node_that_answers_is_waited_for() -> None:
+def test_upgrade_waits_for_lost_node_that_still_responds() -> None:
     clocks, peers, lost = PeerHealth(2, 0), (2, 3), (3,)
     now = ClockReading(0, 1 + LISTEN_NS)
     clocks.record_response(2, HealthProbe(0, 0, 0, newest_rules=2), 1, 1)
@@ -85,7 +85,7 @@ def test_a_lost_node_that_answers_is_waited_for() -> None:
     assert clocks.all_support_rules(2, peers, lost, ClockReading(0, VITALS_VALID_NS + 1))
 
 
-def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> None:
+def test_upgrade_waits_for_lost_nodes_briefly_after_startup() -> None:
     """Otherwise a live node could be declared lost at that moment, and halt at the new rules."""
     clocks, knows = PeerHealth(2, 0), HealthProbe(0, 0, 0, newest_rules=2)
     clocks.record_response(2, knows, 5, 6)
@@ -94,7 +94,7 @@ def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> No
     assert clocks.all_support_rules(2, (2, 3), (3,), ClockReading(0, 5 + LISTEN_NS))
 
 
-def test_a_change_waits_for_nodes_that_know_only_a_draft() -> None:
+def test_upgrade_waits_for_nodes_with_draft_rules() -> None:
     """Otherwise they would compute a different state from the same log and halt permanently."""
     clocks = PeerHealth(2, 0)
 

@@ -97,7 +97,7 @@ async def lines(world: World, key: SigningKey, **wanted: bytes | int) -> int:
     return len(answer.rows) // 184
 
 
-async def test_published_cards_are_for_every_key(shop: Shop) -> None:
+async def test_any_key_can_read_published_cards(shop: Shop) -> None:
     world = shop.world
     keys = [world.stranger.keys[scope] for scope in ALL_SCOPES]
     for key in [*keys, world.operator, world.auditor]:
@@ -106,7 +106,7 @@ async def test_published_cards_are_for_every_key(shop: Shop) -> None:
         assert shop.card in await listed(world, key)
 
 
-async def test_drafts_are_their_owners_and_the_auditors(shop: Shop) -> None:
+async def test_only_owner_and_auditors_can_read_draft_cards(shop: Shop) -> None:
     world = shop.world
     for key, sees in (
         (world.alice.keys[Scope.READ], True),
@@ -122,7 +122,7 @@ async def test_drafts_are_their_owners_and_the_auditors(shop: Shop) -> None:
     assert answers[0] == answers[1]
 
 
-async def test_lists_have_pages_and_filters(shop: Shop) -> None:
+async def test_card_lists_support_pagination_and_filters(shop: Shop) -> None:
     world, key = shop.world, shop.world.alice.owner.key
     both = sorted([shop.card, shop.draft])
     assert await listed(world, key, page_size=1) == both
@@ -135,7 +135,7 @@ async def test_lists_have_pages_and_filters(shop: Shop) -> None:
     assert await lines(world, key, card=shop.card, model=shop.names["output"]) == 0
 
 
-async def test_names_are_for_every_key_and_only_for_keys(shop: Shop) -> None:
+async def test_reading_names_requires_any_registered_key(shop: Shop) -> None:
     world = shop.world
     ids = shop.names["m"] + NOBODY + shop.names["input"]
     request = pb.GetNamesRequest(ids=ids).SerializeToString()
@@ -188,7 +188,7 @@ async def test_names_are_listed_in_pages(shop: Shop) -> None:
         ("ListNames", pb.ListNamesRequest(kind=1, page_token=b"\1")),
     ],
 )
-async def test_what_cannot_be_asked_is_refused(
+async def test_invalid_market_request_is_rejected(
     shop: Shop, method: str, request_: pb.ListNamesRequest
 ) -> None:
     with pytest.raises(Refused) as caught:
@@ -196,7 +196,7 @@ async def test_what_cannot_be_asked_is_refused(
     assert caught.value.code is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_terms_of_foreign_holds_stay_unknown(shop: Shop) -> None:
+async def test_hold_terms_are_hidden_from_third_parties(shop: Shop) -> None:
     world = shop.world
     request = pb.GetHoldsRequest(ids=world.hold, with_terms=True).SerializeToString()
     for key in (world.alice.owner.key, world.stranger.owner.key):
@@ -216,7 +216,7 @@ async def test_terms_of_foreign_holds_stay_unknown(shop: Shop) -> None:
     ],
 )
 @pytest.mark.thorough
-async def test_names_outlive_a_restart_and_are_built_anew_where_they_are_missing(
+async def test_name_index_survives_restart_and_is_rebuilt_if_missing(
     tmp_path: Path, damage: str
 ) -> None:
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
@@ -242,7 +242,7 @@ async def test_names_outlive_a_restart_and_are_built_anew_where_they_are_missing
         await pay(client, market, 1)
 
 
-async def test_a_store_gives_names_back_by_id_and_text(tmp_path: Path) -> None:
+async def test_store_looks_up_names_by_id_and_text(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry_at(1), entry_at(2)])
 

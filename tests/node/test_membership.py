@@ -16,7 +16,7 @@ def members_block(tip: ChainTip, *, kind: int = 0x0A02, records: int = 1) -> byt
     return bytes(payload)
 
 
-def test_a_change_stands_alone_in_its_block() -> None:
+def test_membership_change_is_recognised_only_alone_in_block() -> None:
     tip = ChainTip(1, 1)
     assert changes_members(members_block(tip))
     assert not changes_members(members_block(tip, records=2))
@@ -25,7 +25,7 @@ def test_a_change_stands_alone_in_its_block() -> None:
     assert not changes_members(block(tip))
 
 
-def test_the_chain_knows_which_changes_are_not_applied() -> None:
+def test_chain_tracks_next_unapplied_membership_change() -> None:
     chain = Chain(0, 0, ChainTip(1, 1))
     assert chain.next_change == 0
     for index in (1, 2, 3):
@@ -39,7 +39,9 @@ def test_the_chain_knows_which_changes_are_not_applied() -> None:
 
 
 @pytest.mark.parametrize(("removed_by", "is_over"), [(10, True), (11, False)])
-def test_a_node_may_leave_when_a_majority_knows(removed_by: int, is_over: bool) -> None:
+def test_removed_node_may_exit_once_majority_knows_of_removal(
+    removed_by: int, is_over: bool
+) -> None:
     farewell = RemovalTracker(removed_by, {1, 2, 3}, majority=2)
     farewell.record_response(1, 20)
     farewell.record_response(4, 20)  # does not vote

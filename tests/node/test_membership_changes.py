@@ -68,7 +68,7 @@ async def _never(_: Members) -> None:
     raise AssertionError("nothing is sent here")
 
 
-def test_a_learner_votes_once_it_keeps_up() -> None:
+def test_learner_is_promoted_once_caught_up() -> None:
     members, others = membership(n1=(VOTER, VOTER), n4=(INVITED, VOTER)), Others()
     assert step(members, others) == (4, LEARNER)
     members = membership(n1=(VOTER, VOTER), n4=(LEARNER, VOTER))
@@ -78,7 +78,7 @@ def test_a_learner_votes_once_it_keeps_up() -> None:
     assert step(membership(n1=(VOTER, VOTER), n4=(LEARNER, LEARNER)), others) is None
 
 
-def test_a_voter_leaves_only_while_the_rest_can_decide() -> None:
+def test_voter_is_removed_only_if_remaining_quorum_is_reachable() -> None:
     members = membership(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER))
     others = Others(answering={2})
     assert step(members, others) is None, "1 could decide nothing alone"
@@ -89,14 +89,14 @@ def test_a_voter_leaves_only_while_the_rest_can_decide() -> None:
     assert step(leader_leaves, Others(answering={2})) is None
 
 
-def test_a_newcomer_comes_before_another_leaves() -> None:
+def test_promotion_precedes_removal() -> None:
     members = membership(
         n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER), n4=(LEARNER, VOTER)
     )
     assert step(members, Others({4}, {2, 3, 4})) == (4, VOTER)
 
 
-def test_one_that_left_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removed_peer_is_rejected_with_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tallystick_node.peers.inbound_streams.transport_identity", lambda key: key)
     members = membership(n1=(VOTER, VOTER), n2=(GONE, GONE), n3=(INVITED, VOTER))
     lanes = InboundStreams((), SimpleNamespace(hello=None), None)  # type: ignore[arg-type]

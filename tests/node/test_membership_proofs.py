@@ -104,7 +104,7 @@ def note(store: Store, step: MembershipChange) -> None:
     store._database.write(batch)
 
 
-async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> None:
+async def test_majority_of_previous_voters_proves_membership_change(tmp_path: Path) -> None:
     world = World(tmp_path)
     steps, store = world.steps, world.store
     assert not await steps.prove_next()
@@ -129,7 +129,7 @@ async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> 
     store.close()
 
 
-async def test_a_node_with_new_keys_signs_with_its_former_ones(tmp_path: Path) -> None:
+async def test_node_signs_proof_with_previous_keys_after_rotation(tmp_path: Path) -> None:
     world = World(tmp_path, own=(4,))  # keys that no node had before the change
     world.answers[2] = world.signed(2)
     assert not await world.steps.prove_next()
@@ -142,7 +142,7 @@ async def test_a_node_with_new_keys_signs_with_its_former_ones(tmp_path: Path) -
     world.store.close()
 
 
-async def test_two_nodes_with_new_keys_prove_a_step_together(tmp_path: Path) -> None:
+async def test_two_nodes_with_rotated_keys_prove_change_together(tmp_path: Path) -> None:
     first, second = worlds = [World(tmp_path / name, own=(4,)) for name in "ab"]
     for raft_id, world in enumerate(worlds, 1):
         before, path = world.ledger.nodes[raft_id], world.directory / FORMER_FILE
@@ -154,7 +154,9 @@ async def test_two_nodes_with_new_keys_prove_a_step_together(tmp_path: Path) -> 
         world.store.close()
 
 
-async def test_former_keys_go_if_the_change_was_proved_before_the_start(tmp_path: Path) -> None:
+async def test_previous_keys_are_deleted_if_change_was_proved_before_startup(
+    tmp_path: Path,
+) -> None:
     """This is the normal case: a node waits for the proof before switching to new keys."""
     world, path = World(tmp_path), tmp_path / FORMER_FILE
     world.answers[2] = world.signed(2)
@@ -169,7 +171,7 @@ async def test_former_keys_go_if_the_change_was_proved_before_the_start(tmp_path
     world.store.close()
 
 
-async def test_a_peer_that_lies_changes_nothing(tmp_path: Path) -> None:
+async def test_forged_proof_from_peer_is_ignored(tmp_path: Path) -> None:
     world = World(tmp_path)
     steps, genesis = world.steps, world.ledger.genesis
     honest = Note.parse(world.signed(2).decode())
@@ -193,7 +195,7 @@ async def test_a_peer_that_lies_changes_nothing(tmp_path: Path) -> None:
     world.store.close()
 
 
-async def test_a_node_that_was_away_gets_the_proof_from_whoever_has_it(tmp_path: Path) -> None:
+async def test_node_fetches_missed_proof_from_any_peer(tmp_path: Path) -> None:
     """The signing nodes have left, and this node was not one of them."""
     world = World(tmp_path, own=(4,))
     world.answers = {4: world.signed(1, 2, 3)}
@@ -201,7 +203,7 @@ async def test_a_node_that_was_away_gets_the_proof_from_whoever_has_it(tmp_path:
     world.store.close()
 
 
-async def test_what_a_newcomer_signs_counts_for_released_sdks(
+async def test_new_node_adds_genesis_node_signatures_for_older_sdks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Released SDKs verify against the genesis, which has no node 4."""
@@ -219,7 +221,7 @@ async def test_what_a_newcomer_signs_counts_for_released_sdks(
     assert set(own.signatures) < set(shown.signatures)
 
 
-async def test_a_node_made_from_a_back_up_has_the_proof_from_there(tmp_path: Path) -> None:
+async def test_restored_node_loads_proof_from_backup(tmp_path: Path) -> None:
     """No signer is left to ask, and a damaged members file is ignored."""
     world = World(tmp_path, own=(4,))
     path = tmp_path / file_name(world.ledger.genesis.ledger_id)
@@ -246,7 +248,7 @@ async def members_of(layout: ClusterLayout, behind: int = 0) -> pb.GetMembersRes
         return pb.GetMembersResponse.FromString(await call(request, timeout=20))
 
 
-async def test_a_node_hands_out_the_members_file(layout: ClusterLayout) -> None:
+async def test_node_serves_members_file(layout: ClusterLayout) -> None:
     genesis, home = Genesis.decode(layout.genesis), layout.node_directory(1)
     certificate = x509.load_pem_x509_certificate(layout.ca_pem).public_bytes(Encoding.DER)
     keys = SigningKey(b"4" * 32), SigningKey(b"5" * 32)

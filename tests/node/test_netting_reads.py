@@ -44,7 +44,9 @@ async def _debt(world: World) -> tuple[UnitId, AccountId, AccountId]:
     return created.id, tab, slate
 
 
-async def test_the_issuer_and_auditors_see_all_a_member_its_own(tmp_path: Path) -> None:
+async def test_issuer_and_auditors_read_all_netting_and_members_only_their_own(
+    tmp_path: Path,
+) -> None:
     async with world_in(tmp_path / "cluster") as world:
         unit, tab, slate = await _debt(world)
         await world.client.close_window(unit, signer=world.alice.owner)

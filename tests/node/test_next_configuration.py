@@ -23,7 +23,7 @@ def step(world: World) -> bytes:
     return sign_envelope(world.genesis.ledger_id, signer, fresh_id(), content)
 
 
-async def test_it_has_a_block_of_its_own(rig: Rig) -> None:
+async def test_membership_change_gets_dedicated_block(rig: Rig) -> None:
     first = rig.submit(rig.envelope())
     await rig.proposed(1)
     others = [rig.submit(rig.envelope(), f"c{number}") for number in range(5)]
@@ -49,7 +49,7 @@ def _begins_with_members(block: Block) -> bool:
     return Kind.MEMBERS in kinds
 
 
-async def test_no_client_sends_one(rig: Rig) -> None:
+async def test_membership_change_from_client_is_rejected(rig: Rig) -> None:
     """Otherwise a holder of a node's key could promote a new node before it has the log."""
     assert codes(await rig.submit(step(rig.world))) == [Code.MALFORMED]
     assert rig.log.blocks == {}

@@ -52,7 +52,7 @@ async def run(node: Node, seconds: float = 60) -> subprocess.CompletedProcess[st
 
 
 @pytest.mark.thorough
-async def test_a_node_made_anew_under_its_old_id_ends(cluster: Cluster) -> None:
+async def test_reinitialised_node_with_old_id_exits(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
     await cluster.until_all_have(blocks)
@@ -90,7 +90,7 @@ async def test_an_emptied_directory_does_not_start(cluster: Cluster, gone: str) 
 
 
 @pytest.mark.thorough
-async def test_settings_without_a_node_of_the_ledger_are_refused(cluster: Cluster) -> None:
+async def test_config_missing_a_member_prevents_startup(cluster: Cluster) -> None:
     """Any node may become leader, and clients must then be told its address."""
     node = cluster.nodes[1]
     del cluster.addresses[3]
@@ -110,7 +110,7 @@ async def test_settings_without_a_node_of_the_ledger_are_refused(cluster: Cluste
         pytest.param("listen_metrics", marks=pytest.mark.thorough),
     ],
 )
-async def test_a_taken_port_is_said_by_its_name(cluster: Cluster, setting: str) -> None:
+async def test_port_in_use_error_names_address_and_setting(cluster: Cluster, setting: str) -> None:
     node = cluster.nodes[1]
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))

@@ -80,7 +80,7 @@ async def port() -> AsyncIterator[Port]:
         await server.stop(None)
 
 
-async def test_each_envelope_is_told_that_it_was_not_ordered(port: Port) -> None:
+async def test_submit_over_quota_gets_rejection_per_envelope(port: Port) -> None:
     request = wire.encode_submit_request(MESSAGE)
     port.book.is_full = True
     answer = await port.submit(request)
@@ -93,7 +93,9 @@ async def test_each_envelope_is_told_that_it_was_not_ordered(port: Port) -> None
     assert port.book.open_calls == 0
 
 
-async def test_only_so_many_are_read_for_that(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_excess_over_quota_submits_get_resource_exhausted(
+    port: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
     port.book.is_full = True
     monkeypatch.setattr(client_port, "MAX_TURNED_AWAY", 0)
     with pytest.raises(aio.AioRpcError) as caught:
@@ -103,7 +105,7 @@ async def test_only_so_many_are_read_for_that(port: Port, monkeypatch: pytest.Mo
     assert trailing[client_port.PUSHBACK_KEY] == str(RETRY_AFTER_MS)
 
 
-async def test_what_is_no_message_is_turned_away_as_such(port: Port) -> None:
+async def test_malformed_over_quota_request_gets_invalid_argument(port: Port) -> None:
     port.book.is_full = True
     for _ in range(2 * MAX_TURNED_AWAY):  # each releases its slot
         with pytest.raises(aio.AioRpcError) as caught:

@@ -76,7 +76,7 @@ def link_with(taken):
     return link, wire
 
 
-async def test_messages_arrive_whole_however_they_are_cut():
+async def test_fragmented_messages_are_reassembled():
     rng = random.Random(7)
     sent = [rng.randbytes(rng.choice((0, 1, 80, 5_000, 70_000))) for _ in range(60)]
     sender, wire = link_with([])
@@ -93,7 +93,7 @@ async def test_messages_arrive_whole_however_they_are_cut():
         assert len(taken) == len(sent) or longest <= 3
 
 
-async def test_a_length_above_the_limit_ends_the_link():
+async def test_oversized_length_prefix_closes_connection():
     taken = []
     link, wire = link_with(taken)
     link.data_received((MAX_FRAME_BYTES + 1).to_bytes(4, "little") + b"x")
@@ -102,7 +102,7 @@ async def test_a_length_above_the_limit_ends_the_link():
     assert taken == []
 
 
-async def test_nothing_is_handed_out_after_the_end():
+async def test_no_message_is_delivered_after_close():
     link, wire = link_with([])
     link._on_message = lambda _: wire.close()
     link.data_received(2 * (b"\3\0\0\0" + b"abc"))
@@ -112,7 +112,7 @@ async def test_nothing_is_handed_out_after_the_end():
     assert taken == []
 
 
-async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkeypatch):
+async def test_older_peer_falls_back_to_grpc_streams(cluster, monkeypatch):
     """During an upgrade, nodes of an earlier release do not understand the connection preface.
 
     The test also delays their responses, as on a slow network.
@@ -145,7 +145,7 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
     await cluster.until_all_have(blocks)
 
 
-async def test_a_peer_signs_a_checkpoint_for_another(cluster):
+async def test_peer_signs_checkpoint_on_request(cluster):
     await cluster.start()
     asking, asked = cluster.up[:2]
     await cluster.until(lambda: asking.running.links.is_connected(asked.raft_id))
@@ -159,13 +159,13 @@ async def test_a_peer_signs_a_checkpoint_for_another(cluster):
 @pytest.mark.parametrize(
     "address", ["nowhere", "", "127.0.0.1:", "127.0.0.1:99999", f"{'a' * 64}.example:1"]
 )
-async def test_what_is_no_address_ends_no_node(address):
+async def test_invalid_peer_address_raises_os_error(address):
     """An invited provider can put any text in the ledger as its address, and all nodes dial it."""
     with pytest.raises(OSError, match="invalid address"):
         await peer_links._connect(address)
 
 
-async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch):
+async def test_peer_announcement_cannot_override_known_node(cluster, monkeypatch):
     """Nodes that a peer reported are also dropped when operators remove that peer."""
     await cluster.start()
     node, liar, other = cluster.up
@@ -217,7 +217,7 @@ def heartbeat(sender, to, term):
     return b"TSR1" + bytes((8,)) + bytes(11) + b"".join(w.to_bytes(8, "little") for w in words)
 
 
-async def test_who_is_no_peer_or_sends_what_none_sends_is_refused(cluster):
+async def test_unauthenticated_peer_or_invalid_frame_is_rejected(cluster):
     for raft_id in (1, 2):
         await cluster.nodes[raft_id].start()
     leader = await cluster.leader()
@@ -255,7 +255,7 @@ async def test_who_is_no_peer_or_sends_what_none_sends_is_refused(cluster):
 
 @pytest.mark.parametrize("is_deferred", [True, False], ids=["system waits", "node waits"])
 @pytest.mark.thorough
-async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_deferred):
+async def test_connection_flood_does_not_lock_out_peers(cluster, monkeypatch, is_deferred):
     """Floods from the nodes' own address with silent, TLS and fake direct connections."""
     if not is_deferred:  # as on non-Linux systems, or with a full accept queue
         monkeypatch.delattr(socket, "TCP_DEFER_ACCEPT")
@@ -287,7 +287,7 @@ async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_defe
         writer.close()
 
 
-async def test_a_node_that_dials_without_end_leaves_the_others_their_links(cluster):
+async def test_dial_flood_from_one_peer_does_not_block_others(cluster):
     """Each handshake takes milliseconds, and they all share one thread."""
     await cluster.nodes[1].start()
     proofs, host_port = caller(cluster, 3).proofs, cluster.addresses[1].peer.rpartition(":")
@@ -309,7 +309,7 @@ async def test_a_node_that_dials_without_end_leaves_the_others_their_links(clust
         writer.close()
 
 
-async def test_a_proof_is_good_once_and_for_one_node(cluster):
+async def test_dial_proof_is_single_use_and_bound_to_target(cluster):
     membership = Membership.from_genesis(cluster.genesis)
     proofs = {each: Handshakes(node.identity, membership) for each, node in cluster.nodes.items()}
     proof = proofs[1].create_proof(2)
@@ -326,7 +326,7 @@ async def test_a_proof_is_good_once_and_for_one_node(cluster):
     assert not proofs[2].verify_sender(proofs[1].create_proof(9))  # the genesis has no such node
 
 
-async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch):
+async def test_peer_cannot_evict_another_peers_replay_protection(cluster, monkeypatch):
     """Otherwise an eavesdropper could replay evicted proofs to use up a node's connections."""
     monkeypatch.setattr(handshake, "MAX_SEEN_PROOFS", 3)
     membership = Membership.from_genesis(cluster.genesis)
@@ -354,7 +354,7 @@ async def test_handshakes_run_on_a_thread(cluster, monkeypatch):
 
 
 @pytest.mark.thorough
-async def test_a_silent_peer_is_given_up(cluster, monkeypatch):
+async def test_connection_to_unresponsive_peer_is_replaced(cluster, monkeypatch):
     """A suspended process keeps its connections open."""
     for raft_id in (1, 2):
         await cluster.nodes[raft_id].start()
@@ -368,7 +368,7 @@ async def test_a_silent_peer_is_given_up(cluster, monkeypatch):
     await cluster.commit(1)
 
 
-def test_any_address_means_both_families():
+def test_wildcard_address_listens_on_ipv4_and_ipv6():
     (port,) = listen("0.0.0.0:0")
     with port:
         where = port.getsockname()[1]
@@ -380,7 +380,7 @@ def test_any_address_means_both_families():
         assert port.getsockname()[0] == "127.0.0.1"
 
 
-def test_a_host_may_name_addresses_that_this_machine_lacks(monkeypatch):
+def test_listener_skips_unavailable_host_addresses(monkeypatch):
     """For example, /etc/hosts maps localhost to ::1 as well, but IPv6 is disabled."""
     here = (socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 0))
     elsewhere = (socket.AF_INET, socket.SOCK_STREAM, 6, "", ("192.0.2.1", 0))
@@ -392,7 +392,7 @@ def test_a_host_may_name_addresses_that_this_machine_lacks(monkeypatch):
         listen("localhost:0")
 
 
-async def test_who_hangs_up_leaves_no_trace(cluster, caplog):
+async def test_disconnect_around_handshake_logs_no_error(cluster, caplog):
     """Disconnects before, during and after the TLS handshake."""
     await cluster.nodes[1].start()
     host, _, port = cluster.addresses[1].peer.rpartition(":")
@@ -421,7 +421,7 @@ def client_hello():
     return said.read()
 
 
-async def test_a_name_with_a_silent_address_is_reached_by_another(cluster, monkeypatch):
+async def test_dial_falls_back_to_next_address_when_first_hangs(cluster, monkeypatch):
     """For example, the name also has an IPv6 address, which a firewall drops."""
     host, _, port = cluster.addresses[1].peer.rpartition(":")
     with socket.create_server(("127.0.0.2", int(port)), backlog=0) as deaf:
@@ -449,7 +449,7 @@ async def test_a_name_with_a_silent_address_is_reached_by_another(cluster, monke
             each.close()
 
 
-async def test_who_waits_for_tls_is_reached_by_grpc(cluster, monkeypatch):
+async def test_listener_expecting_tls_first_rejects_direct_connection(cluster, monkeypatch):
     """For example, a proxy that routes by the first TLS message."""
     monkeypatch.setattr(peer_links, "LINK_ANSWER_S", 0.1)
     async with await asyncio.start_server(lambda *_: None, "127.0.0.1", 0) as silent:
@@ -458,7 +458,7 @@ async def test_who_waits_for_tls_is_reached_by_grpc(cluster, monkeypatch):
             await caller(cluster, 3).open(1, f"127.0.0.1:{port}")
 
 
-async def test_a_node_that_starts_is_dialled_as_soon_as_it_calls(cluster, monkeypatch):
+async def test_inbound_connection_triggers_immediate_redial(cluster, monkeypatch):
     monkeypatch.setattr(transport, "RECONNECT_FIRST_S", 600.0)
     first, second = cluster.nodes[1], cluster.nodes[2]
     await first.start()
@@ -467,7 +467,7 @@ async def test_a_node_that_starts_is_dialled_as_soon_as_it_calls(cluster, monkey
     await cluster.until(lambda: first.running.links.is_connected(2), "the first calls back")
 
 
-async def test_nodes_say_why_a_peer_cannot_be_reached(cluster, monkeypatch):
+async def test_unreachable_peer_is_reported_with_cause(cluster, monkeypatch):
     monkeypatch.setattr(transport, "UNREACHABLE_S", 0.0)
     cluster.addresses[3] = PeerAddress(peer="nowhere.invalid:7401", client="127.0.0.1:0")
     with capture_logs() as logs:
@@ -483,7 +483,7 @@ async def test_nodes_say_why_a_peer_cannot_be_reached(cluster, monkeypatch):
     assert told()[3].startswith("nowhere.invalid:7401: ")
 
 
-async def test_links_end_before_their_keys_are_worn(cluster, monkeypatch):
+async def test_connection_closes_at_tls_key_data_limit(cluster, monkeypatch):
     monkeypatch.setattr(secure_transport, "MAX_KEY_BYTES", 100_000)
     with capture_logs() as logs:
         await cluster.start()

@@ -180,7 +180,7 @@ def codes(answer: SubmitResponse) -> list[int]:
     ]
 
 
-async def test_a_lone_message_is_proposed_at_once_and_answered_after_it_is_applied(
+async def test_single_message_is_proposed_immediately_and_answered_after_apply(
     rig: Rig,
 ) -> None:
     before = rig.log.tip.next_sequence
@@ -194,7 +194,7 @@ async def test_a_lone_message_is_proposed_at_once_and_answered_after_it_is_appli
     assert answer.results == b""
 
 
-async def test_what_arrives_while_a_small_block_is_uncommitted_travels_together(rig: Rig) -> None:
+async def test_messages_arriving_during_uncommitted_block_are_batched(rig: Rig) -> None:
     first = rig.submit(rig.envelope())
     await rig.proposed(1)
     rest = [rig.submit(rig.envelope(), f"c{number}") for number in range(20)]
@@ -211,7 +211,7 @@ async def test_what_arrives_while_a_small_block_is_uncommitted_travels_together(
     assert sequences == list(range(sequences[0], sequences[0] + 21))
 
 
-async def test_what_waits_for_company_is_verified_together(
+async def test_messages_awaiting_group_commit_are_verified_in_batches(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # must not expire on a slow machine
@@ -234,7 +234,7 @@ async def test_what_waits_for_company_is_verified_together(
     assert len(rig.verifier.batches) <= 6
 
 
-async def test_bad_messages_are_refused_although_nothing_commits(rig: Rig) -> None:
+async def test_invalid_message_is_rejected_while_commits_stall(rig: Rig) -> None:
     for number in range(20):
         rig.submit(rig.envelope(), f"c{number}")
     await rig.proposed(1)
@@ -245,7 +245,7 @@ async def test_bad_messages_are_refused_although_nothing_commits(rig: Rig) -> No
     assert len(rig.log.blocks) == 1
 
 
-async def test_a_caller_that_goes_away_holds_up_nobody(rig: Rig) -> None:
+async def test_cancelled_caller_does_not_block_others(rig: Rig) -> None:
     rig.log.room = 0
     stays = rig.submit(rig.envelope())
     await asyncio.sleep(0.002)
@@ -258,7 +258,7 @@ async def test_a_caller_that_goes_away_holds_up_nobody(rig: Rig) -> None:
     assert codes(await stays) == [Code.OK]
 
 
-async def test_bulk_is_pipelined_but_bounded(rig: Rig) -> None:
+async def test_bulk_blocks_are_pipelined_up_to_in_flight_limit(rig: Rig) -> None:
     tasks = [rig.submit(message_of(rig), f"c{n}") for n in range(BULK_ENTRIES_IN_FLIGHT + 2)]
     await rig.proposed(BULK_ENTRIES_IN_FLIGHT)
     await asyncio.sleep(0.05)
@@ -276,7 +276,7 @@ def message_of(rig: Rig) -> bytes:
     return message
 
 
-async def test_nobody_uses_up_what_a_block_may_cite(rig: Rig) -> None:
+async def test_one_signer_cannot_monopolize_block_citation_limit(rig: Rig) -> None:
     """One signer corrects thousands of records, and another's refund still gets its turn."""
     greedy, modest = rig.world.traffic.parties[:2]
     paid = rig.submit(message_of(rig))
@@ -333,7 +333,7 @@ def payment(rig: Rig, payer: Party, *, late: bool = False) -> bytes:
     )
 
 
-async def test_a_message_counts_for_who_signed_it_and_not_for_whom_it_quotes(rig: Rig) -> None:
+async def test_queued_bytes_are_charged_only_to_verified_signer(rig: Rig) -> None:
     victim, greedy = rig.world.traffic.parties[:2]
     rig.log.room = 0
     message = payment(rig, victim, late=True) + payment(rig, greedy) + payment(rig, greedy)
@@ -346,7 +346,7 @@ async def test_a_message_counts_for_who_signed_it_and_not_for_whom_it_quotes(rig
     task.cancel()
 
 
-async def test_who_has_written_enough_in_a_day_waits_and_others_do_not(rig: Rig) -> None:
+async def test_daily_write_quota_throttles_only_the_exceeding_principal(rig: Rig) -> None:
     greedy, modest = rig.world.traffic.parties[:2]
     first = rig.submit(payment(rig, greedy))
     await rig.proposed(1)
@@ -367,7 +367,7 @@ async def test_who_has_written_enough_in_a_day_waits_and_others_do_not(rig: Rig)
     again.cancel()
 
 
-async def test_an_owner_may_still_write_after_a_thief_used_up_the_day(rig: Rig) -> None:
+async def test_owner_key_can_write_after_daily_quota_is_exhausted(rig: Rig) -> None:
     """Otherwise the stolen key could not be revoked."""
     victim = rig.world.traffic.parties[0]
     first = rig.submit(payment(rig, victim))
@@ -388,7 +388,7 @@ async def test_an_owner_may_still_write_after_a_thief_used_up_the_day(rig: Rig) 
     again.cancel()
 
 
-async def test_a_key_that_is_revoked_is_told_so_and_writes_nothing(rig: Rig) -> None:
+async def test_revoked_key_is_rejected_without_log_write(rig: Rig) -> None:
     party = rig.world.traffic.parties[0]
     key, ledger_id = SigningKey(os.urandom(32)), rig.world.genesis.ledger_id
     proof = prove_possession(key, ledger_id, party.principal)
@@ -455,7 +455,7 @@ async def test_the_same_envelope_twice_in_flight_is_executed_once(rig: Rig) -> N
     assert outcome[2:] == repeated[2:]
 
 
-async def test_ids_from_the_future_by_this_clock_alone_go_to_the_next_leader(rig: Rig) -> None:
+async def test_ids_in_future_only_by_local_clock_get_not_leader(rig: Rig) -> None:
     rig.now_ns -= 15 * 10**9
     message = rig.envelope() + rig.envelope()
     assert codes(await rig.submit(message)) == [Code.ID_IN_FUTURE] * 2
@@ -463,7 +463,7 @@ async def test_ids_from_the_future_by_this_clock_alone_go_to_the_next_leader(rig
     assert codes(await rig.submit(message)) == [Code.NOT_LEADER] * 2
 
 
-async def test_lost_leadership_answers_everything_in_flight_and_later_commits_harm_nothing(
+async def test_leadership_loss_fails_in_flight_messages_as_unavailable(
     rig: Rig,
 ) -> None:
     tasks = [rig.submit(rig.envelope()) for _ in range(3)]
@@ -479,14 +479,14 @@ async def test_lost_leadership_answers_everything_in_flight_and_later_commits_ha
     assert refused.leader == HINT
 
 
-async def test_an_entry_replaced_by_another_leaders_is_not_answered_as_ordered(rig: Rig) -> None:
+async def test_entry_overwritten_by_new_leader_returns_unavailable(rig: Rig) -> None:
     task = rig.submit(rig.envelope())
     await rig.proposed(1)
     rig.pipeline.on_applied(1, rig.log.term + 1, None)
     assert codes(await task) == [Code.UNAVAILABLE]
 
 
-async def test_a_refused_proposal_keeps_its_messages_and_their_order(rig: Rig) -> None:
+async def test_rejected_proposal_requeues_messages_in_order(rig: Rig) -> None:
     rig.log.room = 0
     payer = rig.world.traffic.parties[0]
     envelopes = [rig.envelope() for _ in range(40)]
@@ -526,7 +526,7 @@ async def test_rejected_envelopes_are_counted_by_code(rig: Rig) -> None:
     assert counts == [2, 3, 0, None]
 
 
-async def test_a_connection_above_its_quota_is_told_when_to_come_back(rig: Rig) -> None:
+async def test_connection_over_quota_gets_retry_after(rig: Rig) -> None:
     rig.pipeline.leadership_changed(leading=True)
     rig.log.may_propose = False
     message = message_of(rig)
@@ -554,7 +554,7 @@ async def test_a_full_disk_refuses_clients_and_not_the_node_itself(rig: Rig) -> 
     assert codes(await own) == [Code.OK]
 
 
-async def test_on_a_full_disk_what_was_ordered_before_still_gets_its_answer(rig: Rig) -> None:
+async def test_duplicate_gets_original_outcome_on_full_disk(rig: Rig) -> None:
     message = rig.envelope()
     first = rig.submit(message)
     await rig.proposed(1)
@@ -564,7 +564,7 @@ async def test_on_a_full_disk_what_was_ordered_before_still_gets_its_answer(rig:
     assert codes(await rig.submit(message)) == [Code.DUPLICATE]
 
 
-async def test_bad_signatures_bar_the_connection_and_no_other(rig: Rig) -> None:
+async def test_bad_signatures_ban_only_the_sending_connection(rig: Rig) -> None:
     for _ in range(MAX_STRIKES):
         bad = bytearray(rig.envelope())
         bad[192] ^= 1
@@ -573,7 +573,7 @@ async def test_bad_signatures_bar_the_connection_and_no_other(rig: Rig) -> None:
     assert not rig.pipeline.is_blocked("c1")
 
 
-def test_traffic_is_what_the_world_says() -> None:
+def test_fixture_provides_traffic_and_accounts() -> None:
     world = make_world()
     assert isinstance(world.traffic, Traffic)
     assert world.kernel.status().accounts > 0

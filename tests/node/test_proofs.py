@@ -86,7 +86,7 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
         yield World(layout, node, client, market)
 
 
-async def test_the_tree_on_disk_is_the_kernel_s(world: World) -> None:
+async def test_stored_merkle_tree_matches_kernel(world: World) -> None:
     status = world.node.kernel.status()
     store = world.node.store
     assert store.tree_leaf_count() == status.tree_size > merkle_tiles.LEVEL_WIDTH
@@ -94,7 +94,7 @@ async def test_the_tree_on_disk_is_the_kernel_s(world: World) -> None:
 
 
 @pytest.mark.thorough
-async def test_every_record_of_a_history_is_proved(world: World) -> None:
+async def test_every_history_record_has_valid_receipt(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     with pytest.raises(errors.InsufficientFunds) as caught:
@@ -122,7 +122,7 @@ async def test_every_record_of_a_history_is_proved(world: World) -> None:
     assert many[0].sequence + 2 in range(captured, captured + 5)
 
 
-async def test_a_receipt_is_for_those_who_may_read_the_history(world: World) -> None:
+async def test_receipt_requires_history_read_access(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     own = market.histories["bob"][-1]
@@ -138,7 +138,7 @@ async def test_a_receipt_is_for_those_who_may_read_the_history(world: World) -> 
             await client.signed_receipt(alice, sequence, signer=market.alice)
 
 
-async def test_a_receipt_shows_the_last_effects_of_too_many() -> None:
+async def test_receipt_over_effect_limit_keeps_last_effects() -> None:
     account, other = b"\x0a" * 16, b"\x0b" * 16
     many = [
         Effect(Cause.EXPIRY, 1, AccountId(account), AccountId(other), Amount(number), NO_HOLD)
@@ -154,7 +154,7 @@ async def test_a_receipt_shows_the_last_effects_of_too_many() -> None:
 
 
 @pytest.mark.thorough
-async def test_an_expiry_before_a_strangers_record_proves_nothing_of_it(world: World) -> None:
+async def test_expiry_effect_grants_no_receipt_for_unrelated_record(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=4)
@@ -165,7 +165,7 @@ async def test_an_expiry_before_a_strangers_record_proves_nothing_of_it(world: W
     assert await client.signed_receipt(alice, swept.sequence, signer=market.alice) is None
 
 
-async def test_checkpoints_of_all_sizes_agree(world: World) -> None:
+async def test_checkpoints_of_all_sizes_are_consistent(world: World) -> None:
     client = world.client
     note, last = None, None
     for _ in range(3):
@@ -190,7 +190,7 @@ async def test_checkpoints_of_all_sizes_agree(world: World) -> None:
         assert await world.node.proofs.checkpoint(each) == signed
 
 
-async def test_a_log_that_does_not_hold_what_was_signed_is_a_fork(world: World) -> None:
+async def test_log_contradicting_signed_checkpoint_raises_ledger_forked(world: World) -> None:
     genesis, identity = world.genesis, world.node.identity
     keys = identity.ledger_key, identity.cosigner_key
     seen = checkpoints.sign(genesis, genesis.nodes[0], keys, (5, b"\x07" * 32), 1)
@@ -209,7 +209,7 @@ def paid(outcomes: list[Receipt | errors.TallystickError]) -> list[Receipt]:
     return receipts
 
 
-async def test_questions_without_an_answer(world: World) -> None:
+async def test_proof_request_with_invalid_tree_size_is_rejected(world: World) -> None:
     size = world.node.kernel.status().tree_size
     unavailable, invalid = grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INVALID_ARGUMENT
     far = pb.GetCheckpointRequest(size=size + 1_000)
@@ -231,7 +231,7 @@ async def test_questions_without_an_answer(world: World) -> None:
     assert (code, "not at a block boundary" in why) == (invalid, True)
 
 
-async def test_only_so_many_notes_are_kept(world: World) -> None:
+async def test_checkpoint_cache_is_bounded(world: World) -> None:
     sizes = [at for at in range(1, 300) if world.node.store.tree_time_ns(at) is not None]
     assert len(sizes) > CHECKPOINTS_REMEMBERED
     for size in sizes:
@@ -253,7 +253,7 @@ async def signed_before(directory: Path) -> tuple[ClusterLayout, Market, Note]:
 
 @pytest.mark.parametrize("damage", ["none", "family", "rows"])
 @pytest.mark.thorough
-async def test_a_restarted_node_signs_the_same_again(tmp_path: Path, damage: str) -> None:
+async def test_restarted_node_signs_identical_checkpoint(tmp_path: Path, damage: str) -> None:
     layout, market, note = await signed_before(tmp_path / "cluster")
     home = layout.node_directory(1)
     raw = Rdict(
@@ -285,7 +285,7 @@ async def test_a_restarted_node_signs_the_same_again(tmp_path: Path, damage: str
         assert receipt is not None
 
 
-async def test_a_damaged_leaf_proves_nothing(tmp_path: Path) -> None:
+async def test_corrupt_leaf_raises_damaged_log_error(tmp_path: Path) -> None:
     layout, market, _ = await signed_before(tmp_path / "cluster")
     account, sequence = market.accounts["alice"], market.histories["alice"][-1]
     async with node_at(layout.node_directory(1)) as node:
@@ -344,7 +344,7 @@ def written(store: Store, sizes: list[int], hashes: list[bytes], first_leaf: int
         first_leaf += size
 
 
-async def test_rows_of_any_blocks_are_one_tree(tmp_path: Path) -> None:
+async def test_stored_tree_is_correct_for_any_block_sizes(tmp_path: Path) -> None:
     chance = random.Random(3)
     sizes = [chance.choice([1, 1, 2, 255, 256, 257, 700, 2_730]) for _ in range(60)]
     count = sum(sizes)

@@ -53,14 +53,14 @@ def fresh_id() -> bytes:
 
 
 @pytest.mark.parametrize("scope", OWN_SCOPES)
-async def test_accounts_are_for_keys_of_their_owner(world: World, scope: Scope) -> None:
+async def test_account_is_readable_only_by_owner_keys(world: World, scope: Scope) -> None:
     alice, bob = world.alice, world.bob
     (own,) = await world.accounts(alice.keys[scope], alice.account)
     assert AccountRow.decode(own).owner == alice.principal
     assert await world.accounts(alice.keys[scope], bob.account) == [b""]
 
 
-async def test_a_foreign_account_answers_as_one_that_is_not_there(world: World) -> None:
+async def test_unauthorized_account_looks_like_missing_account(world: World) -> None:
     key, account = world.bob.owner.key, world.alice.account
     answers = []
     for asked in (account, NOBODY):
@@ -69,7 +69,7 @@ async def test_a_foreign_account_answers_as_one_that_is_not_there(world: World) 
     assert answers[0] == answers[1]
 
 
-async def test_own_and_foreign_accounts_of_one_request_keep_their_places(world: World) -> None:
+async def test_mixed_access_account_lookup_preserves_positions(world: World) -> None:
     alice, bob = world.alice, world.bob
     rows = await world.accounts(
         bob.owner.key, NOBODY, bob.account, alice.account, bob.account, bob.account[::-1]
@@ -78,7 +78,7 @@ async def test_own_and_foreign_accounts_of_one_request_keep_their_places(world: 
     assert AccountRow.decode(rows[1]).credits_posted == PAID
 
 
-async def test_the_issuance_account_is_the_issuers(world: World) -> None:
+async def test_issuance_account_is_readable_only_by_issuer(world: World) -> None:
     (own,) = await world.accounts(world.alice.owner.key, world.alice.account)
     unit = AccountRow.decode(own).unit
     (issuance,) = await world.accounts(world.alice.owner.key, unit)
@@ -86,7 +86,7 @@ async def test_the_issuance_account_is_the_issuers(world: World) -> None:
     assert await world.accounts(world.bob.owner.key, unit) == [b""]
 
 
-async def test_operators_nodes_and_channels_read_no_accounts(world: World) -> None:
+async def test_operator_node_and_channel_keys_cannot_read_accounts(world: World) -> None:
     """The scope alone decides, even for ids that do not exist."""
     channel = world.alice.keys[Scope.CHANNEL]
     for key in (world.operator, world.node.identity.ledger_key, channel):
@@ -108,7 +108,7 @@ async def test_an_auditor_reads_all_accounts_and_holds(world: World) -> None:
 
 
 @pytest.mark.parametrize("scope", OWN_SCOPES)
-async def test_holds_are_for_payer_and_payee(world: World, scope: Scope) -> None:
+async def test_hold_is_readable_only_by_payer_and_payee(world: World, scope: Scope) -> None:
     for party in (world.alice, world.bob):
         rows = await world.holds(party.keys[scope], NOBODY, world.hold)
         assert rows[0] == b""
@@ -116,7 +116,7 @@ async def test_holds_are_for_payer_and_payee(world: World, scope: Scope) -> None
     assert await world.holds(world.stranger.keys[scope], world.hold) == [b""]
 
 
-async def test_a_foreign_hold_answers_as_one_that_is_not_there(world: World) -> None:
+async def test_unauthorized_hold_looks_like_missing_hold(world: World) -> None:
     answers = []
     for asked in (world.hold, NOBODY):
         request = pb.GetHoldsRequest(ids=asked).SerializeToString()
@@ -124,7 +124,7 @@ async def test_a_foreign_hold_answers_as_one_that_is_not_there(world: World) -> 
     assert answers[0] == answers[1]
 
 
-async def test_channels_are_for_payer_and_payee(world: World) -> None:
+async def test_channel_is_readable_only_by_payer_and_payee(world: World) -> None:
     alice, bob, stranger = world.alice, world.bob, world.stranger
     channel = await world.client.open_channel(
         alice.account, bob.account, 9, alice.keys[Scope.CHANNEL], signer=alice.owner
@@ -149,7 +149,7 @@ async def test_channels_are_for_payer_and_payee(world: World) -> None:
 # --- limits --------------------------------------------------------------------------------------
 
 
-async def test_limits_are_for_their_principal(world: World) -> None:
+async def test_limits_are_hidden_from_other_principals(world: World) -> None:
     alice = world.alice
     (row,) = await world.client.get_accounts([alice.account], signer=alice.owner)
     assert row is not None
@@ -176,7 +176,7 @@ async def test_limits_are_for_their_principal(world: World) -> None:
     await world.client.end_limit(of, row.unit, signer=alice.owner)
 
 
-async def test_a_recovery_is_shown_to_its_principal(world: World) -> None:
+async def test_key_recovery_is_hidden_from_other_principals(world: World) -> None:
     alice, vault, heir = world.alice, SigningKey(b"\x51" * 32), SigningKey(b"\x52" * 32)
     await world.client.add_key(vault, Scope.RECOVERY, signer=alice.owner)
     await world.client.recover(heir, signer=Signer(vault, alice.principal))
@@ -192,7 +192,7 @@ async def test_a_recovery_is_shown_to_its_principal(world: World) -> None:
     await world.client.veto(heir.public_key, signer=alice.owner)
 
 
-async def test_the_keys_of_a_principal_are_for_its_own_keys(world):
+async def test_key_list_is_hidden_from_other_principals(world):
     alice = world.alice
     request = pb.GetKeysRequest(principal=alice.principal).SerializeToString()
     for key in (*(alice.keys[scope] for scope in OWN_SCOPES), world.auditor):
@@ -213,14 +213,16 @@ async def test_the_keys_of_a_principal_are_for_its_own_keys(world):
 @pytest.mark.parametrize(
     ("principal", "zones"), [(bytes(15), b""), (b"", bytes(17)), (b"", bytes(65 * 16))]
 )
-async def test_odd_questions_about_limits(world: World, principal: bytes, zones: bytes) -> None:
+async def test_invalid_limits_request_is_rejected(
+    world: World, principal: bytes, zones: bytes
+) -> None:
     request = pb.GetLimitsRequest(principal=principal, zones=zones).SerializeToString()
     with pytest.raises(Refused) as caught:
         await world.read("GetLimits", request, world.alice.owner.key)
     assert caught.value.code is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_mandates_claims_and_disputes_are_for_keys_of_their_principals(world: World) -> None:
+async def test_mandates_claims_and_disputes_are_readable_by_their_parties(world: World) -> None:
     alice, bob, stranger = world.alice, world.bob, world.stranger
     cited = world.payment_sequence
     await world.client.dispute(cited, 1, signer=alice.owner)
@@ -259,7 +261,7 @@ async def test_mandates_claims_and_disputes_are_for_keys_of_their_principals(wor
     await world.client.answer_dispute(cited, 0, signer=bob.owner)
 
 
-async def test_grants_are_for_keys_of_their_principals(world: World) -> None:
+async def test_grants_are_readable_by_their_parties(world: World) -> None:
     alice, bob, stranger = world.alice, world.bob, world.stranger
     made = await world.client.grant(
         alice.account, bob.principal, 1, ends_in_s=3_600, signer=alice.owner
@@ -288,7 +290,7 @@ async def test_grants_are_for_keys_of_their_principals(world: World) -> None:
 
 
 @pytest.mark.parametrize("scope", OWN_SCOPES)
-async def test_envelopes_are_for_the_principal_that_signed_them(world: World, scope: Scope) -> None:
+async def test_envelope_is_readable_only_by_signing_principal(world: World, scope: Scope) -> None:
     alice, bob = world.alice, world.bob
     found = await world.envelope_at(alice.keys[scope], world.payment_sequence)
     assert (found.presence, found.envelope) == (FOUND, world.payment)
@@ -298,7 +300,7 @@ async def test_envelopes_are_for_the_principal_that_signed_them(world: World, sc
     assert (await world.envelope_at(bob.keys[scope], world.payment_sequence)).presence == NOT_YET
 
 
-async def test_a_foreign_number_answers_as_one_that_is_not_there(world: World) -> None:
+async def test_unauthorized_sequence_number_looks_like_missing_envelope(world: World) -> None:
     key = world.bob.owner.key
     answers = [
         (await world.envelope_at(key, sequence)).SerializeToString()
@@ -307,7 +309,7 @@ async def test_a_foreign_number_answers_as_one_that_is_not_there(world: World) -
     assert answers[0] == answers[1] == answers[2]
 
 
-async def test_an_id_under_another_principal_is_refused_whatever_the_ledger_holds(
+async def test_envelope_lookup_under_another_principal_is_always_denied(
     world: World,
 ) -> None:
     """The response must not be NEVER, which would imply that paying again is safe."""
@@ -323,7 +325,7 @@ async def test_an_id_under_another_principal_is_refused_whatever_the_ledger_hold
     assert world.bob.principal.hex() in details
 
 
-async def test_the_owner_is_told_what_became_of_an_id(world: World) -> None:
+async def test_owner_lookup_distinguishes_not_yet_from_never(world: World) -> None:
     key, principal = world.bob.owner.key, world.bob.principal
     assert (await world.envelope_by_id(key, principal, fresh_id())).presence == NOT_YET
     assert (await world.envelope_by_id(key, principal, OLD_ID)).presence == NEVER
@@ -332,7 +334,7 @@ async def test_the_owner_is_told_what_became_of_an_id(world: World) -> None:
     assert taken.presence == NOT_YET
 
 
-async def test_a_node_without_old_log_does_not_say_that_something_never_happened(
+async def test_node_with_partial_log_does_not_report_never(
     world: World,
 ) -> None:
     whole = world.node.store.segments.row
@@ -352,7 +354,7 @@ async def test_a_node_without_old_log_does_not_say_that_something_never_happened
         world.node.store.segments.row = whole
 
 
-async def test_operators_and_nodes_see_what_they_signed(world: World) -> None:
+async def test_operators_and_nodes_read_only_their_own_envelopes(world: World) -> None:
     (first,) = {(await world.envelope_at(world.operator, 1)).presence}
     assert first == FOUND
     node_key = world.node.identity.ledger_key
@@ -404,7 +406,7 @@ async def test_a_channel_key_sees_no_envelopes(world: World) -> None:
 # --- status --------------------------------------------------------------------------------------
 
 
-async def test_the_status_is_for_anybody_and_its_digest_for_any_key(world: World) -> None:
+async def test_status_is_public_but_digest_requires_key(world: World) -> None:
     plain = pb.GetStatusRequest(linearizable=True).SerializeToString()
     status = pb.GetStatusResponse.FromString(await world.call("GetStatus", plain))
     assert (status.role, status.state_digest) == ("leader", b"")
@@ -427,7 +429,7 @@ async def test_the_status_counts_open_holds_only(world: World) -> None:
     assert (await world.client.status(linearizable=True)).open_hold_count == before
 
 
-async def test_a_token_that_nobody_asked_for_is_not_looked_at(world: World) -> None:
+async def test_token_is_ignored_on_public_rpc(world: World) -> None:
     request = pb.GetStatusRequest().SerializeToString()
     assert await world.call("GetStatus", request, b"nonsense")
 
@@ -435,13 +437,13 @@ async def test_a_token_that_nobody_asked_for_is_not_looked_at(world: World) -> N
 # --- keys ----------------------------------------------------------------------------------------
 
 
-async def test_a_key_that_is_not_registered_is_nobody(world: World) -> None:
+async def test_unregistered_key_is_unauthenticated(world: World) -> None:
     with pytest.raises(Refused, match="is not registered") as caught:
         await world.accounts(SigningKey(b"\xfe" * 32), world.alice.account)
     assert caught.value.code is UNAUTHENTICATED
 
 
-async def test_a_key_reads_until_it_is_revoked(world: World) -> None:
+async def test_revoked_key_loses_read_access(world: World) -> None:
     """The revocation applies from the next linearizable read."""
     key = SigningKey(b"\xfd" * 32)
     bob = world.bob
@@ -457,7 +459,7 @@ async def test_a_key_reads_until_it_is_revoked(world: World) -> None:
         assert caught.value.code is UNAUTHENTICATED
 
 
-async def test_a_key_reads_until_its_time_is_over(world: World) -> None:
+async def test_expired_key_loses_read_access(world: World) -> None:
     """Expiry uses the node's clock, because log time stands still on an idle ledger."""
     key, bob = SigningKey(b"\xfc" * 32), world.bob
     until_ns = TimestampNs(time.time_ns() + 20_000_000_000)
@@ -473,7 +475,7 @@ async def test_a_key_reads_until_its_time_is_over(world: World) -> None:
     assert caught.value.code is UNAUTHENTICATED
 
 
-async def test_only_operators_make_auditors(world: World) -> None:
+async def test_only_operators_can_add_audit_keys(world: World) -> None:
     key = SigningKey(b"\xfb" * 32)
     with pytest.raises(RecordRefused) as caught:
         await world.client.add_key(key, Scope.AUDIT, signer=world.alice.owner)
@@ -483,7 +485,7 @@ async def test_only_operators_make_auditors(world: World) -> None:
 
 
 @pytest.mark.parametrize("name", ["auditor", "reader"])
-async def test_a_key_that_only_reads_pays_nobody(world: World, name: str) -> None:
+async def test_read_only_key_cannot_pay(world: World, name: str) -> None:
     alice, bob = world.alice, world.bob
     signer = {
         "auditor": Signer(world.auditor, operator_principal(world.ledger_id, 0)),
@@ -507,7 +509,7 @@ async def trail(world: World, asker: SigningKey, **wanted: object) -> list[pb.Au
     return list(answer.reads)
 
 
-async def test_what_an_auditor_reads_leaves_a_trail(world: World) -> None:
+async def test_auditor_reads_are_recorded_in_audit_log(world: World) -> None:
     """The entry can be found by the requested account and by its owner."""
     alice, bob, stranger = world.alice, world.bob, world.stranger
     before = await trail(world, world.operator, page_size=1)
@@ -539,7 +541,7 @@ async def test_what_an_auditor_reads_leaves_a_trail(world: World) -> None:
             assert len(found) == count
 
 
-async def test_reading_the_trail_is_for_those_who_oversee_and_leaves_one_too(world: World) -> None:
+async def test_reading_audit_log_is_restricted_and_audited(world: World) -> None:
     await trail(world, world.auditor, about=world.stranger.account)
     (last,) = await trail(world, world.operator, key=world.auditor.public_key, page_size=1)
     assert (last.method, last.concerned[:16]) == ("ListReads", world.stranger.account)
@@ -554,7 +556,9 @@ async def test_reading_the_trail_is_for_those_who_oversee_and_leaves_one_too(wor
 
 
 @pytest.mark.parametrize("oldest_first", [False, True])
-async def test_what_operators_did_is_listed(world: World, *, oldest_first: bool) -> None:
+async def test_operator_actions_are_listed_for_operators_and_auditors(
+    world: World, *, oldest_first: bool
+) -> None:
     found: list[int] = []
     asked = pb.ListOperatorActsRequest(page_size=2, oldest_first=oldest_first)
     while not found or asked.behind:
@@ -576,7 +580,7 @@ async def test_what_operators_did_is_listed(world: World, *, oldest_first: bool)
             await world.read("ListOperatorActs", b"", key)
 
 
-async def test_an_auditor_gets_no_answer_that_cannot_be_noted(
+async def test_auditor_read_fails_when_audit_log_is_unwritable(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(world.node.trail, "_has_room", lambda: False)

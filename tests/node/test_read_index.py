@@ -16,7 +16,7 @@ async def turn() -> None:
         await asyncio.sleep(0)
 
 
-async def test_reads_of_one_moment_share_a_request() -> None:
+async def test_concurrent_reads_share_one_request() -> None:
     asked: list[bytes] = []
     reads = ReadBatcher(asked.append)
     waiting = [asyncio.create_task(reads.read_index()) for _ in range(100)]
@@ -26,7 +26,7 @@ async def test_reads_of_one_moment_share_a_request() -> None:
     assert await asyncio.gather(*waiting) == [7] * 100
 
 
-async def test_who_comes_later_waits_for_the_next_request() -> None:
+async def test_later_read_waits_for_next_request() -> None:
     """The in-flight request may have been answered before the later read began."""
     asked: list[bytes] = []
     reads = ReadBatcher(asked.append)
@@ -47,7 +47,7 @@ async def test_who_comes_later_waits_for_the_next_request() -> None:
     assert await late == 9
 
 
-async def test_a_lost_request_is_asked_again_for_all(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_lost_request_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "READ_INDEX_RETRY_S", 0.001)
     asked: list[bytes] = []
     again = asyncio.Event()
@@ -66,7 +66,7 @@ async def test_a_lost_request_is_asked_again_for_all(monkeypatch: pytest.MonkeyP
     assert len(set(asked)) == len(asked)
 
 
-async def test_a_change_of_leader_asks_at_once() -> None:
+async def test_leader_change_retries_request_immediately() -> None:
     asked: list[bytes] = []
     reads = ReadBatcher(asked.append)
     waiting = asyncio.create_task(reads.read_index())
@@ -77,7 +77,7 @@ async def test_a_change_of_leader_asks_at_once() -> None:
     assert await waiting == 5
 
 
-async def test_without_an_answer_it_fails_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unanswered_read_times_out_with_no_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "READ_INDEX_TIMEOUT_S", 0.01)
     reads = ReadBatcher(lambda _: None)
     with pytest.raises(NoQuorumError):
@@ -85,7 +85,7 @@ async def test_without_an_answer_it_fails_in_time(monkeypatch: pytest.MonkeyPatc
     reads.close()
 
 
-async def test_closing_fails_all_who_wait() -> None:
+async def test_close_fails_pending_reads() -> None:
     reads = ReadBatcher(lambda _: None)
     waiting = [asyncio.create_task(reads.read_index()) for _ in range(3)]
     await turn()

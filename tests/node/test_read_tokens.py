@@ -144,7 +144,7 @@ def _signed(world: World, key: SigningKey, request: bytes, expiry: int) -> bytes
         (_s_above_the_order, "signature"),
     ],
 )
-async def test_a_hostile_token(world: World, spoil: Spoil, complaint: str) -> None:
+async def test_invalid_token_is_unauthenticated(world: World, spoil: Spoil, complaint: str) -> None:
     request = pb.GetAccountsRequest(ids=world.alice.account).SerializeToString()
     with pytest.raises(Refused, match=complaint) as caught:
         await world.call(METHOD, request, spoil(world, request))
@@ -170,7 +170,7 @@ async def test_a_signature_with_a_non_canonical_r_is_refused(world: World) -> No
     assert caught.value.code is UNAUTHENTICATED
 
 
-async def test_no_token_and_two_tokens(world: World) -> None:
+async def test_missing_or_duplicate_token_is_rejected(world: World) -> None:
     method, request, token = _accounts_call(world, world.alice.owner.key, world.alice.account)
     with pytest.raises(Refused, match=r"the call has no read token.*tallystick-read-bin") as caught:
         await world.call(method, request)
@@ -180,7 +180,7 @@ async def test_no_token_and_two_tokens(world: World) -> None:
     assert caught.value.code is UNAUTHENTICATED
 
 
-async def test_the_bytes_that_came_are_what_counts(world: World) -> None:
+async def test_token_covers_exact_request_bytes(world: World) -> None:
     """The token covers the received bytes, so another encoding is a different request."""
     ids = world.alice.account
     plain = pb.GetAccountsRequest(ids=ids).SerializeToString()
@@ -192,12 +192,12 @@ async def test_the_bytes_that_came_are_what_counts(world: World) -> None:
         await world.call(METHOD, longer, world.token(key, METHOD, plain))
 
 
-async def test_the_same_call_may_be_repeated_until_it_expires(world: World) -> None:
+async def test_token_is_reusable_for_identical_call(world: World) -> None:
     call = _accounts_call(world, world.alice.owner.key, world.alice.account)
     assert await world.call(*call) == await world.call(*call)
 
 
-async def test_a_token_is_good_up_to_the_last_moment(world: World) -> None:
+async def test_token_lifetime_up_to_maximum_is_accepted(world: World) -> None:
     method, request, _ = _accounts_call(world, world.alice.owner.key, world.alice.account)
     for seconds in (5, 60, 64):
         token = world.token(world.alice.owner.key, method, request, seconds=seconds)
@@ -208,7 +208,7 @@ async def test_a_token_is_good_up_to_the_last_moment(world: World) -> None:
 
 
 @pytest.mark.parametrize("method", ["GetAccounts", "GetHolds", "GetEnvelope"])
-async def test_bytes_that_are_no_request_are_told_apart_only_with_a_token(
+async def test_malformed_request_is_reported_only_after_authentication(
     world: World, method: str
 ) -> None:
     garbage = b"\xff" * 40

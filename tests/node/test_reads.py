@@ -28,7 +28,7 @@ class Kernel:
 
 
 @pytest.mark.parametrize("row_count", [1, MAX_QUICK_ROWS + 1])
-async def test_a_read_that_a_block_came_into_is_made_again(row_count: int) -> None:
+async def test_read_is_retried_when_block_applies_concurrently(row_count: int) -> None:
     kernel = Kernel(blocks=3)
     reads = Reads(kernel=kernel, store=None, source=None, applied_index=0)
     rows, before = await reads.read_consistently(
@@ -38,7 +38,7 @@ async def test_a_read_that_a_block_came_into_is_made_again(row_count: int) -> No
     assert rows == (before, before) == (10, 10)
 
 
-async def test_a_read_that_waits_is_known_and_leaves_nothing_behind():
+async def test_waiting_read_is_tracked_and_cleaned_up_on_timeout():
     hurried = []
     reads = Reads(
         kernel=Kernel(blocks=0),
@@ -59,7 +59,7 @@ async def test_a_read_that_waits_is_known_and_leaves_nothing_behind():
     reads.close()
 
 
-async def test_a_read_ends_while_blocks_never_do():
+async def test_read_completes_under_continuous_writes():
     kernel = Kernel(blocks=10**9)
     reads = Reads(kernel=kernel, store=None, source=None, applied_index=0)
     async with asyncio.timeout(5):

@@ -163,7 +163,7 @@ async def refused(work: Awaitable[object], why: str) -> None:
         await work
 
 
-async def test_a_peer_comes_back_with_the_incarnation_that_operators_signed(node: Node) -> None:
+async def test_recovered_peer_is_accepted_only_with_signed_incarnation(node: Node) -> None:
     assert await node.pins.accepts(2, INCARNATIONS[2])
     recovery = recovery_of(node)
     answer = RecoveryResponse.decode(await node.recoveries.handle_request(2, signed(recovery)))
@@ -180,7 +180,7 @@ async def test_a_peer_comes_back_with_the_incarnation_that_operators_signed(node
     assert await node.pins.accepts(3, INCARNATIONS[3])
 
 
-async def test_the_same_word_may_be_brought_again_until_the_peer_is_back(node: Node) -> None:
+async def test_recovery_can_be_resent_until_peer_reconnects(node: Node) -> None:
     """The first announcement may have reached only this node. Later it would be a replay."""
     word = signed(recovery_of(node))
     await node.recoveries.handle_request(2, word)
@@ -191,7 +191,7 @@ async def test_the_same_word_may_be_brought_again_until_the_peer_is_back(node: N
     await refused(node.recoveries.handle_request(2, word), "already used this recovery")
 
 
-async def test_an_old_word_is_worth_nothing(node: Node) -> None:
+async def test_superseded_recovery_is_rejected(node: Node) -> None:
     """This is true even for someone with all the keys and the supposedly lost disk."""
     old = signed(recovery_of(node, number=1, new=b"a" * 16))
     await node.recoveries.handle_request(2, old)
@@ -204,7 +204,7 @@ async def test_an_old_word_is_worth_nothing(node: Node) -> None:
     assert await node.pins.accepts(2, b"b" * 16)
 
 
-async def test_a_living_node_keeps_its_place(node: Node) -> None:
+async def test_recovery_of_running_node_is_rejected(node: Node) -> None:
     """This is true even if all operators have signed and the caller has the node's keys."""
     node.speaking = {2}
     node.heard = {2: node.now_ns}
@@ -216,7 +216,7 @@ async def test_a_living_node_keeps_its_place(node: Node) -> None:
     await node.recoveries.handle_request(2, signed(recovery_of(node)))
 
 
-async def test_a_node_that_has_just_started_listens_first(node: Node) -> None:
+async def test_recovery_is_rejected_right_after_startup(node: Node) -> None:
     node.speaking = {2}
     node.restart()
     node.now_ns -= 2 * LISTEN_NS
@@ -225,7 +225,7 @@ async def test_a_node_that_has_just_started_listens_first(node: Node) -> None:
     )
 
 
-async def test_nobody_makes_a_node_forget_itself(node: Node) -> None:
+async def test_recovery_cannot_change_receiving_nodes_incarnation(node: Node) -> None:
     """A peer presents a recovery of this node, or one that changes this node's incarnation."""
     await refused(
         node.recoveries.handle_request(2, signed(recovery_of(node, raft_id=1))), "a different node"
@@ -273,14 +273,14 @@ async def test_a_recovery_changes_no_other_node(node: Node) -> None:
         ),
     ],
 )
-async def test_a_word_for_something_else_is_refused(
+async def test_mismatched_recovery_is_rejected(
     node: Node, change: Callable[[Recovery], Recovery], why: str
 ) -> None:
     await refused(node.recoveries.handle_request(2, signed(change(recovery_of(node)))), why)
     assert await node.pins.accepts(2, INCARNATIONS[2])
 
 
-async def test_it_takes_the_quorum_of_the_operators_in_office(node: Node) -> None:
+async def test_recovery_requires_quorum_of_active_operators(node: Node) -> None:
     """One operator of two is not enough, and outsiders and revoked keys do not count."""
     recovery, why = recovery_of(node), "2 active operators must sign"
     for operators in ((FIRST,), (FIRST, STRANGER), (STRANGER,)):
@@ -320,7 +320,7 @@ async def at_first_contact(
     return await asyncio.gather(*answers, return_exceptions=True)
 
 
-async def test_of_two_words_at_a_time_one_counts(node: Node) -> None:
+async def test_only_one_of_two_concurrent_recoveries_is_accepted(node: Node) -> None:
     """Both recoveries were drafted before either was used."""
     first, second = (signed(recovery_of(node, new=new)) for new in (NEW, b"m" * 16))
     taken, refused = await at_first_contact(node, INCARNATIONS[3], (2, first), (2, second))
@@ -329,19 +329,19 @@ async def test_of_two_words_at_a_time_one_counts(node: Node) -> None:
     assert await node.pins.accepts(2, NEW)
 
 
-async def test_a_peer_is_met_while_a_word_takes_it_for_somebody_else(node: Node) -> None:
+async def test_recovery_conflicting_with_newly_seen_incarnation_is_rejected(node: Node) -> None:
     (answer,) = await at_first_contact(node, NEW, (2, signed(recovery_of(node))))
     assert "node 3 is known here with a different incarnation" in str(answer)
 
 
-async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node: Node) -> None:
+async def test_node_that_lost_data_rejects_peer_recovery(node: Node) -> None:
     """Two emptied nodes out of three therefore never form a majority without data."""
     node.forgetful = True
     for request in (b"", signed(recovery_of(node))):
         await refused(node.recoveries.handle_request(2, request), "tallystick restore")
 
 
-async def test_a_stranger_has_no_say(node: Node) -> None:
+async def test_recovery_from_unknown_certificate_is_rejected(node: Node) -> None:
     """Recovery also needs the node's keys. Operator signatures alone are not enough."""
     lineage = SimpleNamespace(hello=Hello(node.ledger_id, 1, INCARNATIONS[1]))
     others = node.membership.others(1).values()
@@ -351,7 +351,7 @@ async def test_a_stranger_has_no_say(node: Node) -> None:
             lanes.identify(certificate)
 
 
-async def test_two_of_five_may_be_lost_together(
+async def test_recovery_tolerates_two_lost_nodes_of_five(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Three nodes still have all data. The other lost node is not awaited or accepted again."""
@@ -371,7 +371,7 @@ async def test_two_of_five_may_be_lost_together(
     node.store.close()
 
 
-async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
+async def test_drafted_recovery_is_reused_while_valid(node: Node) -> None:
     """Operators need not sign again after an interrupted command."""
     standings = {1: RecoveryResponse(0, bytes(32), fingerprint(INCARNATIONS[1]), 5, 70)}
     standings[3] = replace(standings[1], incarnation=fingerprint(INCARNATIONS[3]), term=8)
@@ -393,7 +393,7 @@ async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
     await refused(work, "restored from different backups")
 
 
-async def test_a_word_that_another_one_has_overtaken_is_drawn_up_anew(node: Node) -> None:
+async def test_superseded_recovery_draft_is_recreated(node: Node) -> None:
     """Both recoveries were drafted before either was used, so they have the same number."""
     overtaken, other = recovery_of(node), recovery_of(node, new=b"m" * 16)
     await node.recoveries.handle_request(2, signed(other))
@@ -410,7 +410,7 @@ async def test_a_word_that_another_one_has_overtaken_is_drawn_up_anew(node: Node
     assert await node.pins.accepts(2, NEW)
 
 
-def test_the_new_directory_knows_what_the_others_have_lived_through(tmp_path: Path) -> None:
+def test_recovered_directory_records_term_restores_and_data_loss(tmp_path: Path) -> None:
     """It records the latest term, the ledger's restorations, and that its data was lost."""
     lost = replace(OWNER, raft_id=2, incarnation=NEW)
     recovery = Recovery(LedgerId(OWNER.ledger_id), TimestampNs(1), 1, 2, {2: fingerprint(NEW)})
@@ -433,7 +433,7 @@ def with_fourth(node: Node) -> Membership:
     return node.membership.after(Members(NodeRole.VOTER, 4, node.membership.number + 1, keys))
 
 
-async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
+async def test_recovery_must_list_all_current_members(node: Node) -> None:
     """A recovery that omits a node, or predates its joining, could bypass that node."""
     before = recovery_of(node)
     node.recoveries.change_members(with_fourth(node))
@@ -444,13 +444,13 @@ async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
     assert not await node.pins.accepts(4, NEW)
 
 
-async def test_who_joins_after_a_recovery_is_taken_with_its_first_incarnation(node: Node) -> None:
+async def test_node_joining_after_recovery_is_pinned_to_first_incarnation(node: Node) -> None:
     await node.recoveries.handle_request(2, signed(recovery_of(node)))
     assert await node.pins.accepts(4, INCARNATIONS[4])
     assert not await node.pins.accepts(4, NEW)
 
 
-async def test_a_lost_node_finds_those_that_came_later(node: Node) -> None:
+async def test_recovering_node_discovers_members_added_after_genesis(node: Node) -> None:
     """The node has only the genesis. One original node has left, and another is silent."""
     fourth = with_fourth(node)
     member = fourth.members[3]

@@ -75,7 +75,7 @@ async def test_each_listed_service_can_be_described(channel: aio.Channel) -> Non
     assert await call.code() is grpc.StatusCode.OK
 
 
-async def test_what_is_not_there_is_not_found(channel: aio.Channel) -> None:
+async def test_reflection_returns_not_found_for_unknown_name(channel: aio.Channel) -> None:
     answer = await ask(start(channel), ServerReflectionRequest(file_containing_symbol="no.Such"))
     assert answer.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
 
@@ -87,7 +87,9 @@ async def test_bad_requests_end_the_stream(channel: aio.Channel, content: bytes)
     assert await call.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_a_silent_stream_ends(channel: aio.Channel, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_reflection_stream_times_out(
+    channel: aio.Channel, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(reflection, "REQUEST_TIMEOUT_S", 0.2)
     call = start(channel)
     await ask(call, ServerReflectionRequest(list_services=""))

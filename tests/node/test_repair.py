@@ -70,7 +70,7 @@ def _bytes(path: Path) -> bytes:
     return path.read_bytes()
 
 
-async def test_what_is_damaged_is_put_back_and_nothing_else(damaged: Path) -> None:
+async def test_repair_restores_only_damaged_entries(damaged: Path) -> None:
     asked = []
 
     def remembers(index: int) -> bytes:
@@ -95,7 +95,7 @@ async def test_what_is_damaged_is_put_back_and_nothing_else(damaged: Path) -> No
     store.close()
 
 
-async def test_other_bytes_are_never_taken(damaged: Path) -> None:
+async def test_repair_rejects_mismatching_entry_from_peer(damaged: Path) -> None:
     store = Store.open(damaged, OWNER, for_repair=True)
     answers = peers_with(lambda index: has_all(index + 1), silent)
     with pytest.raises(DamagedLogError) as caught:
@@ -109,7 +109,7 @@ async def test_other_bytes_are_never_taken(damaged: Path) -> None:
     store.close()
 
 
-async def test_a_damaged_segment_is_put_back(tmp_path: Path) -> None:
+async def test_repair_restores_damaged_segment(tmp_path: Path) -> None:
     """The lost data comes from one node, and is accepted only if it matches the original."""
     store = new_store(tmp_path)
     append(store, [entry(index, size=100 * index) for index in range(1, LAST + 1)], commit=LAST)
@@ -143,7 +143,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     await made.stop()
 
 
-async def test_a_node_gets_its_log_back_from_the_others(cluster: Cluster) -> None:
+async def test_node_repairs_its_log_from_peers(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(6)
     await cluster.until_all_have(blocks)
@@ -181,7 +181,7 @@ async def test_a_node_gets_its_log_back_from_the_others(cluster: Cluster) -> Non
         (b"\xff" * 8, grpc.StatusCode.NOT_FOUND),
     ],
 )
-async def test_a_question_that_makes_no_sense_is_refused(
+async def test_invalid_repair_request_is_rejected(
     cluster: Cluster, key: bytes, code: grpc.StatusCode
 ) -> None:
     target, asks = cluster.nodes[1], cluster.nodes[2]
@@ -189,7 +189,7 @@ async def test_a_question_that_makes_no_sense_is_refused(
     assert (await _ask(target, asks, key, raft_id=2)).code() is code
 
 
-async def test_only_the_node_itself_may_ask(cluster: Cluster) -> None:
+async def test_repair_request_with_wrong_node_id_is_rejected(cluster: Cluster) -> None:
     target, asks = cluster.nodes[1], cluster.nodes[2]
     await target.start()
     error = await _ask(target, asks, bytes(8), raft_id=3)

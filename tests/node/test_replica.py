@@ -24,7 +24,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     await made.stop()
 
 
-async def test_one_leader_is_elected_and_all_know_it(cluster: Cluster) -> None:
+async def test_all_nodes_agree_on_one_elected_leader(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
     assert [node.running.role for node in cluster.up].count(Role.LEADER) == 1
@@ -65,7 +65,7 @@ async def test_a_follower_refuses_to_propose(cluster: Cluster) -> None:
 
 
 @pytest.mark.thorough
-async def test_a_leader_without_commits_refuses_more_than_it_may_hold(cluster: Cluster) -> None:
+async def test_leader_rejects_proposals_over_uncommitted_limit(cluster: Cluster) -> None:
     await cluster.start()
     leader = await cluster.leader()
     accepted = 0
@@ -86,7 +86,7 @@ async def test_a_leader_without_commits_refuses_more_than_it_may_hold(cluster: C
 
 
 @pytest.mark.thorough
-async def test_a_new_leader_continues_the_chain_of_the_lost_one(cluster: Cluster) -> None:
+async def test_new_leader_continues_log_after_failover(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(5)
     lost = await cluster.leader()
@@ -102,7 +102,7 @@ async def test_a_new_leader_continues_the_chain_of_the_lost_one(cluster: Cluster
 
 
 @pytest.mark.thorough
-async def test_a_returning_follower_is_fed_from_disk(cluster: Cluster) -> None:
+async def test_returning_follower_catches_up_from_disk(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
     late = cluster.followers()[0]
@@ -120,7 +120,7 @@ async def test_a_returning_follower_is_fed_from_disk(cluster: Cluster) -> None:
     await cluster.until(lambda: late.blocks == blocks, "the late follower")
 
 
-async def test_no_majority_no_commit_and_no_read(cluster: Cluster) -> None:
+async def test_commits_and_reads_fail_without_quorum(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
     leader = await cluster.leader()
@@ -167,7 +167,7 @@ async def test_a_read_survives_the_loss_of_the_leader(
     await stopping
 
 
-async def test_a_stopping_leader_hands_over(cluster: Cluster) -> None:
+async def test_stopping_leader_transfers_leadership(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)
     first = await cluster.leader()
@@ -183,7 +183,7 @@ async def test_a_stopping_leader_hands_over(cluster: Cluster) -> None:
     blocks += await cluster.commit(2)
 
 
-async def test_a_leader_that_has_just_counted_its_followers_hands_over(
+async def test_leadership_transfer_works_right_after_quorum_check(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At that moment the leader knows of no active follower."""
@@ -204,7 +204,7 @@ async def test_a_leader_that_has_just_counted_its_followers_hands_over(
 
 
 @pytest.mark.thorough
-async def test_everybody_stops_at_once_and_nothing_is_lost(cluster: Cluster) -> None:
+async def test_full_cluster_restart_loses_no_blocks(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(10)
     for _ in range(2):
@@ -216,7 +216,7 @@ async def test_everybody_stops_at_once_and_nothing_is_lost(cluster: Cluster) -> 
     assert len(cluster.up) == len(NODES)
 
 
-async def test_a_follower_without_room_goes_on_voting(cluster):
+async def test_follower_with_full_disk_still_votes(cluster):
     """It stores no blocks, and its votes must not queue behind them."""
     await cluster.start()
     await cluster.leader()
@@ -230,7 +230,7 @@ async def test_a_follower_without_room_goes_on_voting(cluster):
     await cluster.until_all_have(blocks)
 
 
-async def test_small_disks_take_blocks_until_they_are_full(cluster, monkeypatch):
+async def test_nodes_with_low_disk_space_still_commit(cluster, monkeypatch):
     """A follower stores all that its leader still accepts, or commits would stall silently."""
     small = SimpleNamespace(f_blocks=300 << 8, f_frsize=4096, f_bavail=31 << 8)
     monkeypatch.setattr(
@@ -241,7 +241,7 @@ async def test_small_disks_take_blocks_until_they_are_full(cluster, monkeypatch)
     await cluster.until_all_have(await cluster.commit(3))
 
 
-async def test_a_leader_among_full_disks_can_say_that_they_are_full(cluster):
+async def test_leader_is_elected_when_all_disks_are_full(cluster):
     """The leader must commit its term's first entry before it can respond to anyone."""
     await cluster.start()
     first = await cluster.leader()

@@ -51,7 +51,7 @@ def tampered(block: bytes, at: int) -> bytes:
     [(SIGNATURE_AT, 4), (RECORD_AT + 120, 3), (SEQUENCE_AT, 1), (0, 1)],
     ids=["signature", "record", "sequence number", "magic"],
 )
-async def test_a_forged_block_commits_nothing(cluster: Cluster, at: int, code: int) -> None:
+async def test_forged_block_is_never_committed(cluster: Cluster, at: int, code: int) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
     await cluster.until_all_have(blocks)  # both followers are connected
@@ -83,7 +83,7 @@ async def _check_evidence(
     assert (folder / described["block"]).read_bytes() == forged
 
 
-async def test_good_blocks_behind_a_forged_one_do_not_commit_either(cluster: Cluster) -> None:
+async def test_valid_blocks_after_forged_block_are_not_committed(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(1)
     await cluster.until_all_have(blocks)
@@ -106,7 +106,7 @@ async def test_good_blocks_behind_a_forged_one_do_not_commit_either(cluster: Clu
 # -- clocks ----------------------------------------------------------------------------------------
 
 
-async def test_a_block_from_the_future_waits_until_another_leads(
+async def test_future_dated_block_is_dropped_and_leader_replaced(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replica_module, "STALLED_LEADER_S", 1.0)
@@ -129,7 +129,7 @@ async def test_a_block_from_the_future_waits_until_another_leads(
     assert early not in blocks
 
 
-async def test_a_fast_clock_with_a_block_that_nobody_takes_gives_the_lead_up_at_once(
+async def test_leader_with_fast_clock_steps_down_when_block_is_rejected(
     cluster: Cluster,
 ) -> None:
     await cluster.start()
@@ -147,7 +147,7 @@ async def test_a_fast_clock_with_a_block_that_nobody_takes_gives_the_lead_up_at_
     await cluster.until_all_have(blocks)
 
 
-async def test_a_follower_with_a_slow_clock_still_learns_what_is_committed(
+async def test_follower_with_slow_clock_receives_committed_blocks(
     cluster: Cluster,
 ) -> None:
     await cluster.start()
@@ -174,7 +174,7 @@ async def test_an_emptied_store_does_not_start(cluster: Cluster) -> None:
     await cluster.until_all_have(blocks)
 
 
-async def test_a_node_made_anew_under_its_old_id_is_refused(cluster: Cluster) -> None:
+async def test_reinitialised_node_with_old_id_is_rejected(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
     await cluster.until_all_have(blocks)
@@ -198,7 +198,7 @@ async def test_a_node_made_anew_under_its_old_id_is_refused(cluster: Cluster) ->
     assert forgetful.store.sync_count == 0
 
 
-async def test_two_remaining_nodes_need_no_word_of_the_one_that_forgot(cluster: Cluster) -> None:
+async def test_wiped_node_vote_does_not_count_toward_majority(cluster: Cluster) -> None:
     """With the leader gone, the emptied node's vote would make a majority and must not count."""
     await cluster.start()
     blocks = await cluster.commit(2)
@@ -218,7 +218,7 @@ async def test_two_remaining_nodes_need_no_word_of_the_one_that_forgot(cluster: 
     blocks += await cluster.commit(1)
 
 
-async def test_keys_of_another_node_do_not_start(cluster: Cluster) -> None:
+async def test_startup_rejects_keys_of_another_node(cluster: Cluster) -> None:
     with pytest.raises(WrongStoreError, match="do not match those of node 2"):
         NodeIdentity.load(cluster.directory / "node-1", 2)
 
@@ -279,7 +279,7 @@ def heartbeat(sender: int, to: int, term: int) -> bytes:
     return b"TSR1" + bytes((8,)) + bytes(11) + b"".join(w.to_bytes(8, "little") for w in words)
 
 
-async def test_a_frame_in_anothers_name_is_refused(cluster: Cluster) -> None:
+async def test_frame_with_forged_sender_is_rejected(cluster: Cluster) -> None:
     for raft_id in (1, 2):
         await cluster.nodes[raft_id].start()
     leader = await cluster.leader()
@@ -358,7 +358,7 @@ async def test_random_bytes_to_the_port_change_nothing(cluster: Cluster) -> None
     await cluster.commit(2)
 
 
-async def test_who_is_not_in_the_genesis_is_refused(cluster: Cluster) -> None:
+async def test_peer_not_in_genesis_is_rejected(cluster: Cluster) -> None:
     """A stolen CA key can sign a certificate, but cannot change the genesis."""
     node = cluster.nodes[1]
     await node.start()
@@ -367,7 +367,7 @@ async def test_who_is_not_in_the_genesis_is_refused(cluster: Cluster) -> None:
     assert _refusal(error) == "unknown_peer"
 
 
-async def test_who_has_no_certificate_or_another_authoritys_is_refused(cluster: Cluster) -> None:
+async def test_missing_or_untrusted_peer_certificate_is_rejected(cluster: Cluster) -> None:
     node = cluster.nodes[1]
     await node.start()
     other_ca = pki.make_ca(now_ns=time.time_ns())
@@ -385,7 +385,7 @@ async def test_who_has_no_certificate_or_another_authoritys_is_refused(cluster: 
         (None, "wrong_node"),
     ],
 )
-async def test_who_says_something_wrong_is_refused(
+async def test_invalid_peer_handshake_is_rejected(
     cluster: Cluster, change: dict[str, bytes | int] | None, refusal: str
 ) -> None:
     node = cluster.nodes[1]

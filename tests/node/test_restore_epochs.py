@@ -54,7 +54,9 @@ def decision(identity: NodeIdentity, key: SigningKey, *before: Note, at_ns: int 
     return restore.sign(text, identity.genesis, key)
 
 
-def test_an_old_node_ends_and_stays_down(layout: ClusterLayout, identity: NodeIdentity) -> None:
+def test_node_replaced_by_restore_stops_and_cannot_restart(
+    layout: ClusterLayout, identity: NodeIdentity
+) -> None:
     shown = restore.encode_all([decision(identity, layout.operator_key)])
     home = layout.node_directory(1)
     check_replaced(home)
@@ -71,7 +73,7 @@ def test_an_old_node_ends_and_stays_down(layout: ClusterLayout, identity: NodeId
         replace(LATE, log_time_ns=DECIDED + 1),  # its log continued after the decision
     ],
 )
-def test_a_ledger_that_lives_does_not_end_by_somebodys_trial(
+def test_trial_restore_does_not_stop_live_ledger(
     layout: ClusterLayout, identity: NodeIdentity, living: HealthProbe
 ) -> None:
     shown = restore.encode_all([decision(identity, layout.operator_key)])
@@ -86,7 +88,7 @@ def test_a_ledger_that_lives_does_not_end_by_somebodys_trial(
     [Operators(lambda _: None, lambda: 1), Operators(lambda key: key, lambda: 2)],
     ids=["a key that was revoked", "fewer than decide today"],
 )
-def test_who_decided_once_does_not_decide_today(
+def test_restore_decision_by_former_operators_is_rejected(
     layout: ClusterLayout, identity: NodeIdentity, operators: Operators
 ) -> None:
     """A decision by former operators neither stops an old node nor starts a restored one."""
@@ -106,7 +108,9 @@ def test_who_decided_once_does_not_decide_today(
         check_restoration_signatures(restored, membership, operators, 9)
 
 
-def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:
+def test_restore_signed_by_retired_node_keys_is_ignored(
+    layout: ClusterLayout, identity: NodeIdentity
+) -> None:
     """For example, the keys were stolen and the operators have replaced them."""
     text = decision(identity, layout.operator_key).text
     shown = restore.sign_end(text, identity.genesis, 1, identity.ledger_key).encode()
@@ -117,7 +121,9 @@ def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: No
     assert lineage_of(identity, operators=nobody).is_replaced(shown)
 
 
-def test_a_peer_alone_ends_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:
+def test_unauthorized_restore_claim_from_peer_is_ignored(
+    layout: ClusterLayout, identity: NodeIdentity
+) -> None:
     good = decision(identity, layout.operator_key)
     text = good.text
     own = restore.sign_end(text, identity.genesis, 1, identity.ledger_key)
@@ -127,7 +133,7 @@ def test_a_peer_alone_ends_nobody(layout: ClusterLayout, identity: NodeIdentity)
     check_replaced(layout.node_directory(1))
 
 
-def test_a_restored_node_shows_the_decision_and_does_not_end_by_its_own(
+def test_restored_node_is_replaced_only_by_later_restore(
     layout: ClusterLayout, identity: NodeIdentity
 ) -> None:
     key = layout.operator_key
@@ -145,7 +151,7 @@ def test_a_restored_node_shows_the_decision_and_does_not_end_by_its_own(
     assert lineage.is_replaced(restore.encode_all([first, second]))
 
 
-def test_a_node_does_not_start_with_a_restoration_that_nobody_decided(
+def test_startup_rejects_unauthorized_restore_decision(
     layout: ClusterLayout, identity: NodeIdentity
 ) -> None:
     path = layout.node_directory(1) / RESTORED_FILE

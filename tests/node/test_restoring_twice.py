@@ -40,7 +40,7 @@ def layout(tmp_path: Path) -> ClusterLayout:
     return create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
 
 
-async def test_nodes_that_start_again_have_not_ended(
+async def test_final_backup_rejects_restarted_node_and_blocks_later_starts(
     layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the node is started while its log is checked, what it acknowledges must not be lost."""
@@ -72,7 +72,7 @@ async def test_nodes_that_start_again_have_not_ended(
             pass
 
 
-async def test_nodes_that_the_back_up_does_not_know_yet_may_have_more(
+async def test_final_backup_fails_if_membership_changed(
     layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They joined after the last backup, so the genesis nodes cannot sign for them."""
@@ -92,7 +92,7 @@ def after_an_order(*args: Any, **more: Any) -> AuditResult:
     return replace(audit(*args, **more), operator_quorum=2)
 
 
-async def test_a_decision_is_for_one_time(
+async def test_restore_decision_is_single_use(
     layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Reusing a decision would let two new nodes form a majority without the later history.

@@ -128,13 +128,13 @@ def ledgers() -> list[tuple[Kernel, SpecRows, dict[Table, list[bytes]]]]:
     return found
 
 
-def test_each_table_says_who_sees_it() -> None:
+def test_every_table_declares_its_visibility() -> None:
     assert set(SEES) == set(Table)
     assert {table for table, sees in SEES.items() if sees is not NOT_READ} == set(READERS)
 
 
 @pytest.mark.parametrize("table", Table)
-def test_each_scope_sees_what_the_table_says(table: Table) -> None:
+def test_row_visibility_per_scope_matches_declaration(table: Table) -> None:
     """Checks the reader passed to the kernel, which determines all that a client gets."""
     kernel = SimpleNamespace(rows=lambda _table, _keys, reader, **_: reader)
     of_accounts = {Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ}
@@ -151,7 +151,7 @@ def test_each_scope_sees_what_the_table_says(table: Table) -> None:
 
 
 @pytest.mark.parametrize("table", READERS)
-def test_the_kernel_follows_the_declaration(table: Table) -> None:
+def test_kernel_enforces_declared_visibility(table: Table) -> None:
     answers = set()
     for kernel, rows, keys in ledgers():
         joined = b"".join(keys[table])
@@ -165,7 +165,7 @@ def test_the_kernel_follows_the_declaration(table: Table) -> None:
 
 
 @pytest.mark.parametrize(("table", "of"), sorted(LISTS))
-def test_lists_are_whole_in_pages_of_any_size(table: Table, of: Table) -> None:
+def test_pagination_returns_all_rows_at_any_page_size(table: Table, of: Table) -> None:
     found = 0
     for kernel, rows, keys in ledgers():
         for owner in keys[of]:
@@ -182,7 +182,7 @@ def test_lists_are_whole_in_pages_of_any_size(table: Table, of: Table) -> None:
     assert found
 
 
-def test_there_are_no_other_lists() -> None:
+def test_unsupported_list_or_invalid_cursor_is_rejected() -> None:
     kernel, _, _ = ledgers()[0]
     for table in Table:
         for of in Table:
@@ -213,7 +213,7 @@ def test_issuers_see_the_accounts_of_their_unit_without_amounts() -> None:
 
 
 @pytest.mark.parametrize("scope", set(Scope) - {Scope.AUDIT})
-def test_strangers_cannot_tell_what_exists(scope: Scope) -> None:
+def test_unauthorized_rows_look_like_missing_rows(scope: Scope) -> None:
     """Existing and missing rows give the same response, error and page cursor."""
 
     def answer(ask: Callable[[], object]) -> object:
@@ -236,7 +236,7 @@ def test_strangers_cannot_tell_what_exists(scope: Scope) -> None:
             assert answer(partial(ask, owner=owner)) == answer(partial(ask, owner=NOBODY))
 
 
-def test_lists_go_on_behind_own_accounts_only() -> None:
+def test_page_cursor_reveals_only_own_accounts() -> None:
     """Otherwise the page cursor would reveal other principals' accounts in the unit."""
     kernel, _, keys = ledgers()[-1]
     found = 0
@@ -266,7 +266,7 @@ def traced(kernel: Kernel, request: pb.GetRowsRequest) -> AuditRead:
     return noted[0]
 
 
-def test_an_auditor_cannot_hide_whose_rows_it_reads() -> None:
+def test_audit_log_records_owners_of_rows_read() -> None:
     found: set[Table] = set()
     for kernel, _, keys in ledgers():
         for principal in keys[Table.PRINCIPAL]:
@@ -283,7 +283,7 @@ def test_an_auditor_cannot_hide_whose_rows_it_reads() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_key_that_is_revoked_while_its_read_waits_gets_nothing() -> None:
+async def test_key_revoked_during_pending_read_is_unauthenticated() -> None:
     kernel, _, keys = ledgers()[-1]
     readers = iter([Reader(PrincipalId(keys[Table.PRINCIPAL][0]), Scope.OWNER)])
 
@@ -332,7 +332,7 @@ async def test_rows_are_read_by_key_and_by_list(world: World) -> None:
 
 
 @pytest.mark.asyncio(loop_scope="module")
-async def test_a_refusal_depends_on_key_and_request_alone(world: World) -> None:
+async def test_permission_denial_depends_only_on_key_and_request(world: World) -> None:
     of_alice = {"of": Table.PRINCIPAL, "id": world.alice.principal}
     for key, asked in (
         (world.bob.owner.key, {"table": Table.CLAIM, **of_alice}),
@@ -360,7 +360,7 @@ async def test_a_refusal_depends_on_key_and_request_alone(world: World) -> None:
     ],
 )
 @pytest.mark.asyncio(loop_scope="module")
-async def test_odd_questions_about_rows(world: World, asked: dict[str, object]) -> None:
+async def test_invalid_rows_request_is_rejected(world: World, asked: dict[str, object]) -> None:
     with pytest.raises(Refused) as caught:
         await world.rows(world.alice.owner.key, **asked)
     assert caught.value.code is grpc.StatusCode.INVALID_ARGUMENT

@@ -29,7 +29,7 @@ async def until(condition: Callable[[], bool]) -> None:
     raise AssertionError("in vain")
 
 
-async def test_it_seals_what_is_applied_and_no_more(store: Store) -> None:
+async def test_sealer_seals_only_applied_entries(store: Store) -> None:
     running = SegmentArchiver(store, 17, THIS_MACHINE, segment_entries=5)
     await until(lambda: store.first_unsealed_index == 16)
     for index in range(18, 33):
@@ -42,7 +42,7 @@ async def test_it_seals_what_is_applied_and_no_more(store: Store) -> None:
     store.close()
 
 
-async def test_it_leaves_the_processor_to_payments_that_it_cannot_keep_up_with(
+async def test_sealer_reduces_cpu_share_under_heavy_load(
     store: Store,
 ) -> None:
     running = SegmentArchiver(store, 0, THIS_MACHINE)
@@ -57,7 +57,7 @@ async def test_it_leaves_the_processor_to_payments_that_it_cannot_keep_up_with(
     store.close()
 
 
-def test_a_segment_ends_where_its_payloads_have_so_many_bytes(store: Store) -> None:
+def test_segment_ends_at_payload_size_threshold(store: Store) -> None:
     cutter = SegmentBuilder(store, segment_entries=25, segment_bytes=950)
     while cutter.write_next_batch(35):
         pass
@@ -67,7 +67,7 @@ def test_a_segment_ends_where_its_payloads_have_so_many_bytes(store: Store) -> N
     store.close()
 
 
-async def test_damage_ends_the_sealing_and_not_the_node(store: Store) -> None:
+async def test_corrupt_entry_stops_sealing_but_not_node(store: Store) -> None:
     break_payload(store, 8, None)
     running = SegmentArchiver(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.1)
@@ -77,7 +77,7 @@ async def test_damage_ends_the_sealing_and_not_the_node(store: Store) -> None:
     store.close()
 
 
-async def test_it_waits_for_room(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sealer_waits_for_disk_space(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segment_writer, "DISK_CHECK_S", 0.05)
     monkeypatch.setattr(store.room, "has_room", lambda _: False)
     running = SegmentArchiver(store, 40, THIS_MACHINE, segment_entries=5)

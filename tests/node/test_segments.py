@@ -29,7 +29,7 @@ def segment(tmp_path: Path) -> Segment:
     return write_segment(tmp_path / "segments", LEDGER, NO_SEGMENT, ENTRIES)
 
 
-def test_what_was_written_is_read(segment: Segment) -> None:
+def test_segment_round_trips(segment: Segment) -> None:
     found = Segment.open(segment.path)
     assert (found.first, found.last, found.name) == (8, 400, segment.name)
     assert found.table.runs == ((8, 2), (200, 5))
@@ -42,25 +42,25 @@ def test_what_was_written_is_read(segment: Segment) -> None:
     assert found.salvage() == {each.index: each.payload for each in ENTRIES}
 
 
-def test_the_name_is_part_of_the_format(segment: Segment) -> None:
+def test_segment_hash_matches_fixed_vector(segment: Segment) -> None:
     """All nodes, and all later releases, have to give this content the same name."""
     assert segment.name.hex() == "91883c77cd26a2292a19a7edf8d0fed51438d1b4ccc52dcfea4e16dbfa6bf63c"
     assert segment.path.name == file_name(8, segment.name)
 
 
-def test_the_name_covers_what_came_before(tmp_path: Path, segment: Segment) -> None:
+def test_segment_hash_depends_on_previous_segment(tmp_path: Path, segment: Segment) -> None:
     other = write_segment(tmp_path / "other", LEDGER, b"p" * 32, ENTRIES)
     assert other.name != segment.name
 
 
-def test_what_does_not_continue_a_segment_is_refused(tmp_path: Path) -> None:
+def test_non_contiguous_entry_is_rejected(tmp_path: Path) -> None:
     for wrong in ([], [entry(1), entry(3)], [entry(1, term=2), entry(2)]):
         with pytest.raises(ValueError, match="entry"):
             write_segment(tmp_path, LEDGER, NO_SEGMENT, wrong)
     assert not list(tmp_path.glob("*.segment"))
 
 
-def test_a_damaged_chunk_names_its_entries(segment: Segment) -> None:
+def test_corrupt_chunk_affects_only_its_own_entries(segment: Segment) -> None:
     content = bytearray(segment.path.read_bytes())
     content[len(content) // 2] ^= 1
     segment.path.write_bytes(content)
@@ -74,7 +74,7 @@ def test_a_damaged_chunk_names_its_entries(segment: Segment) -> None:
     assert found.entries(third, 401) == ENTRIES[third - 8 :]
 
 
-def test_no_byte_behind_the_chunks_can_change(segment: Segment) -> None:
+def test_corrupt_segment_table_or_footer_is_detected(segment: Segment) -> None:
     """Any change to the table, offsets or footer is detected before an entry is returned."""
     whole = segment.path.read_bytes()
     for at in range(len(whole) - 300, len(whole), 7):
@@ -87,7 +87,7 @@ def test_no_byte_behind_the_chunks_can_change(segment: Segment) -> None:
             Segment.open(segment.path)
 
 
-def test_a_file_under_another_name_is_refused(segment: Segment) -> None:
+def test_segment_with_mismatched_hash_name_is_rejected(segment: Segment) -> None:
     for name in (file_name(8, b"n" * 32), file_name(9, segment.name), "notes.segment"):
         path = segment.path.with_name(name)
         path.write_bytes(segment.path.read_bytes())

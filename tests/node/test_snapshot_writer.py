@@ -60,7 +60,7 @@ def saved(store: Store) -> tuple[int, bytes]:
     return found[0], Kernel.restore(GENESIS, found[1]).state_digest()
 
 
-def test_blocks_are_applied_while_a_checkpoint_is_written(
+def test_blocks_are_applied_during_snapshot_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = Node(tmp_path, checkpoint_every_bytes=100)
@@ -82,7 +82,7 @@ def test_blocks_are_applied_while_a_checkpoint_is_written(
     node.store.close()
 
 
-def test_a_stop_saves_what_would_take_long_to_replay(tmp_path: Path) -> None:
+def test_shutdown_writes_snapshot_only_if_replay_would_be_slow(tmp_path: Path) -> None:
     node = Node(tmp_path, NEVER_BYTES)
     digest = node.tick(100)
     node.stop()

@@ -13,7 +13,7 @@ def net() -> Net:
     return Net()
 
 
-def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: Net) -> None:
+def test_stale_replica_does_not_vote_for_possibly_incomplete_log(net: Net) -> None:
     """Node 1 has what node 2 acknowledged. Node 2 was restored, and node 3 was unreachable."""
     doubt = StaleReplicaGuard({1, 3})
     net[2].shell.set_stale_guard(doubt)
@@ -25,7 +25,7 @@ def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: N
     assert net.elect(among=(2, 3)) in net.shells.values()
 
 
-def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
+def test_cluster_restored_entirely_from_copies_elects_leader(net: Net) -> None:
     """All nodes are copies, and the one with the longest log is not at the latest term."""
     first = net.elect()
     rest = net.others(first)

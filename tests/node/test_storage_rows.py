@@ -21,7 +21,9 @@ def test_rows_of_the_first_release_are_read() -> None:
 
 @pytest.mark.parametrize("lanes", [False, True])
 @pytest.mark.parametrize("size", [0, 1, 2_048, 32_768, 32_769, len(PAYLOAD)])
-def test_a_row_finds_each_change(monkeypatch: pytest.MonkeyPatch, size: int, lanes: bool) -> None:
+def test_entry_digest_detects_any_payload_change(
+    monkeypatch: pytest.MonkeyPatch, size: int, lanes: bool
+) -> None:
     monkeypatch.setattr(row_encoding, "_HAS_LANES", lanes)
     payload = PAYLOAD[:size]
     meta = EntryMeta.from_entry(LogEntry(1, 3, payload))
@@ -37,7 +39,7 @@ def test_a_row_finds_each_change(monkeypatch: pytest.MonkeyPatch, size: int, lan
         assert not read.matches(payload[:at] + bytes([payload[at] ^ 1]) + payload[at + 1 :])
 
 
-def test_an_unknown_kind_of_digest_is_no_row() -> None:
+def test_unknown_digest_kind_is_rejected() -> None:
     row = EntryMeta.from_entry(LogEntry(1, 1, b"")).encode()
     for wrong in (row[:-1], row + b"\x02", row + b"\x01\x00"):
         with pytest.raises(ValueError, match=r"size|DigestKind"):

@@ -39,7 +39,7 @@ def test_a_block_is_found_by_its_sequence_numbers(tmp_path: Path) -> None:
     store.close()
 
 
-def test_rows_are_kept_only_for_blocks_that_were_not_plain(tmp_path: Path) -> None:
+def test_applied_rows_are_omitted_for_blocks_of_simple_successes(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2), entry(3)])
     store.write_applied(2, first_sequence=1, timestamp_ns=1, rows=b"", ids=b"")
@@ -51,7 +51,7 @@ def test_rows_are_kept_only_for_blocks_that_were_not_plain(tmp_path: Path) -> No
     store.close()
 
 
-def test_a_replay_does_not_forget_what_was_committed(tmp_path: Path) -> None:
+def test_replay_does_not_lower_commit_index(tmp_path: Path) -> None:
     """Raft's internal entries write no rows, so only the snapshot shows they were applied."""
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2), entry(3)], commit=1)
@@ -78,7 +78,7 @@ def test_ids_are_found_by_principal_and_id(tmp_path: Path) -> None:
     store.close()
 
 
-def test_an_id_is_found_whoevers_it_is(tmp_path: Path) -> None:
+def test_id_lookup_without_principal_returns_first_envelope(tmp_path: Path) -> None:
     """The lookup returns the first envelope, even if others have reused the id."""
     store = new_store(tmp_path)
     repeated, other = envelope_id(1000, 5), envelope_id(1001, 0)
@@ -128,7 +128,7 @@ def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> 
     store.close()
 
 
-def test_ids_agree_with_a_dictionary(tmp_path: Path) -> None:
+def test_id_index_matches_dict_model(tmp_path: Path) -> None:
     """Covers overlapping blocks, old and new ids, and blocks that cross a span boundary."""
     rng = random.Random(7)
     store = new_store(tmp_path)
@@ -179,7 +179,7 @@ def test_a_lookup_does_not_read_runs_that_cannot_match(
 # -- snapshots -------------------------------------------------------------------------------------
 
 
-def test_the_newest_checkpoint_is_loaded_and_two_are_kept(tmp_path: Path) -> None:
+def test_newest_snapshot_is_loaded_and_two_are_kept(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 10)])
     assert store.load_snapshot() is None
@@ -195,7 +195,7 @@ def test_the_newest_checkpoint_is_loaded_and_two_are_kept(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("damage", ["flipped", "cut", "longer", "empty"])
-def test_a_damaged_checkpoint_gives_way_to_the_older(tmp_path: Path, damage: str) -> None:
+def test_corrupt_snapshot_falls_back_to_older_one(tmp_path: Path, damage: str) -> None:
     checkpoints = Snapshots(tmp_path)
     checkpoints.write(3, b"older state" * 100)
     checkpoints.write(5, b"newer state" * 100)
@@ -213,7 +213,7 @@ def test_a_damaged_checkpoint_gives_way_to_the_older(tmp_path: Path, damage: str
     assert checkpoints.newest() == (3, b"older state" * 100)
 
 
-def test_a_kill_while_a_checkpoint_is_written_leaves_the_older(tmp_path: Path) -> None:
+def test_kill_during_snapshot_write_keeps_previous_snapshot(tmp_path: Path) -> None:
     code = """
 import os, signal, sys
 from pathlib import Path
@@ -236,7 +236,7 @@ checkpoints.write(5, b"newer state" * 100)
     assert checkpoints.newest() == (6, b"next")
 
 
-def test_a_checkpoint_makes_the_rows_before_it_durable(
+def test_snapshot_syncs_preceding_derived_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Replay starts after the snapshot, so nothing would rewrite these rows."""
@@ -271,7 +271,7 @@ def test_the_first_incarnation_stays_pinned(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_flipped_bit_in_a_checkpoint_file_is_noticed_by_the_store(tmp_path: Path) -> None:
+def test_store_ignores_snapshot_with_flipped_bit(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
     store.write_snapshot(1, b"only state" * 50)

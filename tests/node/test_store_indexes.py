@@ -77,7 +77,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
 
 @pytest.mark.parametrize("family", READS)
 @pytest.mark.thorough
-def test_damage_in_an_index_fails_reads_and_the_next_start_empties_all(
+def test_corrupt_index_fails_reads_and_is_cleared_on_restart(
     tmp_path: Path, store: Store, family: str
 ) -> None:
     content, reads = READS[family]
@@ -103,7 +103,7 @@ def test_damage_in_an_index_fails_reads_and_the_next_start_empties_all(
     emptied.close()
 
 
-def test_damage_that_a_merge_of_files_meets_is_mended_by_the_next_start(
+def test_corruption_found_by_compaction_triggers_rebuild_on_restart(
     tmp_path: Path, store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RocksDB then rejects all writes, and would do so again after a restart on the same files."""

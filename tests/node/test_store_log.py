@@ -29,7 +29,7 @@ from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.storage import HardState, Store, database
 
 
-def test_what_was_synced_is_there_after_a_restart(tmp_path: Path) -> None:
+def test_synced_writes_survive_restart(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2, size=0), entry(3, size=300_000)], commit=2)
     append(store, [entry(4, term=5)], commit=2, term=5)
@@ -57,7 +57,7 @@ def test_one_sync_covers_a_group(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_conflicting_suffix_goes_with_the_write_that_replaces_it(tmp_path: Path) -> None:
+def test_conflicting_suffix_is_truncated_by_replacing_write(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 8)], commit=3)
     append(store, [entry(5, term=2)], commit=3, term=2)
@@ -102,7 +102,7 @@ def test_an_applied_entry_counts_as_committed(tmp_path: Path) -> None:
     store.close()
 
 
-def test_nothing_is_opened_that_was_not_made(tmp_path: Path) -> None:
+def test_opening_uninitialised_store_fails(tmp_path: Path) -> None:
     with pytest.raises(NotInitialisedError):
         Store.open(tmp_path / "nowhere", OWNER)
     (tmp_path / "empty").mkdir()
@@ -111,7 +111,7 @@ def test_nothing_is_opened_that_was_not_made(tmp_path: Path) -> None:
     assert list((tmp_path / "empty").iterdir()) == []
 
 
-def test_a_wiped_database_is_not_made_anew(tmp_path: Path) -> None:
+def test_wiped_database_is_not_recreated(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     for path in (tmp_path / "rocks").iterdir():
         path.unlink()
@@ -119,7 +119,7 @@ def test_a_wiped_database_is_not_made_anew(tmp_path: Path) -> None:
         Store.open(tmp_path, OWNER)
 
 
-def test_a_store_is_not_made_over_another(tmp_path: Path) -> None:
+def test_creating_over_existing_store_fails(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     with pytest.raises(AlreadyInitialisedError):
         Store.create(tmp_path, OWNER)
@@ -133,7 +133,7 @@ def test_a_store_is_not_made_over_another(tmp_path: Path) -> None:
         (Owner(incarnation=b"j" * 16), "incarnation"),
     ],
 )
-def test_a_store_of_another_is_refused(tmp_path: Path, other: Owner, what: str) -> None:
+def test_store_with_wrong_identity_is_rejected(tmp_path: Path, other: Owner, what: str) -> None:
     new_store(tmp_path).close()
     with pytest.raises(WrongStoreError, match=what):
         Store.open(tmp_path, other)
@@ -153,7 +153,7 @@ def test_two_processes_cannot_share_a_store(tmp_path: Path) -> None:
     Store.open(tmp_path, OWNER).close()
 
 
-def test_a_store_of_any_size_opens_with_few_files(
+def test_large_store_keeps_open_file_count_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The log has one file per write buffer, and these files are never merged."""
@@ -191,7 +191,7 @@ def test_a_torn_tail_that_was_never_synced_is_dropped(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("synced", [True, False])
-def test_a_power_cut_may_take_any_page_that_was_not_synced(tmp_path: Path, synced: bool) -> None:
+def test_store_tolerates_losing_only_unsynced_pages(tmp_path: Path, synced: bool) -> None:
     """File systems write pages in any order, so later pages may survive an earlier one."""
     write = "append(store, [entry(index, size=9000)])" if synced else "store.write(group)"
     code = f"""
@@ -222,7 +222,7 @@ def test_a_power_cut_may_take_any_page_that_was_not_synced(tmp_path: Path, synce
     store.close()
 
 
-def test_a_tail_that_was_synced_may_not_be_missing(tmp_path: Path) -> None:
+def test_missing_synced_tail_is_detected(tmp_path: Path) -> None:
     """The same truncation, but entry 3 was synced and may have been acknowledged."""
     code = """
         append(store, [entry(1), entry(2)], commit=1)
@@ -270,7 +270,7 @@ def test_unsynced_writes_may_survive_a_kill(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["missing", "changed"])
-def test_a_damaged_payload_is_named(tmp_path: Path, damage: str) -> None:
+def test_corrupt_payload_error_reports_its_index(tmp_path: Path, damage: str) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 6)], commit=5)
     break_payload(store, 3, None if damage == "missing" else b"something else")
@@ -282,7 +282,7 @@ def test_a_damaged_payload_is_named(tmp_path: Path, damage: str) -> None:
     store.close()
 
 
-def test_damage_behind_the_commit_index_refuses_the_start(tmp_path: Path) -> None:
+def test_corrupt_uncommitted_entry_prevents_startup(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 6)], commit=2)
     break_payload(store, 4, b"something else")
@@ -292,7 +292,7 @@ def test_damage_behind_the_commit_index_refuses_the_start(tmp_path: Path) -> Non
     assert caught.value.index == 4
 
 
-def test_a_hole_in_the_log_refuses_the_start(tmp_path: Path) -> None:
+def test_log_gap_prevents_startup(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 6)], commit=2)
     store._database.meta.delete((2).to_bytes(8, "big"))
@@ -303,7 +303,7 @@ def test_a_hole_in_the_log_refuses_the_start(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("row", [b"state", b"owner"])
-def test_a_damaged_state_or_owner_row_refuses_the_start(tmp_path: Path, row: bytes) -> None:
+def test_corrupt_state_or_owner_row_prevents_startup(tmp_path: Path, row: bytes) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
     value = bytearray(store._database.rows.get(row) or b"")
@@ -314,7 +314,7 @@ def test_a_damaged_state_or_owner_row_refuses_the_start(tmp_path: Path, row: byt
         Store.open(tmp_path, OWNER)
 
 
-def test_a_damaged_mark_refuses_the_start(tmp_path: Path) -> None:
+def test_corrupt_sync_marker_prevents_startup(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     flip(tmp_path / "SYNCED", b"TSM1")
     with pytest.raises(DamagedLogError):
@@ -341,7 +341,7 @@ def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("wrong", ["entry(3)", "entry(1)"])
-def test_a_write_that_breaks_the_log_ends_the_process(tmp_path: Path, wrong: str) -> None:
+def test_non_contiguous_write_exits_process(tmp_path: Path, wrong: str) -> None:
     """Covers a gap in the log and the rewrite of a committed entry."""
     code = f"""
         append(store, [entry(1)], commit=1)

@@ -82,7 +82,7 @@ def test_sealed_entries_are_read_like_others(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_start_reads_only_the_rows_of_the_open_part(tmp_path: Path) -> None:
+def test_sealing_removes_per_entry_metadata_rows(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9, 24)
     meta = store._database.meta
@@ -91,7 +91,7 @@ def test_a_start_reads_only_the_rows_of_the_open_part(tmp_path: Path) -> None:
     reopen(store, tmp_path).close()
 
 
-def test_segments_that_do_not_count_are_ignored(tmp_path: Path) -> None:
+def test_unlisted_segment_files_are_ignored(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9)
     write_next(store, 20)  # the process died before the store relied on it
@@ -112,7 +112,7 @@ def test_sealed_entries_are_committed(tmp_path: Path) -> None:
     store.close()
 
 
-def test_log_that_a_node_never_had_is_not_damaged(tmp_path: Path) -> None:
+def test_log_prefix_never_stored_is_not_reported_as_damage(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9)
     lacks_old_log(store)
@@ -123,7 +123,7 @@ def test_log_that_a_node_never_had_is_not_damaged(tmp_path: Path) -> None:
     store.close()
 
 
-def test_room_of_sealed_rows_is_given_back(tmp_path: Path) -> None:
+def test_sealing_reclaims_database_space(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     for index in range(1, 41):
         payload = os.urandom(500_000)
@@ -176,7 +176,7 @@ def free(store: Store) -> None:
 
 @pytest.mark.parametrize("when", CRASHES)
 @pytest.mark.thorough
-def test_a_crash_at_any_step_loses_nothing(tmp_path: Path, when: str) -> None:
+def test_crash_at_any_sealing_step_loses_no_entries(tmp_path: Path, when: str) -> None:
     code, open_from = CRASHES[when]
     done = subprocess.run(
         [sys.executable, "-c", f"{_PRELUDE}{code}\ndie()", str(tmp_path)], check=False
@@ -213,7 +213,7 @@ def change(path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [lose, cut, change])
-def test_a_damaged_segment_is_found_and_put_back(
+def test_damaged_segment_is_detected_and_repaired(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
     store = filled(tmp_path)
@@ -243,7 +243,7 @@ def test_a_damaged_row_is_not_sealed(tmp_path: Path) -> None:
     store.close()
 
 
-def test_the_row_of_the_sealed_log_is_checked(tmp_path: Path) -> None:
+def test_corrupt_segment_list_row_is_detected(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9)
     row = bytearray(store._database.rows.get(b"sealed") or b"")

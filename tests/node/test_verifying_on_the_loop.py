@@ -18,7 +18,7 @@ from tallystick_node.limits import FAST_PATH_VERIFY_BYTES, SMALL_VERIFY_BYTES
 __all__ = ["rig"]
 
 
-async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
+async def test_batch_is_verified_on_loop_only_for_known_connections_when_idle(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     on_loop: list[bool] = []
@@ -50,7 +50,7 @@ async def is_ordered_at_once(rig: Rig, message: bytes, connection: str) -> bool:
     return is_ordered
 
 
-async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(rig: Rig) -> None:
+async def test_only_single_small_message_from_known_connection_takes_fast_path(rig: Rig) -> None:
     assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # a new connection
     assert await is_ordered_at_once(rig, rig.envelope(), "c1")
     large = b"".join(rig.envelope() for _ in range(SMALL_VERIFY_BYTES // 384 + 1))
@@ -63,7 +63,7 @@ async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(r
     assert await is_ordered_at_once(rig, rig.envelope(), "c1")
 
 
-async def test_messages_that_are_refused_are_not_all_alone(rig: Rig) -> None:
+async def test_burst_of_rejected_messages_is_verified_in_batches(rig: Rig) -> None:
     rig.pipeline.connections.mark_trusted("c1")
     rig.storage_full = True
     taken = [rig.pipeline.enqueue(rig.envelope(), "c1", fast_path=True) for _ in range(3)]
@@ -95,7 +95,7 @@ async def test_no_message_overtakes_one_that_is_being_verified(
     assert first.reply.done()
 
 
-async def test_new_keys_do_not_stop_the_loop_although_their_connection_stays_known(
+async def test_key_registrations_are_verified_off_event_loop(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     on_loop: list[bool] = []

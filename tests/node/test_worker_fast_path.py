@@ -60,7 +60,7 @@ def let_finish(worker: Worker) -> None:
         time.sleep(0.001)
 
 
-async def test_small_work_is_heard_of_at_once_and_behind_all_that_was_told_before() -> None:
+async def test_inline_job_callback_runs_immediately_but_after_pending_ones() -> None:
     worker, heard = Worker("test"), list[str]()
 
     def put_more() -> None:
@@ -103,7 +103,7 @@ class Writer:
         return self.on_loop.pop()
 
 
-async def test_a_small_write_is_done_on_the_loop_if_nothing_speaks_against_it(
+async def test_small_write_runs_on_event_loop_when_eligible(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer = Writer(store, monkeypatch)
@@ -121,7 +121,7 @@ async def test_a_small_write_is_done_on_the_loop_if_nothing_speaks_against_it(
     [([SHORT_SYNC_S * 2] * 2, True), ([SHORT_SYNC_S * 2] * 3, False), ([LONG_SYNC_S], False)],
     ids=["few are slower", "most are slower", "one is long"],
 )
-async def test_slow_syncs_send_the_next_ones_to_the_worker(
+async def test_slow_syncs_move_later_writes_to_worker(
     store: Store, monkeypatch: pytest.MonkeyPatch, syncs_s: list[float], on_loop: bool
 ) -> None:
     writer = Writer(store, monkeypatch)
@@ -131,7 +131,7 @@ async def test_slow_syncs_send_the_next_ones_to_the_worker(
     await writer.persist.stop()
 
 
-async def test_what_waited_for_room_is_not_written_on_the_loop(
+async def test_write_deferred_by_full_disk_runs_on_worker(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer = Writer(store, monkeypatch)
@@ -146,7 +146,7 @@ async def test_what_waited_for_room_is_not_written_on_the_loop(
     await writer.persist.stop()
 
 
-async def test_a_proposal_is_not_reported_before_it_returns_however_quick_the_worker_is(
+async def test_durability_callback_never_fires_before_write_call_returns(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer = Writer(store, monkeypatch)
@@ -200,7 +200,7 @@ class Applying:
             assert await asyncio.wait_for(self.heard.get(), 10) == index
 
 
-async def test_blocks_are_applied_in_order_wherever_each_is(
+async def test_blocks_apply_in_order_across_loop_and_worker(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     applying = Applying(store, monkeypatch, 41)
@@ -218,7 +218,7 @@ async def test_blocks_are_applied_in_order_wherever_each_is(
     assert applying.on_loop[-1]
 
 
-async def test_a_small_block_waits_a_turn_unless_nothing_has_to_leave_first(
+async def test_small_block_apply_is_deferred_unless_no_output_is_pending(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     applying = Applying(store, monkeypatch, 3)
@@ -235,7 +235,7 @@ async def test_a_small_block_waits_a_turn_unless_nothing_has_to_leave_first(
     assert applying.on_loop == [True, True, False]
 
 
-async def test_many_small_blocks_at_once_are_left_to_the_worker(
+async def test_burst_of_small_blocks_is_applied_on_worker(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     applying = Applying(store, monkeypatch, 50)
@@ -245,7 +245,7 @@ async def test_many_small_blocks_at_once_are_left_to_the_worker(
     assert applying.on_loop.count(True) <= 1  # the last one, if the worker was quick
 
 
-async def test_a_heavy_block_does_not_take_the_place_of_a_small_one_on_the_loop(
+async def test_expensive_block_is_not_applied_on_event_loop(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     applying = Applying(store, monkeypatch, 2)
@@ -257,7 +257,7 @@ async def test_a_heavy_block_does_not_take_the_place_of_a_small_one_on_the_loop(
     assert applying.on_loop == [False, False]
 
 
-async def test_blocks_that_nobody_waits_for_gather(
+async def test_blocks_without_waiters_are_applied_in_batches(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(apply, "GATHER_S", 60.0)
@@ -293,7 +293,7 @@ async def test_blocks_that_nobody_waits_for_gather(
     assert applier.applied_index == len(applying.entries)
 
 
-async def test_the_synced_log_leaves_the_memory(
+async def test_synced_wal_is_dropped_from_page_cache(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told: asyncio.Queue[tuple[str, int]] = asyncio.Queue()
@@ -324,7 +324,7 @@ async def test_the_synced_log_leaves_the_memory(
         *((kind, False) for kind in (Kind.VOUCHER, Kind.REFUND, Kind.REPRICE, Kind.FAIL)),
     ],
 )
-def test_only_what_its_size_bounds_is_light(kind: Kind, light: bool) -> None:
+def test_block_is_light_only_if_size_bounds_its_cost(kind: Kind, light: bool) -> None:
     records = [world.Tick().encode(b"nonce" * 3 + b"!"), kind.to_bytes(2, "little") + bytes(126)]
     until = TimestampNs(world.NOW_NS + world.SECOND_NS)
     ident = world.envelope_id("mixed", world.NOW_NS)
@@ -333,9 +333,7 @@ def test_only_what_its_size_bounds_is_light(kind: Kind, light: bool) -> None:
 
 
 @pytest.mark.parametrize(("registers_keys", "threads"), [(False, 4), (True, 2)])
-async def test_the_leader_verifies_usual_batches_with_more_threads(
-    registers_keys: bool, threads: int
-) -> None:
+async def test_fast_path_verification_uses_more_threads(registers_keys: bool, threads: int) -> None:
     admission = Mock(**{"registers_keys.return_value": registers_keys, "verify.return_value": 1})
     kernel = Mock(**{"admit.return_value": admission})
     verifier = Verifier(kernel, threads=2, entropy=bytes, fast_path_threads=4)

@@ -38,7 +38,7 @@ def store_of(directory: Path, raft_id: int) -> Store:
     return Store.open(directory / str(raft_id), Owner(raft_id=raft_id))
 
 
-def test_chunks_of_the_history_and_checkpoints_are_written_in_turn(tmp_path: Path) -> None:
+def test_history_and_snapshot_writes_are_staggered_across_nodes(tmp_path: Path) -> None:
     chunks, checkpoints, stored = [], [], []
     for raft_id in NODES:
         store, kernel = store_of(tmp_path, raft_id), Kernel(GENESIS)
@@ -65,7 +65,9 @@ def test_chunks_of_the_history_and_checkpoints_are_written_in_turn(tmp_path: Pat
     assert stored[0] == stored[1] == stored[2]
 
 
-def test_the_log_is_flushed_in_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_flushes_are_staggered_across_nodes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(database, "LOG_WRITE_BUFFER_BYTES", 640_000)
     monkeypatch.setattr(database, "LOG_WRITE_BUFFER_STEP_BYTES", 100_000)
     flushed = []

@@ -96,7 +96,7 @@ def scraped(network: Network) -> list[str]:
     return sorted(each["labels"]["job"] for each in targets if each["health"] == "up")
 
 
-async def test_a_paid_streamed_call_through_the_proxy(
+async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
     repository_root: Path, tmp_path: Path
 ) -> None:
     page = (repository_root / "docs/operations/containers.md").read_text()

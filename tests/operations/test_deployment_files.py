@@ -18,7 +18,7 @@ pytestmark = pytest.mark.operations
 
 
 @pytest.mark.parametrize("service", ["gateway", "bridge"])
-def test_a_unit_is_valid_and_its_command_looks_for_the_settings(
+def test_systemd_unit_is_valid_and_uses_the_expected_settings_path(
     repository_root: Path, tmp_path: Path, service: str
 ) -> None:
     name = f"tallystick-{service}.service"

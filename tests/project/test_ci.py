@@ -48,7 +48,7 @@ def test_the_merge_check_is_valid_bash(repository_root: Path, name: str) -> None
     assert script.stat().st_mode & 0o100
 
 
-def test_the_merge_check_runs_what_make_test_leaves_out(repository_root):
+def test_merge_check_runs_the_suites_excluded_from_make_test(repository_root):
     settings = tomllib.loads((repository_root / "pyproject.toml").read_text())
     options = settings["tool"]["pytest"]["ini_options"]
     (expression,) = [each for each in options["addopts"] if each.startswith("-m=")]
@@ -95,7 +95,7 @@ def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:
     assert found == []
 
 
-def test_three_parts_are_all_thorough_tests(repository_root):
+def test_three_shards_cover_all_thorough_tests(repository_root):
     modules = (repository_root / "tests").rglob("test_*.py")
     thorough = [each for each in modules if "mark.thorough" in each.read_text()]
     names = [f"{each.relative_to(repository_root)}::test" for each in thorough]

@@ -38,13 +38,13 @@ def test_tables_are_current(generator: ModuleType) -> None:
     assert not old, "run `make layouts`"
 
 
-def test_each_table_has_its_place(generator: ModuleType) -> None:
+def test_every_generated_table_has_markers_in_the_docs(generator: ModuleType) -> None:
     """A table whose marker comments were damaged would never be updated again."""
     pages = "".join(page.read_text("utf-8") for page in generator.PAGES)
     assert sorted(generator.TABLES) == sorted(found[1] for found in generator.MARKED.findall(pages))
 
 
-def test_a_table_that_is_out_of_date_is_written_anew(generator: ModuleType) -> None:
+def test_outdated_table_is_regenerated(generator: ModuleType) -> None:
     begin, end = (
         "<!-- `make layouts` writes the table of codes. -->\n",
         "<!-- End of the table. -->\n",

@@ -41,7 +41,7 @@ def graph_of(files: dict[str, Path]) -> dict[str, set[str]]:
     return graph
 
 
-def test_no_module_imports_itself_through_others(repository_root):
+def test_modules_have_no_import_cycles(repository_root):
     files = {}
     for package in PACKAGES:
         files |= modules_in(repository_root / package)
@@ -58,7 +58,7 @@ def test_no_module_imports_itself_through_others(repository_root):
         "if TYPE_CHECKING:\n    from one import y\n",
     ],
 )
-def test_a_circle_is_found(tmp_path, closing):
+def test_import_cycle_is_detected(tmp_path, closing):
     (tmp_path / "one.py").write_text(
         "import json\ntry:\n    from two import x\nfinally:\n    y = 1\n"
     )

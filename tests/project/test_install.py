@@ -158,7 +158,7 @@ def paid_call(dev: dict) -> dict:
         return json.load(response)
 
 
-def test_all_that_is_needed_comes_with_it(place: Place) -> None:
+def test_installation_is_self_contained(place: Place) -> None:
     place.run(*place.pip, "check")
     home = place.run("python", "-c", "import tallystick_core; print(tallystick_core.__file__)")
     assert Path(home).is_relative_to(place.directory)
@@ -175,7 +175,7 @@ def test_commands_show_their_help_and_report_failures(place: Place) -> None:
         assert "Traceback" not in said
 
 
-def test_a_paid_model_answers_to_one_command(place: Place) -> None:
+def test_dev_command_serves_a_paid_response(place: Place) -> None:
     with running_dev(place.directory / "environment/bin", place.directory, place.variables) as dev:
         assert paid_call(dev)["usage"]["cost"] > 0
         console = dev["base_url"].replace("/v1", "/console/")

@@ -78,7 +78,7 @@ def wrong_ways(graph: dict[Module, set[Module]]) -> list[str]:
     ]
 
 
-def test_the_kernel_is_made_of_layers(repository_root):
+def test_kernel_imports_respect_the_layer_order(repository_root):
     graph = graph_of(repository_root / KERNEL)
     assert {module[0] for module in graph if module} == set(FOLDERS)
     assert sum(map(len, graph.values())) > 300
@@ -86,7 +86,7 @@ def test_the_kernel_is_made_of_layers(repository_root):
     TopologicalSorter(graph).prepare()
 
 
-def test_wrong_imports_are_found(tmp_path):
+def test_layer_violations_and_cycles_are_detected(tmp_path):
     files = {
         "mod.rs": "mod rows;\npub use rows::{\n    a::A,\n    b::{B, C as D},\n};\n",
         "rows/mod.rs": "pub mod a;\npub mod b;\n",

@@ -156,7 +156,7 @@ async def selling(home: Path, manual: str) -> AsyncIterator[tuple[FakeModel, Asy
                 yield model, acme, key
 
 
-async def test_two_proxies_never_spend_more_than_there_is(
+async def test_two_proxies_never_overspend_a_shared_budget(
     tmp_path: Path, programs: Path, repository_root: Path
 ) -> None:
     """LiteLLM alone admits ten of sixteen calls, for 0.0054 USD. Here five cost 0.002035."""

@@ -53,7 +53,7 @@ def _wrong(words, commands=None):
     return next((name for name in options if name not in known | {"--help"}), "")
 
 
-def test_each_command_and_option_exists(repository_root):
+def test_documented_commands_and_options_exist(repository_root):
     wrong = [
         f"{page.relative_to(repository_root)}: tallystick {shlex.join(words)}: {name}"
         for page in _pages(repository_root)
@@ -63,7 +63,7 @@ def test_each_command_and_option_exists(repository_root):
     assert not wrong, "\n".join(wrong)
 
 
-def test_the_tutorial_has_the_first_payment_that_a_new_cluster_prints(repository_root):
+def test_tutorial_matches_the_commands_printed_by_cluster_up(repository_root):
     lines = (repository_root / "docs/getting-started.md").read_text(encoding="utf-8").splitlines()
     commands = [line.partition("  #")[0].rstrip() for line in lines]
     first = commands.index("tallystick cluster up") + 1
@@ -71,7 +71,7 @@ def test_the_tutorial_has_the_first_payment_that_a_new_cluster_prints(repository
     assert commands[first : first + len(printed)] == printed
 
 
-def test_each_method_exists(repository_root):
+def test_documented_sdk_methods_exist(repository_root):
     named = {
         name
         for page in _pages(repository_root)
@@ -90,7 +90,7 @@ def test_each_method_exists(repository_root):
     assert wrong == set()
 
 
-def test_each_file_of_the_architecture_exists(repository_root):
+def test_files_named_in_the_architecture_doc_exist(repository_root):
     page = (repository_root / "docs/architecture.md").read_text(encoding="utf-8")
     named = set(FILE.findall(page))
     assert len(named) > 40
@@ -116,11 +116,11 @@ def test_each_file_of_the_architecture_exists(repository_root):
         ("COMMAND --help", ""),
     ],
 )
-def test_what_does_not_exist_is_found(line, wrong):
+def test_unknown_command_or_option_is_detected(line, wrong):
     assert _wrong(line.split()) == wrong
 
 
-def test_command_lines_are_found():
+def test_command_lines_are_extracted_from_docs():
     text = "`tallystick a` and\n```\ntallystick b -x  # why\n$ tallystick c\nmake d\n```\n"
     assert list(_named(text)) == [["b", "-x"], ["c"], ["a"]]
     assert _pages(Path("/nowhere")) == []

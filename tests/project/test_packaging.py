@@ -126,7 +126,7 @@ def test_a_build_without_cargo_warns_on_the_terminal(
     assert shown.count(b"No Tallystick node was built") == warnings
 
 
-def test_a_core_that_does_not_compile_ends_the_installation(build: Build, tmp_path: Path) -> None:
+def test_core_compile_error_fails_the_build(build: Build, tmp_path: Path) -> None:
     programs = fake_cargo.install(tmp_path / "bin", failure="error[E0308]: mismatched types")
     built = build("build_wheel", programs)
     assert built.returncode != 0
@@ -135,7 +135,7 @@ def test_a_core_that_does_not_compile_ends_the_installation(build: Build, tmp_pa
     assert build("build_wheel", programs, core="no").returncode == 0
 
 
-def test_python_without_the_gil_gets_a_wheel_of_its_own(build: Build, tmp_path: Path) -> None:
+def test_free_threaded_python_gets_a_non_abi3_wheel(build: Build, tmp_path: Path) -> None:
     """Free-threaded Python lacks the limited API that a forward-compatible wheel needs."""
     pretend = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1; "
     built = build("build_wheel", fake_cargo.install(tmp_path / "bin"), before=pretend)
@@ -144,7 +144,7 @@ def test_python_without_the_gil_gets_a_wheel_of_its_own(build: Build, tmp_path: 
 
 
 @pytest.mark.parametrize(("version", "is_quick"), [("1.85.1", False), ("1.100.0", True)])
-def test_quick_signing_is_built_only_by_compilers_that_can(
+def test_quick_signing_is_enabled_only_for_supported_compilers(
     build: Build, tmp_path: Path, version: str, is_quick: bool
 ) -> None:
     programs = fake_cargo.install(tmp_path / "bin", version=version)
@@ -152,22 +152,20 @@ def test_quick_signing_is_built_only_by_compilers_that_can(
     assert ("quick-signing" in (programs / "arguments").read_text()) is is_quick
 
 
-def test_another_system_gets_the_sdk_without_compiling(build: Build, tmp_path: Path) -> None:
+def test_unsupported_platform_gets_a_pure_python_wheel(build: Build, tmp_path: Path) -> None:
     pretend = "import setuptools_rust, sys, sysconfig; sysconfig.get_config_vars(); "
     pretend += "sys.platform = 'freebsd14'; "
     built = build("build_wheel", fake_cargo.install(tmp_path / "bin"), before=pretend)
     assert built.stdout.endswith("-py3-none-any.whl\n"), built.stderr
 
 
-def test_the_core_can_be_demanded(build: Build, tmp_path: Path) -> None:
+def test_build_fails_if_the_core_is_required_but_unavailable(build: Build, tmp_path: Path) -> None:
     built = build("build_wheel", tmp_path, core="yes")
     assert built.returncode != 0
     assert "TALLYSTICK_CORE=no" in built.stderr.splitlines()[-1]
 
 
-def test_source_distribution_holds_what_cargo_reads(
-    source: Path, build: Build, tmp_path: Path
-) -> None:
+def test_sdist_contains_the_rust_build_inputs(source: Path, build: Build, tmp_path: Path) -> None:
     built = build("build_sdist", tmp_path)
     assert built.returncode == 0, built.stderr
     with tarfile.open(source / "dist" / built.stdout.splitlines()[-1]) as archive:
@@ -176,7 +174,7 @@ def test_source_distribution_holds_what_cargo_reads(
     assert rust | {"core/Cargo.lock", "core/benches/kernel.rs", "setup.py"} <= held
 
 
-def test_wheel_holds_each_module(plain: zipfile.ZipFile, repository_root: Path) -> None:
+def test_wheel_contains_every_module(plain: zipfile.ZipFile, repository_root: Path) -> None:
     modules = {
         str(path.relative_to(repository_root / top))
         for top in (*COPIED, "core/python")
@@ -186,7 +184,7 @@ def test_wheel_holds_each_module(plain: zipfile.ZipFile, repository_root: Path) 
     assert modules <= set(plain.namelist())
 
 
-def test_wheel_holds_types_and_data(plain: zipfile.ZipFile) -> None:
+def test_wheel_contains_type_markers_and_data(plain: zipfile.ZipFile) -> None:
     names = set(plain.namelist())
     for package in PACKAGES:
         assert f"{package}/py.typed" in names
@@ -197,7 +195,7 @@ def test_wheel_holds_types_and_data(plain: zipfile.ZipFile) -> None:
         assert f"tallystick_proto/v1/{name}" in names
 
 
-def test_wheel_holds_nothing_else(plain: zipfile.ZipFile) -> None:
+def test_wheel_contains_only_project_packages(plain: zipfile.ZipFile) -> None:
     tops = {name.split("/")[0] for name in plain.namelist()}
     assert {top for top in tops if not top.endswith(".dist-info")} == set(PACKAGES)
 
@@ -208,7 +206,7 @@ def test_wheel_carries_licence_and_command(plain: zipfile.ZipFile) -> None:
     assert "tallystick = tallystick.cli:main" in plain.read(f"{info}/entry_points.txt").decode()
 
 
-def test_sdk_installs_no_server(repository_root: Path) -> None:
+def test_base_install_has_no_server_dependencies(repository_root: Path) -> None:
     project = tomllib.loads((repository_root / "pyproject.toml").read_text())["project"]
     base = " ".join(project["dependencies"])
     assert not any(name in base for name in ("rocksdict", "cryptography"))

@@ -45,7 +45,7 @@ def _missing(names: Iterable[str], page: Path) -> list[str]:
     return [name for name in names if name not in quoted]
 
 
-def test_each_option_is_on_the_page(repository_root: Path) -> None:
+def test_every_load_test_option_is_documented(repository_root: Path) -> None:
     page = repository_root / "loadtests/README.md"
     bench, swarm = _options(bench_app), _options(swarm_app, "run")
     assert "--profile" in bench
@@ -60,16 +60,16 @@ def test_each_option_is_on_the_page(repository_root: Path) -> None:
         *(Figures, Comparison, Comparisons),
     ],
 )
-def test_each_figure_is_on_the_page(repository_root: Path, figures: type) -> None:
+def test_every_report_field_is_documented(repository_root: Path, figures: type) -> None:
     page = repository_root / "loadtests/README.md"
     assert _missing([each.name for each in fields(figures)], page) == []
 
 
-def test_each_profile_is_on_the_page(repository_root: Path) -> None:
+def test_every_benchmark_profile_is_documented(repository_root: Path) -> None:
     assert _missing(Profile, repository_root / "loadtests/README.md") == []
 
 
-def test_each_metric_and_alarm_is_on_the_page(repository_root: Path) -> None:
+def test_every_metric_and_alarm_is_documented(repository_root: Path) -> None:
     registry = CollectorRegistry()
     WritePathMetrics(registry)
     ReplicaMetrics(registry)
@@ -82,13 +82,13 @@ def test_each_metric_and_alarm_is_on_the_page(repository_root: Path) -> None:
     assert _missing(AlarmKind, repository_root / "docs/operations/troubleshooting.md") == []
 
 
-def test_each_exit_code_is_on_the_page(repository_root: Path) -> None:
+def test_every_exit_code_is_documented(repository_root: Path) -> None:
     text = (repository_root / "docs/operations/troubleshooting.md").read_text(encoding="utf-8")
     listed = {int(code) for code in re.findall(r"^\| (\d+) \|", text, re.MULTILINE)}
     assert set(ExitCode) <= listed
 
 
-def test_what_is_not_on_a_page_is_found(tmp_path: Path) -> None:
+def test_undocumented_name_is_detected(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text("`--one`, two, and `three four`\n")
     assert _missing(["--one", "two", "three", "four"], page) == ["two"]

@@ -35,13 +35,13 @@ def test_generated_code_is_current(repository_root: Path, tmp_path: Path) -> Non
     assert not stale, f"run `make proto`: {stale}"
 
 
-def test_nothing_is_left_of_removed_sources(repository_root: Path) -> None:
+def test_no_generated_file_lacks_proto_source(repository_root: Path) -> None:
     sources = {path.stem for path in (repository_root / "proto" / GENERATED).glob("*.proto")}
     generated = {name.split("_pb2")[0] for name in _read(repository_root / "proto" / GENERATED)}
     assert generated == sources
 
 
 @pytest.mark.parametrize("envelopes", [b"", b"\x00" * 64])
-def test_messages_carry_bytes(envelopes: bytes) -> None:
+def test_submit_request_round_trips(envelopes: bytes) -> None:
     message = ledger_pb2.SubmitRequest(envelopes=envelopes)
     assert ledger_pb2.SubmitRequest.FromString(message.SerializeToString()) == message

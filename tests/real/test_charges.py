@@ -30,7 +30,7 @@ def buy(shop, llama, api, body, task_count=1):
 
 @streamed_or_not
 @pytest.mark.parametrize("api", APIS)
-def test_a_cold_and_then_a_cached_prompt(shop, llama, api, stream):
+def test_cold_and_cached_prompts_are_charged_exactly(shop, llama, api, stream):
     body = calls.text_request(api, f"{stream} {api}. {COUNTING}", 6, stream=stream)
     events, cold = buy(shop, llama, api, body)
     assert calls.output_text(events)
@@ -40,7 +40,7 @@ def test_a_cold_and_then_a_cached_prompt(shop, llama, api, stream):
 
 
 @pytest.mark.parametrize("api", [CHAT, COMPLETIONS])
-def test_a_stream_that_does_not_ask_for_usage(shop, llama, api):
+def test_stream_without_usage_option_is_charged_exactly(shop, llama, api):
     body = calls.text_request(api, COUNTING, 4, stream=True)
     del body["stream_options"]
     buy(shop, llama, api, body)
@@ -48,7 +48,7 @@ def test_a_stream_that_does_not_ask_for_usage(shop, llama, api):
 
 @streamed_or_not
 @pytest.mark.parametrize("api", calls.CONVERSATION_APIS)
-def test_a_tool_call(shop, llama, api, stream):
+def test_tool_call_is_charged_exactly(shop, llama, api, stream):
     events, _ = buy(shop, llama, api, calls.tool_request(api, stream=stream))
     assert set(find(events, "name")) == {"get_weather"}
     assert json.loads(calls.output_text(events)) == calls.CITY
@@ -56,7 +56,7 @@ def test_a_tool_call(shop, llama, api, stream):
 
 @streamed_or_not
 @pytest.mark.parametrize("api", [CHAT, COMPLETIONS])
-def test_two_choices(shop, llama, api, stream):
+def test_two_choices_are_both_charged(shop, llama, api, stream):
     body = calls.text_request(api, COUNTING, 5, stream=stream, n=2)
     events, usage = buy(shop, llama, api, body, task_count=2)
     assert {choice["index"] for each in find(events, "choices") for choice in each} == {0, 1}
@@ -64,7 +64,7 @@ def test_two_choices(shop, llama, api, stream):
 
 
 @streamed_or_not
-def test_two_choices_that_end_before_the_cap(shop, llama, stream):
+def test_two_choices_ending_before_the_cap_are_charged_exactly(shop, llama, stream):
     """Their lengths cannot be inferred from the cap, from each other or from the chunks."""
     sampling = {"temperature": 2, "seed": 1, "grammar": 'root ::= [a-z]{2,12} " 🦩"'}
     body = calls.text_request(CHAT, "Say a word.", MAX_OUTPUT, stream=stream, n=2, **sampling)
@@ -73,7 +73,7 @@ def test_two_choices_that_end_before_the_cap(shop, llama, stream):
 
 
 @streamed_or_not
-def test_two_prompts_in_one_completions_request(shop, llama, stream):
+def test_two_prompts_in_one_request_are_both_charged(shop, llama, stream):
     body = calls.text_request(COMPLETIONS, [COUNTING, "Once upon"], 3, stream=stream)
     buy(shop, llama, COMPLETIONS, body, task_count=2)
 
@@ -112,7 +112,7 @@ def test_a_cached_call_that_is_stopped_at_any_point_costs_no_more_than_the_whole
 
 @streamed_or_not
 @pytest.mark.parametrize("api", APIS)
-def test_a_cancelled_call_costs_at_most_its_prompt_and_what_was_generated(shop, llama, api, stream):
+def test_cancelled_call_costs_at_most_prompt_plus_generated_tokens(shop, llama, api, stream):
     text = f"Task for {api}, {stream}: write a long essay on the history of Rome.\n\nRome was"
     stop(
         shop,
@@ -154,7 +154,7 @@ def test_counting_tokens_is_free_and_agrees_with_the_charge(shop, llama):
 
 
 @pytest.mark.parametrize("encoding", ["float", "base64"])
-def test_embeddings(shop, embedding_server, encoding):
+def test_embeddings_are_charged_by_input_tokens(shop, embedding_server, encoding):
     embedding_server.take_tasks(0)
     body = {"model": "mini", "input": ["a cat", "the law of taxes"], "encoding_format": encoding}
     response = calls.post(shop.url, "embeddings", body, shop.api_key)

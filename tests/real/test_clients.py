@@ -46,7 +46,7 @@ def replies_of(result):
 
 
 @pytest.mark.parametrize("transport", ["json", "stream"])
-def test_openai_chat(shop, llama, transport):
+def test_openai_chat_conversation_is_charged_exactly(shop, llama, transport):
     messages, replies = [], []
     with openai.OpenAI(base_url=shop.url, api_key=shop.api_key) as client:
         for question in QUESTIONS:
@@ -62,7 +62,7 @@ def test_openai_chat(shop, llama, transport):
 
 
 @pytest.mark.parametrize("transport", ["json", "stream"])
-def test_openai_responses(shop, llama, transport):
+def test_openai_responses_conversation_is_charged_exactly(shop, llama, transport):
     items, replies = [], []
     with openai.OpenAI(base_url=shop.url, api_key=shop.api_key) as client:
         for question in QUESTIONS:
@@ -78,7 +78,7 @@ def test_openai_responses(shop, llama, transport):
 
 
 @pytest.mark.parametrize("transport", ["json", "stream"])
-def test_anthropic(shop, llama, transport):
+def test_anthropic_conversation_is_charged_exactly(shop, llama, transport):
     messages, replies = [], []
     request = {"model": "brief", "max_tokens": 1024, "messages": messages}
     with anthropic.Anthropic(base_url=shop.url.removesuffix("/v1"), api_key=shop.api_key) as client:
@@ -96,20 +96,20 @@ def test_anthropic(shop, llama, transport):
 
 @pytest.mark.parametrize("transport", ["json", "stream"])
 @pytest.mark.parametrize("api", ["chat", "responses", "messages"])
-def test_langchain(shop, llama, api, transport):
+def test_langchain_conversation_is_charged_exactly(shop, llama, api, transport):
     result = run_client("langchain", shop.url, shop.api_key, "brief", api, transport)
     check_conversation(shop, llama, replies_of(result))
 
 
 @pytest.mark.parametrize("transport", ["json", "stream"])
 @pytest.mark.parametrize("api", ["chat", "messages"])
-def test_vercel(shop, llama, api, transport):
+def test_vercel_conversation_is_charged_exactly(shop, llama, api, transport):
     result = run_client("vercel", shop.url, shop.api_key, "brief", api, transport)
     check_conversation(shop, llama, replies_of(result))
 
 
 @pytest.mark.parametrize("transport", ["json", "stream"])
-def test_vercel_over_responses_with_store_false(shop, fake_vllm, transport):
+def test_vercel_responses_conversation_works_with_store_false(shop, fake_vllm, transport):
     """This needs the fake: the SDK rejects llama-server's events, which lack required fields."""
     fake_vllm.asked.clear()
     arguments = ("fake", "responses", transport, "no-store")
@@ -120,7 +120,7 @@ def test_vercel_over_responses_with_store_false(shop, fake_vllm, transport):
     assert shop.take_charge() == cost_nano(Usage(prompt, 0, fake_vllm.sent))
 
 
-def test_vercel_over_responses_is_told_to_set_store_false(shop, llama):
+def test_vercel_responses_error_advises_store_false(shop, llama):
     """By default its second turn refers to a stored item, which llama-server refuses, too."""
     result = run_client("vercel", shop.url, shop.api_key, "brief", "responses", "json")
     assert re.search(r"APICallError\]: .*store", result.stderr), result.stderr
@@ -200,7 +200,7 @@ def claude_code_request():
         pytest.param("messages", "max_tokens", claude_code_request(), id="claude-code"),
     ],
 )
-def test_requests_of_coding_agents(shop, llama, api, cap_field, body):
+def test_coding_agent_requests_are_served_and_charged_exactly(shop, llama, api, cap_field, body):
     """`agents.py` runs the agents themselves."""
     response = calls.post(shop.url, f"{api}?beta=true", body, shop.api_key)
     assert response.status_code == 200, response.text

@@ -54,7 +54,7 @@ async def ask_both(llama, fake, api, body, task_count=1):
 @streamed_or_not
 @pytest.mark.parametrize("api", APIS)
 @pytest.mark.parametrize("options", [{}, {"timings_per_token": True}], ids=["default", "timings"])
-async def test_a_response_that_reaches_the_cap(llama, fake, api, stream, options):
+async def test_fake_matches_real_server_at_the_token_cap(llama, fake, api, stream, options):
     body = calls.text_request(api, COUNTING, 3, stream=stream, **options)
     real, faked, usage = await ask_both(llama, fake, api, body)
     assert shape(faked) == shape(real)
@@ -64,7 +64,7 @@ async def test_a_response_that_reaches_the_cap(llama, fake, api, stream, options
 
 
 @pytest.mark.parametrize("api", [CHAT, COMPLETIONS])
-async def test_a_stream_that_does_not_ask_for_usage(llama, fake, api):
+async def test_fake_matches_real_server_for_stream_without_usage_option(llama, fake, api):
     body = calls.text_request(api, COUNTING, 2, stream=True)
     body["stream_options"] = {"continuous_usage_stats": True}
     real, faked, _ = await ask_both(llama, fake, api, body)
@@ -83,7 +83,7 @@ async def test_the_end_of_sequence_token_is_counted(llama, fake, stream):
 
 @streamed_or_not
 @pytest.mark.parametrize("api", [CHAT, COMPLETIONS])
-async def test_usage_covers_one_choice(llama, fake, api, stream):
+async def test_fake_and_real_server_report_usage_of_one_choice(llama, fake, api, stream):
     body = calls.text_request(api, COUNTING, 3, stream=stream, n=2)
     real, faked, usage = await ask_both(llama, fake, api, body, task_count=2)
     # The order in which the choices take turns varies.
@@ -95,7 +95,7 @@ async def test_usage_covers_one_choice(llama, fake, api, stream):
 
 @streamed_or_not
 @pytest.mark.parametrize("api", calls.CONVERSATION_APIS)
-async def test_a_tool_call(llama, fake, api, stream):
+async def test_fake_matches_real_server_for_a_tool_call(llama, fake, api, stream):
     fake.tokens, fake.tool_calls = 0, (("get_weather", calls.CITY),)
     real, faked, _ = await ask_both(llama, fake, api, calls.tool_request(api, stream=stream))
     assert shape(faked) == shape(real)
@@ -103,7 +103,7 @@ async def test_a_tool_call(llama, fake, api, stream):
 
 
 @pytest.mark.parametrize("field", ["max_completion_tokens", "max_output_tokens", "n_predict"])
-async def test_which_cap_field_overrides_max_tokens(llama, fake, field):
+async def test_fake_matches_real_server_on_token_cap_field_precedence(llama, fake, field):
     body = calls.text_request(CHAT, COUNTING, 2, **{field: 4})
     _, _, usage = await ask_both(llama, fake, CHAT, body)
     assert fake.sent == usage.output
@@ -111,7 +111,7 @@ async def test_which_cap_field_overrides_max_tokens(llama, fake, field):
 
 @streamed_or_not
 @pytest.mark.parametrize("api", APIS)
-async def test_a_prompt_that_is_too_long(llama, fake, api, stream):
+async def test_fake_matches_real_server_for_an_oversized_prompt(llama, fake, api, stream):
     body = calls.text_request(api, "cat " * CONTEXT_TOKENS, 3, stream=stream)
     real = await ask(llama, api, body)
     (fake.prompt_tokens,) = find(real, "n_prompt_tokens")
@@ -139,7 +139,7 @@ async def test_the_context_length_is_published(llama, fake, path):
         assert find(response.json(), "n_ctx") == [CONTEXT_TOKENS]
 
 
-async def test_embeddings(embedding_server, fake):
+async def test_fake_matches_real_server_for_embeddings(embedding_server, fake):
     body = {"model": "mini", "input": ["a cat", "tax law"]}
     real = await ask(embedding_server, "embeddings", body)
     assert shape(await ask(fake, "embeddings", body)) == shape(real)

@@ -27,7 +27,7 @@ def join(client, directory, hub, name, url, prices):
     return owner, file.account_id
 
 
-def test_a_call_falls_back_and_pays_the_provider_what_its_server_counted(llama, tmp_path):
+def test_fallback_provider_is_paid_for_its_reported_usage(llama, tmp_path):
     home, directory = tmp_path / "ledger", tmp_path / "ledger/gateway"
     with processes.ledger(home, 1), Client.from_profile(home) as client, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))  # without listening, so it refuses connections

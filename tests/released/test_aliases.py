@@ -76,7 +76,7 @@ def _shop(tmp_path, monkeypatch):
 
 
 @pytest.mark.usefixtures("_shop")
-def test_moves_chain_and_nothing_is_loaded_twice():
+def test_chained_aliases_resolve_without_loading_a_module_twice():
     oldest = import_module("shop.oldest")
     assert oldest is import_module("shop.new.billing")
     assert oldest.__name__ == oldest.__spec__.name == "shop.new.billing"

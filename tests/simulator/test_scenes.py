@@ -29,7 +29,7 @@ def look_for(fault: Fault) -> None:
         for number, scene in enumerate(SCENES)
     ],
 )
-def test_a_scene_ends_well(scene: Scene) -> None:
+def test_scripted_scenario_keeps_invariants(scene: Scene) -> None:
     play(scene)
 
 

@@ -26,7 +26,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 @pytest.mark.parametrize(
     "seed", range(len(PROFILES), 2 * len(PROFILES)), ids=lambda seed: profile_of(seed).name
 )
-def test_a_ledger_survives_trouble(seed: int) -> None:
+def test_ledger_survives_random_faults(seed: int) -> None:
     assert play(seed, seconds=5.0).seen["Receipt"]
 
 
@@ -39,19 +39,19 @@ def lose_power(seeds: range) -> None:
 
 
 @pytest.mark.thorough
-def test_all_nodes_lose_power_while_members_change() -> None:
+def test_ledger_survives_power_loss_during_membership_change() -> None:
     lose_power(range(1, 3))
 
 
 @pytest.mark.thorough
-def test_all_nodes_lose_power_200_times_while_members_change() -> None:
+def test_ledger_survives_200_power_losses_during_membership_changes() -> None:
     lose_power(range(100, 140))
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("first", range(100, 130, 6))
 @pytest.mark.parametrize("nodes", [1, 3, 5])
-def test_a_ledger_survives_much_trouble(nodes: int, first: int) -> None:
+def test_ledger_survives_long_random_fault_runs(nodes: int, first: int) -> None:
     for seed in range(first, first + len(PROFILES)):
         for has_fast_paths in (True, False):
             play(seed, nodes, seconds=15.0, has_fast_paths=has_fast_paths)
@@ -64,7 +64,7 @@ def test_a_ledger_survives_lost_disks() -> None:
         Simulation(seed, founded.ledger, founded).run(a_disk_is_lost_in_trouble)
 
 
-def test_two_of_five_nodes_lose_their_disks() -> None:
+def test_ledger_recovers_after_two_of_five_nodes_lose_disks() -> None:
     """The first node recovers although the second is silent, because operators declare it lost."""
 
     async def scene(simulation: Simulation) -> None:

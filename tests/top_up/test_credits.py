@@ -76,7 +76,7 @@ async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repo
 
 
 @pytest.mark.parametrize("step", ["before storing", "before sending"])
-async def test_a_process_that_stalls_beyond_the_window_cannot_double_it(shop: Shop, step):
+async def test_process_stalled_past_the_idempotency_window_credits_once(shop: Shop, step):
     ann, stalled, resume = await shop.account(), asyncio.Event(), asyncio.Event()
 
     async def stall(result=None):
@@ -181,7 +181,7 @@ async def test_bad_input_records_nothing(shop: Shop):
 
 
 @on_both
-async def test_a_code_is_redeemed_once_however_it_is_typed(shop: Shop, monkeypatch):
+async def test_code_is_redeemed_once_in_any_input_format(shop: Shop, monkeypatch):
     top_ups, accounts = shop.top_ups, [await shop.account() for _ in range(6)]
     options = {"expires_at": int(time.time()) + 3_600, "batch_id": "shop", "note": "Taobao"}
     code, unused = await top_ups.create_codes(USD, 2, **options)
@@ -327,7 +327,7 @@ async def test_a_new_key_or_float_credits_nothing_twice(shop: Shop, monkeypatch)
 
 
 @on_both
-async def test_verify_pays_only_what_a_restored_ledger_has_lost(shop: Shop, monkeypatch):
+async def test_verify_repays_only_credits_lost_in_a_restore(shop: Shop, monkeypatch):
     monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 1)
     ann, top_ups, payments = await shop.account(), shop.top_ups, Payments(shop.database)
     kept, moved = [await top_ups.credit("bank", x, ann, USD) for x in ("kept", "moved")]

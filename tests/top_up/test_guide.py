@@ -20,7 +20,7 @@ def page(repository_root: Path) -> str:
     return (repository_root / "docs/guides/top-up.md").read_text(encoding="utf-8")
 
 
-def test_each_setting_is_on_the_page(page: str):
+def test_guide_lists_every_setting(page: str):
     names = {*TopUp.model_fields, *Stripe.model_fields, *PaymentLink.model_fields}
     assert names <= {*re.findall(r"`(\w+)`", page)}
 
@@ -28,7 +28,7 @@ def test_each_setting_is_on_the_page(page: str):
 @pytest.mark.cluster
 @pytest.mark.thorough
 @pytest.mark.usefixtures("cluster_directory")
-def test_the_commands_on_the_page_work(run: Run, page: str):
+def test_guide_commands_run(run: Run, page: str):
     said = {}
     for line in re.findall(r"(?m)^\$ tallystick (.+)", page):
         words = shlex.split(line, comments=True)

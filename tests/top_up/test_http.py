@@ -79,7 +79,7 @@ async def deliver(shop: Shop, body: str, signature: str | None = None) -> tuple[
     return status, reply.get("status", "")
 
 
-async def test_only_a_fresh_paid_event_of_ours_is_credited_and_only_once(
+async def test_only_valid_recent_paid_events_are_credited_and_only_once(
     shop: Shop, ann, monkeypatch, caplog
 ):
     body, verify = event(ann), WebhookSignature.verify_header
@@ -286,7 +286,9 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
 
 @pytest.mark.parametrize("kind", ["postgresql"])
 @pytest.mark.timeout(600)
-async def test_one_event_delivered_20_times_to_two_replicas_with_kills(shop: Shop, ann, tmp_path):
+async def test_event_redelivered_to_two_replicas_under_kills_credits_once(
+    shop: Shop, ann, tmp_path
+):
     shop.configure(console={"url": "http://shop.test"})
     body = event(ann)
     directories = shop.settings.directory, tmp_path / "replica"

@@ -29,7 +29,7 @@ def settings_with(directory, **more) -> Settings:
 
 
 @pytest.mark.parametrize("console", [{}, {"title": "店 🎉\x7f", "time_zone": "Asia/Shanghai"}])
-def test_the_sections_are_written_and_read_again(tmp_path, console):
+def test_top_up_settings_round_trip(tmp_path, console):
     settings = settings_with(tmp_path, console=console, top_up=TOP_UP)
     (tmp_path / FILE_NAME).write_text(text := as_toml(settings), encoding="utf-8")
     assert Settings.load(tmp_path).model_dump() == settings.model_dump()

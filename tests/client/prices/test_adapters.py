@@ -134,14 +134,16 @@ READ = [
 
 
 @pytest.mark.parametrize(("dialect", "body", "text"), READ)
-def test_counts_become_disjoint(dialect: Dialect, body: Body, text: str) -> None:
+def test_overlapping_token_counts_are_split_into_disjoint_meters(
+    dialect: Dialect, body: Body, text: str
+) -> None:
     reading = read_usage(body)
     assert reading.dialect is dialect
     assert reading.usage == parse_usage(text)
     assert reading.model == ("" if dialect is Dialect.BEDROCK and "model" not in body else "m")
 
 
-def test_the_same_request_reads_alike_from_each_api() -> None:
+def test_same_request_has_the_same_usage_in_every_api() -> None:
     """C5: added up naively, the same request has 100, 160 or 40 input tokens."""
     openai = chat(
         prompt_tokens=100, completion_tokens=5, prompt_tokens_details={"cached_tokens": 60}
@@ -285,19 +287,19 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("body", "reason"), REFUSED)
-def test_what_is_not_certain_is_refused(body: Body, reason: UsageReason) -> None:
+def test_ambiguous_usage_is_rejected_with_a_reason(body: Body, reason: UsageReason) -> None:
     with pytest.raises(UsageRefused) as caught:
         read_usage(body)
     assert caught.value.reason is reason
 
 
-def test_each_reason_of_refusal_is_tested() -> None:
+def test_every_rejection_reason_has_a_test_case() -> None:
     elsewhere = {UsageReason.UNREAD, UsageReason.OTHER_MODEL, UsageReason.CONTRADICTS}
     elsewhere.add(UsageReason.PART)
     assert {reason for _, reason in REFUSED} == set(UsageReason) - elsewhere
 
 
-def test_null_details_can_be_declared_to_be_none() -> None:
+def test_option_treats_null_token_details_as_absent() -> None:
     body = chat(prompt_tokens=5, completion_tokens=6, prompt_tokens_details=None)
     assert read_usage(body, null_details_are_none=True).usage == parse_usage("input=5,output=6")
 
@@ -310,7 +312,7 @@ def test_an_embedding_has_no_output() -> None:
     assert caught.value.reason is UsageReason.FOREIGN_COUNTS
 
 
-def test_what_was_served_is_in_the_answer() -> None:
+def test_tier_and_region_are_read_from_the_response() -> None:
     body = chat(
         input_tokens=1,
         output_tokens=1,
@@ -370,7 +372,7 @@ KEYS = sorted({key for _, body, _ in READ for part in body.values() if isinstanc
 
 
 @given(st.dictionaries(st.sampled_from(KEYS), json_values, max_size=6), st.booleans())
-def test_any_body_is_read_or_refused_with_a_type(usage: Body, nulls: bool) -> None:
+def test_arbitrary_body_is_parsed_or_raises_a_typed_error(usage: Body, nulls: bool) -> None:
     for root in ("usage", "usageMetadata"):
         for dialect in Dialect:
             try:
@@ -380,6 +382,6 @@ def test_any_body_is_read_or_refused_with_a_type(usage: Body, nulls: bool) -> No
             assert isinstance(reading.usage, Usage)
 
 
-def test_detection_needs_an_object() -> None:
+def test_dialect_detection_rejects_non_object_body() -> None:
     with pytest.raises(UsageRefused):
         detect({"usageMetadata": []})

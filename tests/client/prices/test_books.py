@@ -57,7 +57,7 @@ def reasons(book: PriceCatalog, action: Action = Action.REFUSED) -> dict[str, in
 
 
 @pytest.mark.thorough
-def test_figures_of_litellm(litellm: PriceCatalog) -> None:
+def test_litellm_import_has_the_expected_statistics(litellm: PriceCatalog) -> None:
     report = litellm.report
     assert report.entries == 4_553
     assert (report.token_prices, report.exact_token_prices) == (16_009, 15_940)
@@ -70,14 +70,14 @@ def test_figures_of_litellm(litellm: PriceCatalog) -> None:
     )
 
 
-def test_figures_of_genai(genai: PriceCatalog) -> None:
+def test_genai_import_has_the_expected_statistics(genai: PriceCatalog) -> None:
     report = genai.report
     assert (report.token_prices, report.exact_token_prices) == (3_299, 3_292)
     assert reasons(genai) == {"EMPTY_PRICES": 157, "INEXACT": 7}
     assert report.lines == 6_067
 
 
-def test_plain_prices_of_litellm_are_the_files_decimals(litellm: PriceCatalog) -> None:
+def test_litellm_base_prices_are_imported_exactly_or_reported(litellm: PriceCatalog) -> None:
     """C16, C17: each base price, read here as a rational, appears in the card or the report."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
     fields = {"input_cost_per_token": Meter.INPUT, "output_cost_per_token": Meter.OUTPUT}
@@ -99,7 +99,7 @@ def test_plain_prices_of_litellm_are_the_files_decimals(litellm: PriceCatalog) -
     assert compared > 5_000
 
 
-def test_no_price_field_of_litellm_goes_unnoticed(litellm: PriceCatalog) -> None:
+def test_every_litellm_price_field_is_imported_or_reported(litellm: PriceCatalog) -> None:
     """Every field that looks like a price has a card line or a report item."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
     noted = {(item.entry, item.what) for item in litellm.report.items}
@@ -146,7 +146,7 @@ def test_zero_is_free_only_by_policy() -> None:
     assert reasons(litellm_of(nothing, ImportPolicy(free_zeros=True))) == {"ZERO_ENTRY": 2}
 
 
-def test_repair_is_reported_and_never_makes_a_zero() -> None:
+def test_price_repair_is_reported_and_never_yields_zero() -> None:
     noisy = {"input_cost_per_token": 5.0000000000000004e-08}
     assert reasons(litellm_of(noisy)) == {"INEXACT": 1}
     repaired = litellm_of(noisy, ImportPolicy(repair=True))
@@ -165,18 +165,18 @@ def test_repair_is_reported_and_never_makes_a_zero() -> None:
     ("value", "reason"),
     [(-1e-6, "NEGATIVE"), ("1e-6", "NOT_A_NUMBER"), (None, "NOT_A_NUMBER"), (1e9, "TOO_LARGE")],
 )
-def test_prices_that_are_none(value: object, reason: str) -> None:
+def test_invalid_price_values_are_reported(value: object, reason: str) -> None:
     assert reasons(litellm_of({"input_cost_per_token": value})) == {reason: 1}
 
 
 @pytest.mark.parametrize("name", ["*", "", " m", "m\n", "m" * 201])
-def test_no_entry_can_name_all_models(name: str) -> None:
+def test_wildcard_model_name_is_rejected(name: str) -> None:
     book = litellm_of({"input_cost_per_token": 1e-6}, name=name)
     assert reasons(book) == {"NAME": 1}
     assert not book.cards
 
 
-def test_a_refused_band_leaves_a_hole_not_the_price_below() -> None:
+def test_rejected_band_does_not_fall_back_to_the_lower_band() -> None:
     entry = {
         "input_cost_per_token": 1e-6,
         "input_cost_per_token_above_128k_tokens": 2.0000000000000004e-06,
@@ -191,7 +191,7 @@ def test_a_refused_band_leaves_a_hole_not_the_price_below() -> None:
     assert price_of(litellm_of(entry, ImportPolicy(repair=True))) == 10**9
 
 
-def test_a_refused_price_is_not_replaced_by_its_parents() -> None:
+def test_rejected_price_does_not_fall_back_to_the_parent_meter() -> None:
     entry = {"input_cost_per_token": 1e-6, "cache_read_input_token_cost": 1.0000000000000001e-07}
     book = litellm_of(entry, ImportPolicy(same_as_parents=True))
     with pytest.raises(Unpriced):
@@ -199,7 +199,7 @@ def test_a_refused_price_is_not_replaced_by_its_parents() -> None:
     assert price_of(book, "cache_write=1") == 10**9  # not in the file, so same as input
 
 
-def test_no_meter_is_the_same_as_one_that_was_refused() -> None:
+def test_no_meter_inherits_a_rejected_price() -> None:
     entry = {"input_cost_per_token": 1e-6, "cache_read_input_token_cost": 1.0000000000000001e-07}
     book = litellm_of(entry, ImportPolicy(same_as_parents=True))
     added = {item.what for item in book.report.items if item.action is Action.ADDED}
@@ -207,7 +207,7 @@ def test_no_meter_is_the_same_as_one_that_was_refused() -> None:
     assert not added & {"cache_read", "cache_read_explicit", "cache_read_audio"}
 
 
-def test_ranges_become_bands() -> None:
+def test_token_ranges_are_imported_as_price_bands() -> None:
     tiers = [
         {"input_cost_per_token": 1e-6, "range": [0, 32e3]},
         {"input_cost_per_token": 2e-6, "range": [32e3, 128e3]},
@@ -221,7 +221,7 @@ def test_ranges_become_bands() -> None:
     assert reasons(broken) == {"RANGE_SHAPE": 1, "HOLE": 1}
 
 
-def test_off_peak_hours_cross_midnight_and_weekdays_are_of_the_instant() -> None:
+def test_off_peak_window_across_midnight_uses_the_request_weekday() -> None:
     entry = {
         "input_cost_per_token": 3e-6,
         "off_peak_pricing": {
@@ -251,7 +251,7 @@ def test_off_peak_hours_cross_midnight_and_weekdays_are_of_the_instant() -> None
         {"windows": [5]},
     ],
 )
-def test_hours_that_cannot_be_read_leave_no_price_at_all(block: dict[str, object]) -> None:
+def test_malformed_time_window_leaves_the_model_unpriced(block: dict[str, object]) -> None:
     off_peak = {"input_cost_per_token": 1e-6, **block}
     book = litellm_of({"input_cost_per_token": 3e-6, "off_peak_pricing": off_peak})
     assert reasons(book) == {"WINDOW_SHAPE": 1}
@@ -259,7 +259,7 @@ def test_hours_that_cannot_be_read_leave_no_price_at_all(block: dict[str, object
         price_of(book)
 
 
-def test_two_names_of_one_price_agree_or_both_go() -> None:
+def test_conflicting_aliases_of_a_price_are_both_rejected() -> None:
     entry = {"cache_read_input_token_cost": 1e-7, "input_cost_per_token_cache_hit": 1e-7}
     assert reasons(litellm_of(entry), Action.SKIPPED) == {"SECOND_NAME": 1}
     entry["input_cost_per_token_cache_hit"] = 2e-7
@@ -269,13 +269,13 @@ def test_two_names_of_one_price_agree_or_both_go() -> None:
 # --- genai-prices
 
 
-def test_a_tier_of_genai_applies_above_its_start() -> None:
+def test_genai_price_tier_applies_above_its_threshold() -> None:
     book = genai_of({"input_mtok": {"base": 1, "tiers": [{"start": 1000, "price": 2.5}]}})
     assert price_of(book, "input=1000") == 1_000 * 10**9
     assert price_of(book, "input=1001") == 1_001 * 2_500_000_000
 
 
-def test_start_dates_make_versions_of_a_card() -> None:
+def test_start_dates_create_card_versions() -> None:
     prices = [
         {"prices": {"input_mtok": 3}},
         {"constraint": {"start_date": "2026-09-01"}, "prices": {"input_mtok": 2}},
@@ -290,7 +290,7 @@ def test_start_dates_make_versions_of_a_card() -> None:
         book.card("p", -1)
 
 
-def test_the_first_alternative_holds_where_none_does() -> None:
+def test_first_price_applies_if_no_constraint_matches() -> None:
     prices = [
         {"constraint": {"start_date": "2026-09-01"}, "prices": {"input_mtok": 3}},
         {"constraint": {"start_date": "2026-10-01"}, "prices": {"input_mtok": 2}},
@@ -298,14 +298,14 @@ def test_the_first_alternative_holds_where_none_does() -> None:
     assert price_of(genai_of(prices)) == 3 * 10**9
 
 
-def test_cards_of_a_book_need_no_order() -> None:
+def test_card_lookup_by_date_works_with_unsorted_cards() -> None:
     cards = [Card("p", "USD", (), effective_from_ns=date) for date in (5, 9, 0)]
     book = PriceCatalog("own", tuple(cards), ImportReport("own"))
     found = [book.card("p", at).effective_from_ns for at in (0, 4, 5, 8, 9, 99)]
     assert found == [0, 0, 5, 5, 9, 9]
 
 
-def test_a_price_that_ends_ends() -> None:
+def test_model_is_unpriced_after_its_price_expires() -> None:
     prices: list[dict[str, object]] = [
         {"prices": {"input_mtok": 3}},
         {"constraint": {"start_date": "2026-09-01"}, "prices": {}},
@@ -316,7 +316,7 @@ def test_a_price_that_ends_ends() -> None:
         price_of(book, at_ns=1_788_220_800 * 10**9)
 
 
-def test_hours_of_genai() -> None:
+def test_genai_time_of_day_prices_apply_in_their_window() -> None:
     hours = {"start_time": "00:30:00Z", "end_time": "16:30:00Z"}
     prices = [
         {"prices": {"input_mtok": 1}},
@@ -341,18 +341,18 @@ def test_hours_of_genai() -> None:
         ([{"constraint": {"start_time": "x", "end_time": "y"}, "prices": {}}], "WINDOW_SHAPE"),
     ],
 )
-def test_odd_prices_of_genai(prices: object, reason: str) -> None:
+def test_invalid_genai_prices_are_reported(prices: object, reason: str) -> None:
     assert reasons(genai_of(prices)) == {reason: 1}
 
 
-def test_a_rule_that_cannot_be_read_is_reported() -> None:
+def test_invalid_match_rule_is_reported() -> None:
     assert reasons(genai_of({"input_mtok": 1}, match={"near": "m"})) == {"MATCH_RULE": 1}
 
 
 # --- finding and comparing
 
 
-def test_models_are_found_by_the_books_rules(genai: PriceCatalog) -> None:
+def test_models_are_found_by_catalog_match_rules(genai: PriceCatalog) -> None:
     assert genai.find("openai", "GPT-5.2-20251211") == genai.find("openai", "gpt-5.2-2025-12-11")
     fallback = genai.find("azure", "gpt-5-mini-2025-08-07")
     assert (fallback.provider, fallback.model) == ("openai", "gpt-5-mini")
@@ -365,7 +365,7 @@ def test_models_are_found_by_the_books_rules(genai: PriceCatalog) -> None:
             genai.find(provider, model)
 
 
-def test_offers_price_a_usage_everywhere_or_say_why_not(litellm: PriceCatalog) -> None:
+def test_every_offer_has_a_price_or_a_reason_for_having_none(litellm: PriceCatalog) -> None:
     offers = list(litellm.offers(Usage({Meter.INPUT: 1_000, Meter.OUTPUT: 100}), MONDAY))
     refused = [each for each in offers if isinstance(each, Unpriced)]
     priced = [each for each in offers if not isinstance(each, Unpriced)]
@@ -382,7 +382,7 @@ def test_offers_price_a_usage_everywhere_or_say_why_not(litellm: PriceCatalog) -
 # --- opening
 
 
-def test_a_file_is_either_book_packed_or_not(tmp_path: Path, genai: PriceCatalog) -> None:
+def test_loader_detects_catalog_format_and_compression(tmp_path: Path, genai: PriceCatalog) -> None:
     content = data.read(Bundled.GENAI.value)
     plain, packed = tmp_path / "a.json", tmp_path / "a.json.gz"
     plain.write_bytes(content)
@@ -408,14 +408,14 @@ def test_a_file_is_either_book_packed_or_not(tmp_path: Path, genai: PriceCatalog
         b'"' + b"[" * 9,
     ],
 )
-def test_what_is_no_book(tmp_path: Path, content: bytes) -> None:
+def test_invalid_catalog_file_is_rejected(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "book"
     path.write_bytes(content)
     with pytest.raises(BookUnreadable):
         open_book(path)
 
 
-def test_a_bomb_is_not_unpacked(tmp_path: Path) -> None:
+def test_decompression_bomb_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "bomb.gz"
     with gzip.open(path, "wb", compresslevel=1) as file:
         for _ in range(MAX_BOOK_BYTES // (16 << 20) + 1):
@@ -424,6 +424,6 @@ def test_a_bomb_is_not_unpacked(tmp_path: Path) -> None:
         open_book(path)
 
 
-def test_no_such_file(tmp_path: Path) -> None:
+def test_missing_catalog_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(BookUnreadable, match="No such file"):
         open_book(tmp_path / "none")

@@ -61,7 +61,9 @@ def served(model: str = "m", at_ns: int = NOON_THURSDAY, **more: str) -> Served:
         (lambda: Card(ANY, "USD", (INPUT,)), LineReason.NAME),
     ],
 )
-def test_no_line_and_no_card(make: Callable[[], object], reason: LineReason) -> None:
+def test_invalid_price_lines_and_cards_are_rejected(
+    make: Callable[[], object], reason: LineReason
+) -> None:
     with pytest.raises(LineRefused) as caught:
         make()
     assert caught.value.reason is reason
@@ -90,12 +92,12 @@ def test_cached_tokens_count_for_the_band() -> None:
     assert charge.micro_nano == 5_000 + 1_000
 
 
-def test_free_needs_its_flag_and_costs_nothing() -> None:
+def test_line_flagged_as_free_costs_nothing() -> None:
     free = PriceLine("m", Meter.INPUT, 0, flags=LineFlag.ANY | LineFlag.FREE)
     assert Card("p", "USD", (free,)).price(Usage({Meter.INPUT: 9}), served()).amount_nano == 0
 
 
-def test_same_as_is_followed_once() -> None:
+def test_same_as_reference_is_followed_only_one_level() -> None:
     card = Card("p", "USD", (INPUT, same_as(Meter.CACHE_READ, Meter.INPUT)))
     charge = card.price(Usage({Meter.CACHE_READ: 3}), served())
     assert charge.micro_nano == 3_000
@@ -164,13 +166,13 @@ def test_windows_that_do_not_overlap_share_a_meter() -> None:
 
 
 @given(st.permutations([1, 2, 3, 4]))
-def test_the_digest_names_the_version_whatever_the_order(order: list[int]) -> None:
+def test_card_digest_ignores_line_order(order: list[int]) -> None:
     lines = tuple(PriceLine("m", Meter.INPUT, price, above=price) for price in (1, 2, 3, 4))
     shuffled = tuple(lines[index - 1] for index in order)
     assert Card("p", "USD", shuffled).digest == Card("p", "USD", lines).digest
 
 
-def test_the_digest_covers_everything() -> None:
+def test_card_digest_changes_with_every_field() -> None:
     cards = [
         Card("p", "USD", (INPUT,)),
         Card("q", "USD", (INPUT,)),
@@ -189,7 +191,9 @@ def test_the_digest_covers_everything() -> None:
     st.lists(st.tuples(st.integers(1, 9), st.integers(0, 20)), unique_by=lambda pair: pair[1]),
     st.integers(0, 25),
 )
-def test_the_highest_band_below_the_length_wins(bands: list[tuple[int, int]], length: int) -> None:
+def test_highest_band_below_the_input_length_applies(
+    bands: list[tuple[int, int]], length: int
+) -> None:
     card = Card("p", "USD", tuple(PriceLine("m", Meter.INPUT, p, above=a) for p, a in bands))
     fitting = [(above, price) for price, above in bands if above < length or not above]
     if fitting:

@@ -53,7 +53,7 @@ def alike(genai: PriceCatalog, litellm: PriceCatalog, at_ns: int) -> set[tuple[s
     return found
 
 
-def test_what_both_books_agree_on_they_agree_on_later(
+def test_prices_equal_in_both_catalogs_stay_equal_at_later_dates(
     genai: PriceCatalog, litellm: PriceCatalog
 ) -> None:
     """Detects a price change that only one of the catalogs contains."""
@@ -72,7 +72,7 @@ def test_what_both_books_agree_on_they_agree_on_later(
     [("gemini", "gemini/"), ("vertex_ai", "vertex_ai/"), ("vertex_ai-language-models", "")],
 )
 @pytest.mark.parametrize("model", ["gemini-3.6-flash", "gemini-3.7-flash", "gemini-3.8-flash"])
-def test_gemini_flash_doubles_at_new_year(
+def test_gemini_flash_price_doubles_in_2027(
     litellm: PriceCatalog, provider: str, prefix: str, model: str
 ) -> None:
     """Google's price page: 0.75 and 3.75 USD through December 31, 2026; then 1.50 and 7.50."""
@@ -89,14 +89,14 @@ def test_gemini_flash_doubles_at_new_year(
         assert cost(litellm, provider, name, "2027-01-01", used, tier) == new
 
 
-def test_a_rise_that_was_cancelled_is_not_billed(genai: PriceCatalog) -> None:
+def test_cancelled_price_increase_is_not_billed(genai: PriceCatalog) -> None:
     """Anthropic's price page: Claude Sonnet 5 stays at 2 and 10 USD after August 31, 2026."""
     assert cost(genai, "anthropic", "claude-sonnet-5", "2026-12-01") == "12"
     written = bundled_book(Bundled.GENAI, ImportPolicy(as_written=True))
     assert cost(written, "anthropic", "claude-sonnet-5", "2026-12-01") == "18"
 
 
-def test_a_book_that_has_the_new_price_keeps_it() -> None:
+def test_price_change_is_not_applied_twice_to_an_updated_catalog() -> None:
     entry = {"litellm_provider": "gemini", "mode": "chat", "output_cost_per_token": 7.5e-6}
     new = {"gemini/gemini-3.7-flash": entry | {"input_cost_per_token": 1.5e-6}}
     book = import_book(json.dumps(new).encode())

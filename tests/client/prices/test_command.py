@@ -43,7 +43,7 @@ def run(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> 
     return run_command
 
 
-def test_an_answer_has_its_price(run: Run, tmp_path: Path) -> None:
+def test_charge_command_prices_a_response(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "answer.json"
     path.write_text(json.dumps(ANSWER))
     code, out, _ = run("charge", "genai", "openai", "--answer", str(path), *AT, "--json")
@@ -54,7 +54,7 @@ def test_an_answer_has_its_price(run: Run, tmp_path: Path) -> None:
     assert [part["meter"] for part in said["parts"]] == ["input", "output"]
 
 
-def test_an_import_lists_its_items(run: Run, tmp_path: Path) -> None:
+def test_import_command_lists_report_items(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "book.json"
     entry = {"litellm_provider": "p", "input_cost_per_token": 1e-6, "output_cost_per_token": 0}
     path.write_text(json.dumps({"m": entry}))
@@ -98,7 +98,7 @@ USAGE = ("--usage", "input=1,output=1")
         ),
     ],
 )
-def test_what_goes_wrong_has_a_code(
+def test_errors_have_an_exit_code_and_a_json_code(
     run: Run,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -131,7 +131,7 @@ OPENAI = ("charge", "genai", "openai", *AT)
         f'data: {{"usage": null}}\n\ndata: {PLAIN}\n\ndata: [DONE]\n'.encode(),
     ],
 )
-def test_a_saved_answer_is_read(run: Run, tmp_path: Path, content: bytes) -> None:
+def test_saved_response_file_is_priced(run: Run, tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "answer.json"
     path.write_bytes(content)
     code, out, err = run(*OPENAI, "--answer", str(path))
@@ -150,7 +150,7 @@ def test_a_saved_answer_is_read(run: Run, tmp_path: Path, content: bytes) -> Non
         (f"data: {PLAIN}\n\ndata: {PLAIN}\n".encode(), "not the complete stream of one response"),
     ],
 )
-def test_what_is_no_answer_names_cause_and_place(
+def test_invalid_response_file_error_names_cause_and_location(
     run: Run, tmp_path: Path, content: bytes, cause: str
 ) -> None:
     path = tmp_path / "answer.json"
@@ -160,7 +160,7 @@ def test_what_is_no_answer_names_cause_and_place(
     assert cause in err
 
 
-def test_advice_can_be_followed(run: Run, tmp_path: Path) -> None:
+def test_error_advice_names_options_that_fix_the_error(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "answer.json"
     usage = ANSWER["usage"] | {"novel_tokens": 7, "prompt_tokens_details": None}
     path.write_text(json.dumps(ANSWER | {"usage": usage}))
@@ -177,7 +177,7 @@ def test_advice_can_be_followed(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("field", ["input_cost_per_tokn", "Input_Cost_Per_Token"])
-def test_a_misspelt_price_is_pointed_out(run: Run, tmp_path: Path, field: str) -> None:
+def test_misspelled_price_field_is_named_in_the_error(run: Run, tmp_path: Path, field: str) -> None:
     book = {"own": {"litellm_provider": "p", field: 1e-6, "output_cost_per_token": 4e-6}}
     path = tmp_path / "book.json"
     path.write_text(json.dumps(book))
@@ -185,7 +185,9 @@ def test_a_misspelt_price_is_pointed_out(run: Run, tmp_path: Path, field: str) -
     assert f"The model's price field {field} matches no known meter" in refused
 
 
-def test_a_null_that_hides_no_other_price_is_harmless(run: Run, tmp_path: Path) -> None:
+def test_null_details_are_accepted_if_they_cannot_affect_the_price(
+    run: Run, tmp_path: Path
+) -> None:
     book = {"own": {"litellm_provider": "p", "input_cost_per_token": 1e-6}}
     (tmp_path / "book.json").write_text(json.dumps(book))
     usage = {"prompt_tokens": 5, "total_tokens": 5, "prompt_tokens_details": None}
@@ -194,20 +196,20 @@ def test_a_null_that_hides_no_other_price_is_harmless(run: Run, tmp_path: Path) 
     assert run("charge", *files, *AT)[1].endswith("0.000005 USD for input=5.\n")
 
 
-def test_tier_and_region_can_be_said(run: Run) -> None:
+def test_tier_and_region_options_select_the_price(run: Run) -> None:
     asked = ("charge", "litellm", "openai", "--model", "gpt-5-mini", "--usage", "input=1000", *AT)
     assert run(*asked, "--tier", "batch")[1].endswith("0.000125 USD for input=1000.\n")
     assert "for no region" in run(*asked, "--region", "mars")[2]
 
 
-def test_doubtful_prices_are_remarked(run: Run, tmp_path: Path) -> None:
+def test_implausible_price_produces_a_note(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "book.json"
     path.write_text(json.dumps({"m": {"litellm_provider": "p", "input_cost_per_token": 0.25}}))
     out = run("charge", str(path), "p", "--model", "m", "--usage", "input=1000", *AT)[1]
     assert "note  input_cost_per_token 0.25 is 250000.00 USD for a million" in out
 
 
-def test_a_book_lists_what_it_has(run: Run, tmp_path: Path) -> None:
+def test_commands_list_providers_and_meters_and_suggest_models(run: Run, tmp_path: Path) -> None:
     entry = {"litellm_provider": "acme", "input_cost_per_token": 1.5e-6}
     path = tmp_path / "book.json"
     path.write_text(json.dumps({"acme-1": entry, "bad": entry | {"input_cost_per_token": "5"}}))
@@ -246,6 +248,8 @@ def test_a_mistyped_usage_is_explained(run: Run, usage: str, word: str) -> None:
         ("", "gpt-5", False),
     ],
 )
-def test_another_model_is_remarked(answered: str, priced: str, *, is_another: bool) -> None:
+def test_note_is_added_if_response_and_priced_model_differ(
+    answered: str, priced: str, *, is_another: bool
+) -> None:
     reading = Reading(Dialect.OPENAI_CHAT, Usage({}), answered)
     assert bool(model_notes(reading, priced)) is is_another

@@ -29,7 +29,7 @@ def test_the_example_runs(document: str) -> None:
 
 
 @pytest.mark.thorough
-def test_the_command_says_what_the_document_says(document: str) -> None:
+def test_command_output_matches_the_guide(document: str) -> None:
     (line,) = re.findall(r"^\$ tallystick (.*)$", document, re.MULTILINE)
     program = "from tallystick.cli import main; main()"
     command = [sys.executable, "-c", program, *shlex.split(line)]
@@ -39,7 +39,7 @@ def test_the_command_says_what_the_document_says(document: str) -> None:
     assert ran.stdout.splitlines()[-1] == says[1]
 
 
-def test_the_price_lists_written_by_hand_are_read(document: str) -> None:
+def test_example_price_lists_in_the_guide_are_parsed(document: str) -> None:
     lists = re.findall(r"^```json\n(.*?)^```", document, re.MULTILINE | re.DOTALL)
     usage = parse_usage("input=1000,cache_read=1000,output=1000")
     assert len(lists) == 2
@@ -54,18 +54,18 @@ def test_the_price_lists_written_by_hand_are_read(document: str) -> None:
         assert is_known or name in BY_LABEL or name.startswith("_")
 
 
-def test_the_tables_written_by_hand_are_read_alike(document: str) -> None:
+def test_example_tables_in_the_guide_give_equal_cards(document: str) -> None:
     _, csv, toml = re.findall(r"^```\w*\n(.*?)^```", document, re.MULTILINE | re.DOTALL)[:3]
     books = [import_book(each.encode()) for each in (csv, toml)]
     assert books[0].cards == books[1].cards
 
 
-def test_the_named_subcommands_exist(document: str) -> None:
+def test_documented_subcommands_exist(document: str) -> None:
     named = set(re.findall(r"`prices ([a-z]+)", document))
     assert named == {str(each.name or each.callback.__name__) for each in app.registered_commands}
 
 
-def test_the_table_of_imports_is_true(
+def test_documented_import_statistics_match_the_code(
     document: str, litellm: PriceCatalog, genai: PriceCatalog
 ) -> None:
     books = (litellm, genai)
@@ -83,7 +83,7 @@ def test_the_table_of_imports_is_true(
         assert f"| {title} | {' | '.join(cells)} |" in document
 
 
-def test_the_figures_of_conformance_are_true(document: str) -> None:
+def test_documented_conformance_statistics_match_the_tests(document: str) -> None:
     words = " ".join(document.split())
     read = sum(count for name, count in READ.items() if name.islower())
     fitting = sum(EXPECTED.values()) - EXPECTED["FOREIGN_COUNTS"]
@@ -93,7 +93,7 @@ def test_the_figures_of_conformance_are_true(document: str) -> None:
     assert f"matches {EXPECTED['exact']:,} of those prices exactly" in words
 
 
-def test_the_named_errors_and_policies_exist(document: str) -> None:
+def test_documented_errors_and_policies_exist(document: str) -> None:
     import tallystick.prices as package  # noqa: PLC0415 - by name, as the document does
 
     named = re.findall(r"`([A-Z][A-Za-z]+)`", document)

@@ -34,7 +34,7 @@ ANTHROPIC = [
 ]
 
 
-def test_a_stream_of_anthropic_is_read_as_a_whole(tmp_path: Path) -> None:
+def test_anthropic_stream_events_are_merged_into_one_usage(tmp_path: Path) -> None:
     answer = join_events(ANTHROPIC)
     assert answer is not None
     reading = read_usage(answer)
@@ -45,7 +45,7 @@ def test_a_stream_of_anthropic_is_read_as_a_whole(tmp_path: Path) -> None:
     assert read_answer(saved) == reading
 
 
-def test_the_end_of_a_stream_is_not_the_whole() -> None:
+def test_partial_anthropic_stream_is_rejected_or_flagged() -> None:
     with pytest.raises(UsageRefused) as caught:
         read_usage(ANTHROPIC[2])
     assert caught.value.reason is UsageReason.PART
@@ -91,13 +91,13 @@ GEMINI = {
         {"recordId": "1", "modelInput": {}, "modelOutput": MESSAGE},
     ],
 )
-def test_a_line_of_a_batch_is_billed_as_one(line: Body) -> None:
+def test_batch_result_line_gets_the_batch_tier(line: Body) -> None:
     reading = read_usage(line)
     assert (str(reading.usage), reading.tier) == ("input=10,output=5", "batch")
 
 
 @pytest.mark.parametrize("beside", [{}, {"request": {}}, {"metadata": {"user": "1"}}])
-def test_what_surrounds_an_answer_is_named_if_it_is_not_known(beside: Body) -> None:
+def test_unknown_response_wrapper_is_named_in_the_error(beside: Body) -> None:
     with pytest.raises(UsageRefused) as caught:
         read_usage({"response": GEMINI, **beside})
     assert (caught.value.reason, caught.value.field) == (UsageReason.UNKNOWN_SHAPE, "response")
@@ -106,7 +106,9 @@ def test_what_surrounds_an_answer_is_named_if_it_is_not_known(beside: Body) -> N
 SPOKEN = {"input_tokens": 14, "output_tokens": 101, "total_tokens": 115}
 
 
-def test_speech_is_billed_as_speech(genai: PriceCatalog, litellm: PriceCatalog) -> None:
+def test_speech_output_is_billed_as_audio_tokens(
+    genai: PriceCatalog, litellm: PriceCatalog
+) -> None:
     """OpenAI's last event of a speech response does not split its counts: all are audio."""
     usage = read_usage({"type": "speech.audio.done", "usage": SPOKEN}).usage
     assert str(usage) == "input=14,output_audio=101"
@@ -115,7 +117,7 @@ def test_speech_is_billed_as_speech(genai: PriceCatalog, litellm: PriceCatalog) 
         assert book.price("openai", "gpt-4o-mini-tts", usage, at_ns).amount_nano == 1_220_400
 
 
-def test_apis_that_make_one_thing_only() -> None:
+def test_single_modality_apis_imply_the_output_meter() -> None:
     drawn = {"type": "image_generation.completed", "usage": SPOKEN}
     assert str(read_usage(drawn).usage) == "input=14,output_image=101"
     gemini = GEMINI | {"modelVersion": "gemini-3.8-flash-tts"}
@@ -125,7 +127,7 @@ def test_apis_that_make_one_thing_only() -> None:
         read_usage(heard)
 
 
-def test_numbers_may_have_a_fraction_of_zero() -> None:
+def test_whole_float_counts_are_accepted() -> None:
     """Cohere's client for Python reads all numbers as floats."""
     billed = {"billed_units": {"input_tokens": 10.0, "output_tokens": 5.0}}
     assert str(read_usage({"usage": billed}).usage) == "input=10,output=5"

@@ -46,39 +46,39 @@ def price(book: PriceCatalog, usage: str, provider: str = "p", **where: str) -> 
     ("usage", "whole"),
     [("reasoning=1", 4), ("input_image=1", 1), ("input_video=1", 1), ("input_tool=1", 1)],
 )
-def test_parts_are_billed_like_their_whole_where_apis_document_it(usage: str, whole: int) -> None:
+def test_documented_submeters_inherit_the_parent_price(usage: str, whole: int) -> None:
     assert price(book_of({}), usage) == whole * NANO
 
 
 @pytest.mark.parametrize("usage", ["input_audio=1", "output_audio=1", "cache_read=1"])
-def test_other_parts_need_a_price(usage: str) -> None:
+def test_other_submeters_are_unpriced_without_same_as_parents(usage: str) -> None:
     with pytest.raises(Unpriced):
         price(book_of({}), usage)
     assert price(book_of({}, same_as_parents=True), usage)
 
 
-def test_a_price_that_cannot_be_read_is_not_replaced() -> None:
+def test_invalid_submeter_price_does_not_fall_back_to_the_parent() -> None:
     book = book_of({"output_cost_per_reasoning_token": "4e-6"})
     with pytest.raises(Unpriced):
         price(book, "reasoning=1")
     assert price(book, "output=1") == 4 * NANO
 
 
-def test_models_that_speak_price_each_kind_of_input() -> None:
+def test_audio_models_need_a_price_for_each_input_type() -> None:
     book = book_of({"output_cost_per_audio_token": 8e-6})
     with pytest.raises(Unpriced):
         price(book, "input_image=1")
     assert price(book, "reasoning=1") == 4 * NANO
 
 
-def test_a_card_made_by_hand_says_all_there_is() -> None:
+def test_manually_built_card_has_no_implicit_submeter_prices() -> None:
     card = Card("p", "USD", (PriceLine("m", Meter.OUTPUT, 5),))
     with pytest.raises(Unpriced):
         card.price(Usage({Meter.REASONING: 1}), Served("m", 0))
     assert card.price(Usage({Meter.OUTPUT: 1}), Served("m", 0, region="us")).micro_nano == 5
 
 
-def test_factors_make_prices_for_fast_answers_and_regions() -> None:
+def test_multipliers_derive_fast_tier_and_regional_prices() -> None:
     cached = {"cache_read_input_token_cost": 1e-7, "output_cost_per_token_batches": 2e-6}
     search = {"search_context_cost_per_query": {"search_context_size_low": 0.01}}
     factors = {"provider_specific_entry": {"us": 1.1, "fast": 2.0}}
@@ -98,20 +98,20 @@ def test_factors_make_prices_for_fast_answers_and_regions() -> None:
 
 
 @pytest.mark.parametrize("factor", ["1.1", None, -1, 1.00000000001])
-def test_a_factor_that_makes_no_whole_prices_is_refused(factor: object) -> None:
+def test_multiplier_giving_a_fractional_price_is_rejected(factor: object) -> None:
     book = book_of({"provider_specific_entry": {"us": factor, "fast": factor}})
     for where in ({"region": "us"}, {"tier": "fast"}):
         with pytest.raises(Unpriced):
             price(book, "input=1", **where)
 
 
-def test_a_region_that_the_book_never_mentions_has_no_price() -> None:
+def test_region_missing_from_the_catalog_is_unpriced() -> None:
     with pytest.raises(Unpriced) as caught:
         price(book_of({}), "input=1", region="us")
     assert caught.value.reason is UnpricedReason.NO_REGION
 
 
-def test_a_session_of_running_code_costs_the_same_with_all_models() -> None:
+def test_code_session_fee_is_independent_of_the_model() -> None:
     listed = {
         "m": {"litellm_provider": "openai", **PLAIN},
         "openai/container": {
@@ -123,7 +123,7 @@ def test_a_session_of_running_code_costs_the_same_with_all_models() -> None:
     assert price(book, "input=1,code_session=2", "openai") == NANO + 2 * 30_000 * NANO
 
 
-def test_a_short_recording_is_billed_like_one_of_ten_seconds() -> None:
+def test_short_audio_is_billed_at_the_ten_second_minimum() -> None:
     entry = {"mode": "audio_transcription", "input_cost_per_second": 1e-6}
     groq = book_of(entry, provider="groq")
     for seconds, billed in ((1, 10), (10, 10), (11, 11)):
@@ -157,7 +157,7 @@ def on_ledger(card: Card, exponent: int = 9) -> LedgerCard:
     return ledger_card(card, names_for(card), exponent=exponent, models=["m"])
 
 
-def test_a_ledgers_card_says_what_the_book_leaves_out() -> None:
+def test_ledger_card_includes_the_catalogs_implicit_prices() -> None:
     made = on_ledger(book_of({}).card("p", 0))
     assert len(made.lines) == 6
     assert sum(any(line.same_as) for line in made.lines) == 4
@@ -166,7 +166,7 @@ def test_a_ledgers_card_says_what_the_book_leaves_out() -> None:
 
 
 @pytest.mark.parametrize(("exponent", "needed"), [(9, 0), (6, 0), (4, 5), (2, 5), (0, 5)])
-def test_a_unit_that_would_round_small_requests_away_is_refused(exponent: int, needed: int) -> None:
+def test_unit_with_too_few_decimals_is_rejected(exponent: int, needed: int) -> None:
     card = book_of({}).card("p", 0)  # 1,000 tokens for 0.001 USD
     if not needed:
         assert on_ledger(card, exponent).lines
@@ -176,14 +176,14 @@ def test_a_unit_that_would_round_small_requests_away_is_refused(exponent: int, n
     assert f"{needed} decimals" in caught.value.advice
 
 
-def test_a_call_may_cost_one_whole_step() -> None:
+def test_per_call_price_of_one_minor_unit_is_accepted() -> None:
     line = PriceLine("m", Meter.WEB_SEARCH, 10_000 * NANO)
     assert on_ledger(Card("p", "USD", (line,)), 2).lines[0].price == 1_000_000
     with pytest.raises(InvalidArgument):
         on_ledger(Card("p", "USD", (PriceLine("m", Meter.WEB_SEARCH, 14_000 * NANO),)), 2)
 
 
-def test_prices_in_another_currency_are_not_taken_for_dollars() -> None:
+def test_non_usd_prices_are_not_imported_as_usd() -> None:
     entry = {"id": "m", "match": {"equals": "m"}, "prices": {"input_mtok": 1}}
     provider = {"id": "p", "models": [entry]}
     euros = {"currency": "EUR"}
@@ -201,7 +201,7 @@ def test_prices_in_another_currency_are_not_taken_for_dollars() -> None:
     assert price(book_of({"currency": "usd"}), "input=1") == NANO
 
 
-def test_a_tier_without_a_price_for_long_requests_has_none() -> None:
+def test_tier_without_a_long_context_band_is_unpriced_above_the_threshold() -> None:
     flex = {"input_cost_per_token_flex": 5e-7, "output_cost_per_token_flex": 2e-6}
     long = {"input_cost_per_token_above_200k_tokens": 2e-6}
     book = book_of({**flex, **long, "cache_read_input_token_cost": 1e-7})
@@ -217,7 +217,7 @@ def test_a_tier_without_a_price_for_long_requests_has_none() -> None:
         terms.price(parse_usage("input=200001"), Served("m", 0, "flex"), names)
 
 
-def test_a_part_that_costs_what_its_whole_does_follows_it_into_every_band() -> None:
+def test_submeter_priced_like_its_parent_inherits_every_band() -> None:
     long = {"input_cost_per_token_above_200k_tokens": 2e-6, "input_cost_per_image_token": 1e-6}
     book = book_of(long)
     assert price(book, "input=200000,input_image=1") == 200_001 * 2 * NANO

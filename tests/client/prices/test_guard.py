@@ -54,7 +54,7 @@ def plant_new_counts(chosen: list[Body]) -> int:
     return planted
 
 
-def test_a_new_count_anywhere_in_a_usage_object_is_refused() -> None:
+def test_unknown_count_anywhere_in_usage_is_rejected() -> None:
     assert plant_new_counts([body for _, body, *_ in READ]) > 20
 
 
@@ -134,7 +134,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("body", "field"), REFUSED)
-def test_what_is_not_known_to_be_free_is_refused(body: Body, field: str) -> None:
+def test_unknown_field_is_rejected_unless_declared_free(body: Body, field: str) -> None:
     with pytest.raises(UsageRefused) as caught:
         read_usage(body)
     assert caught.value.reason is UsageReason.UNREAD
@@ -143,19 +143,19 @@ def test_what_is_not_known_to_be_free_is_refused(body: Body, field: str) -> None
     assert read_usage(body, free=[caught.value.field]).usage.input_length
 
 
-def test_a_free_field_may_stand_for_every_place_in_a_list() -> None:
+def test_free_field_pattern_matches_every_list_item() -> None:
     body = {"usage": RESPONSES, "output": [{"type": "a_call"}, {"type": "b_call"}]}
     assert read_usage(body, free=["output[].type"]) == read_usage({"usage": RESPONSES})
 
 
-def test_texts_of_users_and_models_are_not_looked_at() -> None:
+def test_message_content_is_not_scanned_for_billable_fields() -> None:
     said = {"usage": {"novel_tokens": 7}, "tier": "gold", "speed": 9}
     for key in ("metadata", "content", "messages", "instructions", "text"):
         assert read_usage({"usage": CHAT, key: said}).usage.input_length == 9
     assert read_usage({"usage": CHAT, "x_groq": {"id": "x", "usage": CHAT}}).tier == "standard"
 
 
-def test_a_body_that_nests_without_end_is_refused() -> None:
+def test_excessively_nested_body_is_rejected() -> None:
     deep: object = 1
     for _ in range(200):
         deep = {"a": deep}

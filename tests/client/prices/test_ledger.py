@@ -27,7 +27,7 @@ def names_of(card: Card) -> Names:
     )
 
 
-def test_what_a_ledger_cannot_say_is_refused() -> None:
+def test_conversion_rejects_cards_the_ledger_cannot_represent() -> None:
     card = Card("p", "USD", (PriceLine("m", Meter.INPUT, 1_500),))
     names = names_of(card)
     assert ledger_card(card, names, exponent=11).lines[0].price == 150_000

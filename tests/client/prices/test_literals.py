@@ -30,7 +30,7 @@ def test_scaling_is_exact(text: str, power: int) -> None:
     assert abs(number.scaled_half_up(power) - wanted) <= Fraction(1, 2)
 
 
-def test_a_float_would_be_wrong_here() -> None:
+def test_price_that_floats_would_truncate_is_parsed_exactly() -> None:
     assert int(1.5e-08 * 10**9) == 14
     number = parse_number(Literal("1.5e-08"))
     assert number == Exact(15, -9)
@@ -46,7 +46,9 @@ def test_a_float_would_be_wrong_here() -> None:
         ("0.4e-15", 0, Repair.QUOTIENT),
     ],
 )
-def test_repair_names_what_it_did(text: str, price: int, kind: Repair) -> None:
+def test_repair_returns_the_price_and_the_kind_of_repair(
+    text: str, price: int, kind: Repair
+) -> None:
     number = parse_number(Literal(text))
     assert number is not None
     assert number.scaled(PER_PIECE) is None
@@ -54,7 +56,7 @@ def test_repair_names_what_it_did(text: str, price: int, kind: Repair) -> None:
 
 
 @given(st.integers(1, 10**15 - 1), st.integers(-20, -1))
-def test_noise_of_a_float_is_taken_back(digits: int, exponent: int) -> None:
+def test_rounding_to_15_digits_removes_float_noise(digits: int, exponent: int) -> None:
     short = Fraction(digits) * Fraction(10) ** exponent
     noisy = parse_number(Literal(f"{float(short):.17e}"))
     assert noisy is not None
@@ -65,7 +67,7 @@ def test_noise_of_a_float_is_taken_back(digits: int, exponent: int) -> None:
     "value",
     [True, None, "1.5", [], Literal("1e65"), Literal("9" * 70), Literal("1e"), Literal("nan")],
 )
-def test_what_is_no_number(value: str | bool | list[object] | None) -> None:
+def test_parse_number_returns_none_for_non_numbers(value: str | bool | list[object] | None) -> None:
     assert parse_number(value) is None  # type: ignore[arg-type]
 
 
@@ -82,12 +84,12 @@ def test_what_is_no_number(value: str | bool | list[object] | None) -> None:
         b"[" * 100_000,
     ],
 )
-def test_what_is_no_book_json(data: bytes) -> None:
+def test_invalid_catalog_json_is_rejected(data: bytes) -> None:
     with pytest.raises(BookUnreadable):
         parse_json(data)
 
 
-def test_numbers_stay_text() -> None:
+def test_json_decimals_are_preserved_as_text() -> None:
     parsed = parse_json(json.dumps({"a": [0.1, 1]}).encode())
     assert parsed == {"a": ["0.1", 1]}
     assert parsed != {"a": ["0.10", 1]}

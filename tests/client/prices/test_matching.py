@@ -21,7 +21,7 @@ from tallystick.prices.model_name_matching import ModelRules, RuleUnreadable, pa
         ({"and": [{"starts_with": "a"}, {"ends_with": "z"}]}, "a-z", "a"),
     ],
 )
-def test_rules(rule: Json, yes: str, no: str) -> None:
+def test_rule_matches_only_the_expected_names(rule: Json, yes: str, no: str) -> None:
     parsed = parse_rule(rule)
     assert parsed.matches(yes)
     assert not parsed.matches(no)
@@ -51,12 +51,12 @@ def deep(levels: int) -> Json:
         deep(17),
     ],
 )
-def test_no_rules(rule: Json) -> None:
+def test_invalid_rule_is_rejected(rule: Json) -> None:
     with pytest.raises(RuleUnreadable):
         parse_rule(rule)
 
 
-def test_rules_nest_as_deep_as_they_may() -> None:
+def test_rule_at_maximum_nesting_depth_is_accepted() -> None:
     assert parse_rule(deep(16)).matches("a")
 
 
@@ -78,19 +78,19 @@ def test_the_first_rule_wins() -> None:
         ("m-20251399", None),
     ],
 )
-def test_compact_dates_get_dashes(name: str, found: str | None) -> None:
+def test_compact_date_in_model_name_matches_dashed_date(name: str, found: str | None) -> None:
     rules = ModelRules(((parse_rule({"equals": "m-2025-12-11"}), "dated"),))
     assert rules.find(name) == found
 
 
-def test_the_worst_pattern_that_is_allowed_is_quick() -> None:
+def test_worst_case_allowed_pattern_matches_quickly() -> None:
     rule = parse_rule({"regex": "a*b"})
     begin = time.process_time()
     assert not rule.matches("a" * 200)
     assert time.process_time() - begin < 1
 
 
-def test_a_guessed_model_is_named(genai: PriceCatalog) -> None:
+def test_prefix_matched_model_is_noted_in_the_charge(genai: PriceCatalog) -> None:
     """A prefix rule also matches newer models, and the charge reports that."""
     used, at_ns = parse_usage("input=1000"), 1_790_000_000 * 10**9
     note = genai.price("anthropic", "claude-opus-5-5", used, at_ns).notes

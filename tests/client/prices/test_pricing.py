@@ -44,7 +44,7 @@ def test_a_charge_is_the_exact_sum_rounded_once(
         assert Fraction(-1, 2) < charge.amount(exponent) - scaled <= Fraction(1, 2)
 
 
-def test_forty_meters_are_not_rounded_forty_times() -> None:
+def test_charge_is_not_rounded_per_meter() -> None:
     prices = dict.fromkeys(Meter, 500_000)  # half a nano-unit each
     charge = card(prices).price(Usage(dict.fromkeys(Meter, 1)), Served("m", 0))
     each_rounded_up = sum(round_half_up(part.micro_nano, 10**6) for part in charge.parts)
@@ -53,12 +53,12 @@ def test_forty_meters_are_not_rounded_forty_times() -> None:
 
 
 @pytest.mark.parametrize(("micro", "nano"), [(499_999, 0), (500_000, 1), (1_499_999, 1)])
-def test_half_goes_up(micro: int, nano: int) -> None:
+def test_charge_rounds_half_up(micro: int, nano: int) -> None:
     charge = card({Meter.INPUT: micro}).price(Usage({Meter.INPUT: 1}), Served("m", 0))
     assert charge.amount_nano == nano
 
 
-def test_prices_in_tokens_are_rounded_to_tokens() -> None:
+def test_charge_is_rounded_to_the_units_decimals() -> None:
     # Two and a half standard tokens for a search, at exponent 0.
     prices = {Meter.WEB_SEARCH: 2_500_000 * 10**9}
     charge = card(prices).price(Usage({Meter.WEB_SEARCH: 1}), Served("m", 0))
@@ -67,13 +67,13 @@ def test_prices_in_tokens_are_rounded_to_tokens() -> None:
 
 
 @pytest.mark.parametrize("exponent", [-1, 19, True])
-def test_no_exponent(exponent: int) -> None:
+def test_invalid_exponent_is_rejected(exponent: int) -> None:
     charge = card({Meter.INPUT: 1}).price(Usage({Meter.INPUT: 1}), Served("m", 0))
     with pytest.raises(InvalidArgument):
         charge.amount(exponent)
 
 
-def test_a_charge_explains_itself() -> None:
+def test_charge_json_includes_the_breakdown() -> None:
     made = card({Meter.INPUT: 2_500_000_000})
     charge = made.price(Usage({Meter.INPUT: 1_200}), Served("m", 0))
     assert charge.as_json() == {
@@ -93,7 +93,7 @@ def test_a_charge_explains_itself() -> None:
 
 
 @given(counts)
-def test_a_usage_reads_what_it_writes(used: dict[Meter, int]) -> None:
+def test_usage_round_trips_through_text(used: dict[Meter, int]) -> None:
     usage = Usage(used)
     assert usage[Meter.INPUT] == used.get(Meter.INPUT, 0)
     if usage:
@@ -102,7 +102,9 @@ def test_a_usage_reads_what_it_writes(used: dict[Meter, int]) -> None:
 
 
 @given(counts, counts)
-def test_usages_add_or_say_that_they_cannot(one: dict[Meter, int], two: dict[Meter, int]) -> None:
+def test_usage_addition_sums_counts_or_raises_on_overflow(
+    one: dict[Meter, int], two: dict[Meter, int]
+) -> None:
     sums = {meter: one.get(meter, 0) + two.get(meter, 0) for meter in one.keys() | two.keys()}
     if max(sums.values(), default=0) > U64:
         with pytest.raises(UsageRefused):
@@ -112,7 +114,7 @@ def test_usages_add_or_say_that_they_cannot(one: dict[Meter, int], two: dict[Met
 
 
 @pytest.mark.parametrize("count", [-1, 1 << 64, True, 1.0, "1", None])
-def test_no_count(count: int) -> None:
+def test_invalid_count_is_rejected(count: int) -> None:
     with pytest.raises(UsageRefused) as caught:
         Usage({Meter.INPUT: count})
     assert caught.value.reason is UsageReason.NOT_A_COUNT
@@ -123,11 +125,11 @@ def test_no_count(count: int) -> None:
     ["", "input", "input=", "input=-1", "input=1.5", "in=1", "input=1,input=1", "input=٣",
      f"input={1 << 64}", "input=" + "9" * 5_000],
 )  # fmt: skip
-def test_what_people_mistype(text: str) -> None:
+def test_malformed_usage_text_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument):
         parse_usage(text)
 
 
-def test_the_input_length_counts_what_goes_in() -> None:
+def test_input_length_sums_the_input_meters() -> None:
     used = parse_usage("input=1,cache_read=20,cache_write_1h=300,output=4000,request=1")
     assert used.input_length == 321

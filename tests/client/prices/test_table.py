@@ -31,7 +31,7 @@ def price(data: str | bytes, model: str = "acme-large", unit: str = "USD") -> in
     ],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_table_has_one_price_however_it_was_saved(text: str, encoding: str) -> None:
+def test_table_price_is_independent_of_file_format_and_encoding(text: str, encoding: str) -> None:
     assert price(text.encode(encoding)) == 1_200 * 1_500 + 110 * 6_000
 
 
@@ -79,12 +79,12 @@ def test_a_table_may_be_in_another_unit_and_have_free_tokens() -> None:
         ("input = 1\n", "line 1: input is not a model"),
     ],
 )
-def test_what_has_no_single_meaning_is_refused_with_its_line(text: str, reason: str) -> None:
+def test_ambiguous_table_is_rejected_with_a_line_number(text: str, reason: str) -> None:
     with pytest.raises(BookUnreadable, match=reason):
         price(text)
 
 
-def test_a_price_for_a_thousand_tokens_is_doubted(tmp_path: Path) -> None:
+def test_price_far_below_market_produces_a_warning(tmp_path: Path) -> None:
     path = tmp_path / "prices.csv"
     path.write_text("model,input,output\nm,0.0000015,6\n")
     book = open_book(path, seller=Seller("acme"))

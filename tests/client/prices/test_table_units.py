@@ -38,7 +38,7 @@ SCALES = [
 
 
 @pytest.mark.parametrize(("scale", "row"), SCALES)
-def test_a_declared_scale_is_converted_wherever_it_is(scale, row):
+def test_declared_price_scale_is_applied_in_any_position(scale, row):
     _, first, second = row.split(",")
     for text in (
         f"Acme price list 2026: {scale},,\n{HEAD}\n{row}",
@@ -102,7 +102,7 @@ def test_common_layouts_give_the_same_prices(text):
         ("Audio input", "input_audio"),
     ],
 )
-def test_headings_of_finer_meters(heading, meter):
+def test_submeter_headings_map_to_their_meters(heading, meter):
     assert read(f"{HEAD},{heading}\n{PER_MILLION},1")[1] == EXPECTED | {meter: 1_000_000_000}
 
 

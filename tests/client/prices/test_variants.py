@@ -206,7 +206,7 @@ READ: list[tuple[str, Body, str]] = [
 
 @pytest.mark.parametrize(("body", "text"), [(body, text) for _, body, text in READ],
                          ids=[name for name, *_ in READ])  # fmt: skip
-def test_counts_are_found_wherever_they_are(body: Body, text: str) -> None:
+def test_counts_are_read_from_vendor_specific_fields(body: Body, text: str) -> None:
     assert read_usage(body).usage == parse_usage(text)
 
 
@@ -250,7 +250,7 @@ FEES = [
 
 
 @pytest.mark.parametrize(("body", "text"), FEES)
-def test_fees_among_the_items_are_counted(body: Body, text: str) -> None:
+def test_tool_fees_in_output_items_are_counted(body: Body, text: str) -> None:
     assert read_usage(body).usage == parse_usage(PLAIN) + parse_usage(text)
 
 
@@ -262,7 +262,7 @@ def test_fees_among_the_items_are_counted(body: Body, text: str) -> None:
         ("gemini-3", [], 0),
     ],
 )
-def test_google_searches_by_answer_or_by_query(
+def test_google_search_is_counted_per_response_or_per_query(
     model: str, queries: list[str], searches: int
 ) -> None:
     found = {"webSearchQueries": queries, "groundingChunks": [{"web": {"uri": "u"}}]}
@@ -272,7 +272,7 @@ def test_google_searches_by_answer_or_by_query(
     assert bool(reading.notes) == bool(searches)
 
 
-def test_google_maps_is_a_fee_of_its_own() -> None:
+def test_google_maps_search_has_a_separate_meter() -> None:
     found = {"webSearchQueries": ["cafe"], "groundingChunks": [{"maps": {"uri": "u"}}]}
     reading = read_usage(gemini() | {"candidates": [{"groundingMetadata": found}]})
     assert reading.usage == parse_usage(PLAIN + ",maps_search=1")
@@ -306,18 +306,18 @@ def test_google_maps_is_a_fee_of_its_own() -> None:
         (chat() | {"service_tier": "turbo"}, "turbo"),  # not in any price list, so unpriced
     ],
 )
-def test_the_tier_is_found_wherever_it_is(body: Body, tier: str) -> None:
+def test_tier_is_read_from_vendor_specific_fields(body: Body, tier: str) -> None:
     assert read_usage(body).tier == tier
 
 
 @pytest.mark.parametrize(
     ("stated", "region"), [("us", "us"), ("global", ""), ("not_available", ""), (None, "")]
 )
-def test_a_region_counts_if_it_has_a_price(stated: str | None, region: str) -> None:
+def test_inference_geo_maps_to_a_billable_region(stated: str | None, region: str) -> None:
     assert read_usage(anthropic(inference_geo=stated)).region == region
 
 
-def test_a_prompt_router_names_the_model() -> None:
+def test_model_is_read_from_the_prompt_router_trace() -> None:
     router = {"invokedModelId": "arn:aws:bedrock:eu-west-1:1:inference-profile/eu.amazon.nova-lite"}
     assert read_usage(converse(trace={"promptRouter": router})).model == "eu.amazon.nova-lite"
 
@@ -349,13 +349,13 @@ def test_a_prompt_router_names_the_model() -> None:
         ({"usage": {"type": "duration"}}, UsageReason.NO_INPUT_COUNT),
     ],
 )  # fmt: skip
-def test_two_answers_to_one_question_are_refused(body: Body, reason: UsageReason) -> None:
+def test_contradictory_usage_fields_are_rejected(body: Body, reason: UsageReason) -> None:
     with pytest.raises(UsageRefused) as caught:
         read_usage(body)
     assert caught.value.reason is reason
 
 
-def test_a_band_looks_at_each_call_of_an_answer() -> None:
+def test_price_band_is_chosen_per_call_within_a_response() -> None:
     """Two calls of 150,000 tokens are not priced as one request of 300,000."""
 
     def usage(*lengths: int) -> Usage:
@@ -376,7 +376,7 @@ def test_a_band_looks_at_each_call_of_an_answer() -> None:
     assert usage(150_000, 150_000).is_split_by([200_000])  # a ledger card cannot express this
 
 
-def test_what_a_declared_null_may_hide_is_said() -> None:
+def test_null_details_are_reported_as_unstated_meters() -> None:
     body = chat() | {"usage": chat()["usage"] | {"prompt_tokens_details": None}}
     reading = read_usage(body, null_details_are_none=True)
     assert {Meter.CACHE_READ, Meter.INPUT_AUDIO} <= reading.unstated
@@ -389,7 +389,7 @@ def test_what_a_declared_null_may_hide_is_said() -> None:
     }
 
 
-def test_fields_that_only_anthropic_has_tell_its_answers() -> None:
+def test_anthropic_dialect_is_detected_by_its_unique_fields() -> None:
     counts = {"input_tokens": 100, "output_tokens": 50}
     for body in (
         {"type": "message", "usage": counts},
@@ -400,10 +400,10 @@ def test_fields_that_only_anthropic_has_tell_its_answers() -> None:
         assert read_usage(body).usage == parse_usage(PLAIN)
 
 
-def test_one_free_field_may_stand_alone() -> None:
+def test_free_option_accepts_a_single_string() -> None:
     assert read_usage(chat(pings=3), free="usage.pings").usage == parse_usage(PLAIN)
 
 
-def test_the_dialects_are_told_apart() -> None:
+def test_dialect_is_detected_from_the_response() -> None:
     found = {read_usage(body).dialect for _, body, _ in READ}
     assert found == set(Dialect) - {Dialect.OPENAI_EMBEDDINGS, Dialect.BEDROCK}

@@ -22,7 +22,7 @@ def minutes(week: WeekSet) -> set[int]:
 
 
 @given(windows)
-def test_a_window_covers_what_it_says(window: Window) -> None:
+def test_window_covers_the_expected_minutes(window: Window) -> None:
     wanted = set()
     for day in range(7):
         if window.weekdays >> day & 1:
@@ -36,7 +36,7 @@ def test_a_window_covers_what_it_says(window: Window) -> None:
 
 
 @given(week_sets, week_sets)
-def test_sets_are_sets(one: WeekSet, two: WeekSet) -> None:
+def test_week_set_operations_match_python_sets(one: WeekSet, two: WeekSet) -> None:
     assert minutes(one | two) == minutes(one) | minutes(two)
     assert minutes(one & two) == minutes(one) & minutes(two)
     assert minutes(one - two) == minutes(one) - minutes(two)
@@ -44,7 +44,7 @@ def test_sets_are_sets(one: WeekSet, two: WeekSet) -> None:
 
 
 @given(week_sets)
-def test_windows_make_up_the_set_without_overlap(week: WeekSet) -> None:
+def test_week_set_splits_into_disjoint_windows(week: WeekSet) -> None:
     made = week.windows()
     covered = [minute for window in made for minute in minutes(window.week_set())]
     assert len(covered) == len(set(covered))
@@ -52,7 +52,7 @@ def test_windows_make_up_the_set_without_overlap(week: WeekSet) -> None:
 
 
 @given(st.integers(0, 7 * 10**9))
-def test_minute_of_week(seconds: int) -> None:
+def test_minute_of_week_matches_datetime(seconds: int) -> None:
     at = dt.datetime.fromtimestamp(seconds, dt.UTC)
     assert minute_of_week(seconds * 10**9) == at.weekday() * DAY + at.hour * 60 + at.minute
 
@@ -60,13 +60,13 @@ def test_minute_of_week(seconds: int) -> None:
 @pytest.mark.parametrize(
     "fields", [(-1, 5, 127), (1440, 5, 127), (0, 0, 1), (0, 1441, 1), (0, 1, 0)]
 )
-def test_no_window(fields: tuple[int, int, int]) -> None:
+def test_invalid_window_is_rejected(fields: tuple[int, int, int]) -> None:
     with pytest.raises(LineRefused) as caught:
         Window(*fields)
     assert caught.value.reason is LineReason.WINDOW
 
 
-def test_as_people_read_it() -> None:
+def test_window_formats_as_readable_text() -> None:
     assert str(ALWAYS) == "always"
     assert WHOLE_WEEK.windows() == (ALWAYS,)
     assert str(Window(990, 30)) == "daily 16:30-00:30 UTC"

@@ -25,7 +25,7 @@ STORY = (
 
 
 @pytest.mark.usefixtures("cluster", "at_once")
-def test_a_bill_has_all_that_was_charged_and_no_discount_counts(run: Run, tmp_path: Path) -> None:
+def test_bill_totals_charges_discounts_and_refunds_per_customer(run: Run, tmp_path: Path) -> None:
     (tmp_path / "prices.csv").write_text("model,input,output\nlarge,1,5\n")
     for line in STORY:
         ran = run(*line.split())

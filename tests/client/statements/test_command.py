@@ -89,7 +89,7 @@ def statement(layout: ClusterLayout, line: str) -> Any:
     return json.loads(run(layout, f"statement {line} --json"))
 
 
-def test_statements_of_both_sides(layout: ClusterLayout) -> None:
+def test_payer_and_payee_statements_balance(layout: ClusterLayout) -> None:
     said = statement(layout, "--principal alice -k alice")
     assert said["is_right"]
     (till,) = said["statements"]
@@ -103,14 +103,14 @@ def test_statements_of_both_sides(layout: ClusterLayout) -> None:
     assert statement(layout, "--account shop -k bob --rebuild")["statements"][0] == shop
 
 
-def test_a_period_that_is_over_is_final(layout: ClusterLayout) -> None:
+def test_only_statements_of_past_periods_are_final(layout: ClusterLayout) -> None:
     (past,) = statement(layout, "-a till -k alice --to 2026-01-01")["statements"]
     assert (past["is_final"], past["movements"]["count"]) == (True, 0)
     (now,) = statement(layout, "-a till -k alice --from 2026-01-01")["statements"]
     assert (now["is_final"], now["movements"]["count"]) == (False, 5)
 
 
-def test_the_examples_of_the_page(layout: ClusterLayout, repository_root: Path) -> None:
+def test_guide_examples_run(layout: ClusterLayout, repository_root: Path) -> None:
     text = (repository_root / PAGE).read_text(encoding="utf-8")
     seen = 0
     for block in OUTPUT.findall(text):
@@ -135,7 +135,7 @@ def _plain(text: str) -> list[str]:
     )
 
 
-def test_what_does_not_add_up_exits_1(layout: ClusterLayout) -> None:
+def test_unbalanced_statement_exits_1(layout: ClusterLayout) -> None:
     run(layout, "statement -a till -k alice")
     path = layout.directory / "tallystick-statements.sqlite"
     with sqlite3.connect(path) as db:
@@ -151,13 +151,13 @@ def test_what_does_not_add_up_exits_1(layout: ClusterLayout) -> None:
     run(layout, "statement -a till -k alice --rebuild")
 
 
-def test_only_readers_get_a_statement(layout: ClusterLayout) -> None:
+def test_statement_requires_read_access(layout: ClusterLayout) -> None:
     run(layout, "statement -a till -k bob", 2)  # although the projection has it
     run(layout, "statement -a till -k bob --rebuild", 2)
     run(layout, "statement -k bob", 2)
 
 
-def test_a_channel_that_closes_by_itself_is_in_the_statement(layout: ClusterLayout) -> None:
+def test_automatic_channel_close_appears_in_the_statement(layout: ClusterLayout) -> None:
     """The channel closes just before an unrelated principal's record."""
     line = "channel open till shop 3 USD -k alice --seconds 1 --json"
     channel = json.loads(run(layout, line))["channel"]

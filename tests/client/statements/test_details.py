@@ -90,14 +90,14 @@ def test_details_name_models_and_meters() -> None:
     assert rows["meter", OTHER.hex()] == ("1", "8", "0", "")
 
 
-def test_without_details_no_names_are_asked_for() -> None:
+def test_names_are_not_fetched_without_details_option() -> None:
     keys = [key for key in BREAKDOWNS if key != "model"]
     rows = _statement_rows(Names.of(session()), made(), {}, keys, with_usage=False)
     assert rows
     assert not {row[1] for row in rows} & {"model", "meter"}
 
 
-def test_names_of_the_same_text_are_told_apart() -> None:
+def test_duplicate_names_are_disambiguated_by_id() -> None:
     opened = session()
     assert resolve_name_ids(opened, [IN, OUT, MODEL, b""]) == {
         IN: f"tokens {IN.hex()}",

@@ -56,7 +56,7 @@ def exported(*postings: Posting, unit: str = "USD", exponent: int = 9) -> Export
     return Exported(AccountId(b"\x0a" * 16), PrincipalId(b"\x01" * 16), unit, exponent, postings)
 
 
-def test_parquet_is_read_as_it_is(tmp_path: Path) -> None:
+def test_parquet_export_matches_the_postings(tmp_path: Path) -> None:
     made = random_ledger(7, 40)
     with project(made) as projection:
         accounts = [
@@ -110,7 +110,7 @@ def test_an_amount_of_39_digits_is_refused_by_parquet_and_exact_in_csv(tmp_path:
     assert (int(row["amount_steps"]), int(row["posted_steps"])) == (2**128 - 1, 1 - 2**128)
 
 
-def test_usage_is_a_table_of_its_own(tmp_path: Path) -> None:
+def test_usage_is_exported_as_a_separate_table(tmp_path: Path) -> None:
     less = replace(USAGE, part=None, timestamp_ns=TimestampNs(MIDYEAR_NS - 1), quantity=-7)
     of = replace(exported(POSTING), usages=[less, USAGE])
     books, lake = tmp_path / "usage.csv", tmp_path / "lake"
@@ -135,14 +135,14 @@ def test_usage_is_a_table_of_its_own(tmp_path: Path) -> None:
     assert row == ("0e" * 16, "12" * 16, 2**64 - 1, 1_234_567_890)
 
 
-def test_a_partition_is_not_replaced_unasked(tmp_path: Path) -> None:
+def test_existing_partition_is_replaced_only_with_overwrite(tmp_path: Path) -> None:
     table.write_parquet(tmp_path, [exported(POSTING)])
     with pytest.raises(InvalidArgument, match="already exists"):
         table.write_parquet(tmp_path, [exported(POSTING)])
     assert table.write_parquet(tmp_path, [exported(POSTING)], overwrite=True) == 1
 
 
-def test_without_pyarrow_the_extra_is_named(
+def test_missing_pyarrow_error_names_the_export_extra(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = builtins.__import__
@@ -185,7 +185,7 @@ def test_focus_rows_are_charges_and_corrections(tmp_path: Path) -> None:
     assert [row["x_Model"] for row in rows] == [None, None, None, "m-large", None]
 
 
-def test_charge_and_billing_periods(tmp_path: Path) -> None:
+def test_focus_rows_have_correct_charge_and_billing_periods(tmp_path: Path) -> None:
     late, future = POSTING, replace(POSTING, occurred_at_ns=2**64 - 1)
     first, second = focus_rows(tmp_path, late, future)
     assert first["BillingPeriodStart"] == second["BillingPeriodStart"] == "2026-07-01T00:00:00Z"
@@ -197,7 +197,7 @@ def test_charge_and_billing_periods(tmp_path: Path) -> None:
     assert second["ChargePeriodStart"] == "2026-07-01T00:00:00Z"  # usage is never in the future
 
 
-def test_focus_takes_national_currencies_only(tmp_path: Path) -> None:
+def test_focus_rejects_non_iso_4217_units(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match="TOK is not an ISO 4217 code"):
         finops_focus_export.write_focus(
             tmp_path / "focus.csv",

@@ -50,7 +50,7 @@ def at(hour: float, number: int, **more: Any) -> Posting:
     return replace(POSTING, sequence=SequenceNumber(number), timestamp_ns=time_ns, **more)
 
 
-def test_people_read_times_money_and_names(tmp_path: Path) -> None:
+def test_csv_has_readable_times_amounts_and_names(tmp_path: Path) -> None:
     path = tmp_path / "postings.csv"
     write_csv(path, [exported(replace(POSTING, model=b"\x0e" * 16))], NAMES, zone=BERLIN)
     (row,) = read(path)
@@ -95,7 +95,7 @@ def test_a_column_is_numbers_or_text_but_never_both(tmp_path: Path) -> None:
     assert read(path)[0]["amount_steps"] == str(POSTING.amount)
 
 
-def test_files_for_excel_and_for_programs(tmp_path: Path) -> None:
+def test_csv_has_bom_and_escaping_only_for_excel(tmp_path: Path) -> None:
     path, of = tmp_path / "postings.csv", exported(replace(POSTING, model=b"\x0e" * 16))
     write_csv(path, [of], NAMES, reader=Reader.PROGRAM)
     (row,) = read(path)
@@ -106,7 +106,7 @@ def test_files_for_excel_and_for_programs(tmp_path: Path) -> None:
     assert path.read_bytes().startswith(b"unit,")
 
 
-def test_files_for_excel_where_numbers_have_a_comma(tmp_path: Path) -> None:
+def test_excel_csv_supports_decimal_comma(tmp_path: Path) -> None:
     path, of = tmp_path / "postings.csv", exported(replace(POSTING, amount=1_250_000_000))
     write_csv(path, [of], NAMES, reader=Reader.EXCEL_COMMA)
     with path.open(encoding="utf-8-sig", newline="") as file:
@@ -123,7 +123,7 @@ def numbers(directory: Path) -> dict[str, list[int]]:
     }
 
 
-def test_a_part_of_a_day_leaves_the_rest(tmp_path: Path) -> None:
+def test_partial_day_export_keeps_the_rest_of_the_partition(tmp_path: Path) -> None:
     write_parquet(tmp_path, [exported(at(1, 1), at(9, 2), at(20, 4))])
     write_parquet(tmp_path, [exported(at(13, 3))], overwrite=True)
     assert numbers(tmp_path) == {"date=2026-07-01": [1, 2, 3, 4]}
@@ -133,7 +133,7 @@ def test_a_part_of_a_day_leaves_the_rest(tmp_path: Path) -> None:
     assert numbers(tmp_path) == {"date=2026-07-01": [1, 2, 5]}
 
 
-def test_partitions_are_days_of_one_zone(tmp_path: Path) -> None:
+def test_partitions_are_days_in_a_single_time_zone(tmp_path: Path) -> None:
     late = exported(at(21, 1), at(23, 2))
     write_parquet(tmp_path / "utc", [late])
     assert numbers(tmp_path / "utc") == {"date=2026-07-01": [1, 2]}
@@ -144,7 +144,7 @@ def test_partitions_are_days_of_one_zone(tmp_path: Path) -> None:
             write_parquet(tmp_path / place, [late], overwrite=True, zone=zone)
 
 
-def test_exports_at_the_same_time_lose_nothing(tmp_path: Path) -> None:
+def test_concurrent_exports_lose_no_rows(tmp_path: Path) -> None:
     def export(number: int) -> None:
         write_parquet(tmp_path, [exported(at(number, number))], overwrite=True)
 
@@ -162,7 +162,7 @@ def focus_rows(path: Path, of: Exported, zone: tzinfo = UTC, *, daily: bool = Fa
     return read(path)
 
 
-def test_only_what_an_earlier_month_charged_is_corrected(tmp_path: Path) -> None:
+def test_focus_correction_class_applies_only_to_earlier_months(tmp_path: Path) -> None:
     back = {"cause": "REFUND", "side": Side.CREDIT}
     of = replace(
         exported(at(1, 20, **back, cited=9), at(2, 21, **back, cited=10), at(3, 22, **back)),
@@ -173,7 +173,7 @@ def test_only_what_an_earlier_month_charged_is_corrected(tmp_path: Path) -> None
     assert [row["ChargeClass"] for row in rows] == ["Correction", "", "Correction"]
 
 
-def test_months_of_focus_are_those_of_the_zone(tmp_path: Path) -> None:
+def test_focus_billing_period_follows_the_time_zone(tmp_path: Path) -> None:
     (row,) = focus_rows(tmp_path / "focus.csv", exported(at(-1, 7)), BERLIN)
     assert row["BillingPeriodStart"] == "2026-06-30T22:00:00Z"
     assert row["BillingPeriodEnd"] == "2026-07-31T22:00:00Z"
@@ -196,7 +196,7 @@ def test_daily_sums_are_the_sums_of_the_charges(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 7])
-def test_an_invoice_has_the_sums_of_the_statement(seed: int, tmp_path: Path) -> None:
+def test_invoice_totals_match_the_statement(seed: int, tmp_path: Path) -> None:
     made = random_ledger(seed, 40)
     charges = {"CAPTURE", "METER", "VOUCHER", "PAY_CLAIM"}
     seen: Counter[str] = Counter()
@@ -227,7 +227,7 @@ def test_an_invoice_has_the_sums_of_the_statement(seed: int, tmp_path: Path) -> 
     assert min(seen[each] for each in ("paid", "earned", "used")) > 0
 
 
-def test_dates_of_an_invoice(tmp_path: Path) -> None:
+def test_invoice_rows_have_iso_dates_and_usage_totals(tmp_path: Path) -> None:
     path = tmp_path / "invoice.csv"
     of = replace(exported(at(1, 1), at(2, 2), at(23, 3)), usages=[replace(USAGE, quantity=1200)])
     assert write_invoice(path, [of], NAMES, zone=BERLIN) == 3

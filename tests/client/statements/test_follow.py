@@ -23,7 +23,7 @@ __all__ = ["at_once", "cluster", "run"]  # fixtures
 @pytest.mark.thorough
 @pytest.mark.usefixtures("cluster", "at_once")
 @pytest.mark.parametrize("scope", ["read", "meter"])
-def test_a_follower_books_new_charges(run: Run, tmp_path: Path, scope: str) -> None:
+def test_follower_records_new_charges(run: Run, tmp_path: Path, scope: str) -> None:
     def ok(line):
         ran = run(*line.split())
         assert ran.exit_code == 0, f"{line}: {ran.err}"

@@ -55,7 +55,7 @@ def say(layout: ClusterLayout, run: Run, monkeypatch: pytest.MonkeyPatch) -> Say
     return do
 
 
-def test_a_sponsor_sees_who_was_paid_and_an_auditor_the_round_trip(say: Say) -> None:
+def test_report_shows_payees_to_sponsor_and_round_trips_to_auditor(say: Say) -> None:
     for line in STORY:
         say(line)
     grant = say("grant make pool alice 50 USD --ratio 0.4 -k city --json").json["grant"]

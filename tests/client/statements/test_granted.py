@@ -30,7 +30,7 @@ def rows(run: Run, kind: str, file: str, principal: str) -> list[dict[str, Any]]
 
 
 @pytest.mark.usefixtures("cluster")
-def test_what_a_grant_paid_is_in_the_files_of_its_sponsor(run: Run) -> None:
+def test_grant_payments_appear_in_the_sponsors_export(run: Run) -> None:
     for line in STORY:
         ran = run(*line.split())
         assert ran.exit_code == 0, f"{line}: {ran.err}"

@@ -61,7 +61,7 @@ def job(kept: Projection, account: AccountId, period: Period, out: Path) -> _Exp
 
 
 @pytest.mark.parametrize("kind", [Format.CSV, Format.FOCUS, Format.INVOICE])
-def test_half_a_day_does_not_take_the_place_of_the_day(
+def test_partial_day_export_does_not_replace_the_full_day_file(
     kept: Projection, account: AccountId, kind: Format, tmp_path: Path
 ) -> None:
     whole = parse_period("", "", "UTC")
@@ -80,7 +80,9 @@ def test_half_a_day_does_not_take_the_place_of_the_day(
     assert list(csv.DictReader(next(tmp_path.glob("*.csv")).open()))
 
 
-def test_focus_without_rows_says_why(kept: Projection, made: Told, tmp_path: Path) -> None:
+def test_empty_focus_export_reports_the_reason(
+    kept: Projection, made: Told, tmp_path: Path
+) -> None:
     whole = parse_period("", "", "UTC")
     said = {job(kept, row.account, whole, tmp_path).why_no_charges() for row in made.state.accounts}
     assert any("FOCUS exports are for payers" in each for each in said)
@@ -89,7 +91,7 @@ def test_focus_without_rows_says_why(kept: Projection, made: Told, tmp_path: Pat
     assert "Nothing was booked" in job(kept, some, nothing, tmp_path).why_no_charges()
 
 
-def test_a_charge_names_the_provider_that_its_card_is_sold_under() -> None:
+def test_exported_charge_names_the_provider_of_its_rate_card() -> None:
     seller, other = PrincipalId(b"\x01" * 16), PrincipalId(b"\x02" * 16)
     mark = NameId(b"\x03" * 16)
     registered = {

@@ -12,7 +12,7 @@ def mode_of(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_a_new_export_is_for_its_owner_and_a_replaced_one_for_those_it_was_for(
+def test_new_export_is_owner_only_and_replaced_export_keeps_its_mode(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "rows.csv"
@@ -23,7 +23,7 @@ def test_a_new_export_is_for_its_owner_and_a_replaced_one_for_those_it_was_for(
     assert (mode_of(path), path.read_text()) == (0o440, "name\nBob\n")
 
 
-def test_a_projection_is_for_its_owner(tmp_path: Path) -> None:
+def test_projection_file_is_owner_only(tmp_path: Path) -> None:
     path = tmp_path / "projection"
     Projection(path, LedgerId(bytes(32))).close()
     assert mode_of(path) == 0o600

@@ -37,7 +37,7 @@ def project(made: Told, rng: Random | None = None) -> Projection:
     return projection
 
 
-def test_each_kind_and_cause_has_its_rule() -> None:
+def test_every_kind_and_cause_has_a_booking_rule() -> None:
     """A kind or cause without a booking rule would be missing from every statement."""
     assert set(OF_RECORDS) | MOVE_NOTHING == set(Kind)
     assert not set(OF_RECORDS) & MOVE_NOTHING
@@ -47,7 +47,7 @@ def test_each_kind_and_cause_has_its_rule() -> None:
 @pytest.mark.thorough
 @settings(max_examples=10, deadline=None)
 @given(seed=st.integers(0, 2**32), cut=st.randoms(use_true_random=False))
-def test_statements_lead_to_the_state_of_the_ledger(seed: int, cut: Random) -> None:
+def test_closing_balances_match_the_ledger_state(seed: int, cut: Random) -> None:
     made = random_ledger(seed, BLOCKS)
     with project(made) as whole, project(made, cut) as resumed:
         assert whole.rows() == resumed.rows()
@@ -70,7 +70,7 @@ def test_statements_lead_to_the_state_of_the_ledger(seed: int, cut: Random) -> N
 @settings(max_examples=4, deadline=None)
 @given(seed=st.integers(0, 2**32))
 @pytest.mark.thorough
-def test_both_sides_say_the_same_of_what_is_common(seed: int) -> None:
+def test_debit_and_credit_sides_agree_on_shared_postings(seed: int) -> None:
     made = random_ledger(seed, BLOCKS)
     posted = 0
     with project(made) as projection:
@@ -101,7 +101,7 @@ def test_a_rebuilt_projection_is_the_same() -> None:
         assert projection.rows() == before
 
 
-def test_a_changed_posting_does_not_add_up() -> None:
+def test_tampered_posting_unbalances_the_statement() -> None:
     made = random_ledger(7, BLOCKS)
     with project(made) as projection:
         account = max(made.histories, key=lambda each: len(made.histories[each]))
@@ -111,7 +111,7 @@ def test_a_changed_posting_does_not_add_up() -> None:
         assert not projection.statement(AccountId(account), 0, END_NS).adds_up
 
 
-def test_a_failed_page_books_nothing() -> None:
+def test_failed_page_leaves_the_projection_unchanged() -> None:
     """Releasing funds that were never reserved would make a column negative."""
     made = random_ledger(7, BLOCKS)
     with Projection(":memory:", made.ledger_id) as projection:

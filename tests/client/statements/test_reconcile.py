@@ -105,7 +105,7 @@ def test_a_quote_prices_the_difference_and_cached_tokens_count_as_input(hub, run
     assert found(run(*RECONCILE, "--json")) == {hold.hex(): ("underpaid", "6000")}
 
 
-def test_commission_is_judged_by_the_highest_total_until_its_collection(hub, run):
+def test_overcollection_is_measured_against_peak_commission_due(hub, run):
     def commission():
         ran = run(*RECONCILE, "--json")
         return ran.exit_code, ran.json["commission"]["due"], ran.json
@@ -137,7 +137,7 @@ def test_a_period_selects_calls_by_the_time_of_their_hold(hub, run):
     assert run(*RECONCILE, "--until", boundary).out.endswith(": 2 unpaid, 1 matched.\n")
 
 
-def test_log_text_stays_text_and_mistakes_are_explained(hub, run):
+def test_log_text_is_escaped_and_input_errors_are_explained(hub, run):
     hub.log.write_text('{"id": "\\u001b[2J\\tx\\n", "prompt_tokens": 5}\n')
     ran = run(*RECONCILE)
     assert ran.exit_code == 1

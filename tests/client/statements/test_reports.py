@@ -232,7 +232,7 @@ def test_a_page_does_not_scan_the_charges_that_it_skips(wanted):
         assert len(steps) < 500
 
 
-def test_the_check_fails_until_compared_and_for_changed_sums():
+def test_check_fails_before_first_comparison_and_after_sums_change():
     with booked(november_calls(1)) as projection:
         assert reports.check(projection, SHOP) == Check(agrees=False, log_time_ns=0)
         projection.note_check(SHOP, 5, agrees=True)
@@ -295,7 +295,7 @@ def write_released(path, projection):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_released_file_is_migrated_without_the_ledger_and_continues(seed, tmp_path):
+def test_projection_from_a_release_migrates_offline_and_resumes(seed, tmp_path):
     made, path = random_ledger(seed, BLOCKS), tmp_path / "cache"
     halves = {account: each[: len(each) * 2 // 3] for account, each in made.histories.items()}
     with project(

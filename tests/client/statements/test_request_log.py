@@ -49,7 +49,7 @@ def read(tmp_path, text, encoding="utf-8"):
         ('{"http_x_request_id": "HOLD", "status": "200"}', "None"),
     ],
 )
-def test_formats(tmp_path, text, usage):
+def test_supported_log_formats_are_parsed(tmp_path, text, usage):
     for encoding in ("utf-8-sig", "utf-16"):
         (request,) = read(tmp_path, text, encoding)
         assert (request.hold.hex(), str(request.usage), request.is_owed) == (HOLD, usage, True)

@@ -75,7 +75,7 @@ def busiest():
 
 
 @pytest.mark.parametrize("delay_ns", [0, 40 * 86_400 * 10**9])
-def test_a_restore_is_noticed_after_the_ledger_has_reused_the_numbers(busiest, delay_ns, caplog):
+def test_restore_is_detected_after_sequence_numbers_are_reused(busiest, delay_ns, caplog):
     (projection, row, entries), rng = busiest, Random(1)
     half = len(entries) // 2
     restored = entries[:half] + [

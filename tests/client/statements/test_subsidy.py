@@ -52,7 +52,7 @@ def change_of_payee(posting: Posting) -> int:
 @pytest.mark.thorough
 @settings(max_examples=8, deadline=None)
 @given(seed=st.integers(0, 2**32))
-def test_reports_lead_to_what_the_ledger_has_left(seed: int) -> None:
+def test_grant_reports_match_ledger_balances(seed: int) -> None:
     made = random_ledger(seed, BLOCKS)
     with project(made) as kept:
         for report in reports(made, kept):
@@ -71,7 +71,7 @@ def test_reports_lead_to_what_the_ledger_has_left(seed: int) -> None:
 @pytest.mark.thorough
 @settings(max_examples=8, deadline=None)
 @given(seed=st.integers(0, 2**32))
-def test_what_is_passed_on_is_found_in_the_books_of_either_side(seed: int) -> None:
+def test_onward_transfers_are_found_from_either_sides_projection(seed: int) -> None:
     made = random_ledger(seed, BLOCKS)
     owners = {row.account: row.owner for row in made.state.accounts}
     with project(made) as kept:
@@ -120,7 +120,7 @@ def _posting(cause: str, side: Side, amount: int) -> Posting:
 
 @pytest.mark.parametrize("cause", sorted(GIVES_BACK))
 @pytest.mark.parametrize("is_over", [False, True])
-def test_what_is_given_back_is_taken_off(cause: str, is_over: bool) -> None:
+def test_refunds_are_deducted_in_the_grant_report(cause: str, is_over: bool) -> None:
     made = random_ledger(0, BLOCKS)
     row = replace(next(iter(made.state.grants)), grant=GRANT, amount=Amount(100))
     account = made.state.accounts[row.pool_account]
@@ -137,6 +137,6 @@ def test_what_is_given_back_is_taken_off(cause: str, is_over: bool) -> None:
     assert (found.kept, found.back_to_pool) == (30, 10 if is_over else 0)
 
 
-def test_statements_and_reports_agree_on_what_gives_back() -> None:
+def test_statements_and_reports_agree_on_refund_causes() -> None:
     causes = {each.name for each in Cause if is_charge(_posting(each.name, Side.CREDIT, 1))}
     assert causes == GIVES_BACK

@@ -122,7 +122,7 @@ def _booked(projection: Projection) -> dict[tuple[bytes, bytes], dict[bytes, int
 @pytest.mark.thorough
 @settings(max_examples=6, deadline=None)
 @given(seed=st.integers(0, 2**32), cut=st.randoms(use_true_random=False))
-def test_usage_is_what_the_last_captures_say(seed: int, cut: Random) -> None:
+def test_usage_totals_match_the_last_captures(seed: int, cut: Random) -> None:
     made = random_ledger(seed, BLOCKS)
     with project(made) as whole, project(made, cut) as resumed:
         assert whole.rows() == resumed.rows()
@@ -137,7 +137,7 @@ def test_usage_is_what_the_last_captures_say(seed: int, cut: Random) -> None:
             )
 
 
-def test_random_ledgers_have_usage_and_both_sides_say_the_same() -> None:
+def test_payer_and_payee_usage_agree_on_random_ledgers() -> None:
     made = random_ledger(5, BLOCKS)
     with project(made) as projection:
         sides: dict[Side, set[tuple[object, ...]]] = {Side.DEBIT: set(), Side.CREDIT: set()}
@@ -216,7 +216,7 @@ STORY: Final = (
 
 
 @pytest.mark.parametrize(("account", "side"), [(PAYER, Side.DEBIT), (PAYEE, Side.CREDIT)])
-def test_a_capture_is_for_what_it_adds(account: AccountId, side: Side) -> None:
+def test_capture_records_only_incremental_usage(account: AccountId, side: Side) -> None:
     """Rejected captures, replays, and repeats of the last amount with any usage add nothing."""
     found = booked(account, *STORY)
     assert [(each.sequence, each.part, each.meter, each.quantity) for each in found] == [
@@ -245,7 +245,7 @@ def late(
     return entry(number, record, *[expiry] * is_expiry, *beyond)
 
 
-def test_of_an_expired_hold_counts_what_still_charges() -> None:
+def test_expired_hold_records_usage_only_for_captures_that_charge() -> None:
     """With debt, captures may arrive late and repeatedly. A replay is not priced."""
     story = (
         late(1, 0, 9, is_expiry=True),
@@ -259,7 +259,7 @@ def test_of_an_expired_hold_counts_what_still_charges() -> None:
     ]
 
 
-def test_both_sides_learn_the_model_from_the_reserve() -> None:
+def test_payer_and_payee_usage_take_the_model_from_the_reserve() -> None:
     hold = HoldId(b"\x22" * 16)
     reserve = Reserve(PAYER, PAYEE, 50, TimestampNs(2**62), terms=CardTerms(CARD, MODEL))
     opened = replace(entry(1, reserve), made=hold)
@@ -280,7 +280,7 @@ def test_both_sides_learn_the_model_from_the_reserve() -> None:
         assert models == {"RESERVE": b"", "CAPTURE": MODEL}
 
 
-def test_a_meter_is_for_what_it_says() -> None:
+def test_meter_record_yields_its_model_and_quantities() -> None:
     mandate = b"\x21" * 16
     first, second = booked(PAYER, metered(1), metered(2, mandate))
     assert first == Usage(
@@ -289,7 +289,7 @@ def test_a_meter_is_for_what_it_says() -> None:
     assert (second.origin, second.model, second.quantity) == (mandate, MODEL, 3)
 
 
-def test_without_conts_nothing_is_known_of_usage() -> None:
+def test_no_usage_is_recorded_without_continuation_records() -> None:
     assert booked(PAYER, *(replace(each, conts=b"") for each in (*STORY, metered(9)))) == []
 
 
@@ -318,7 +318,7 @@ def test_statements_sum_quantities_up_by_model_and_meter() -> None:
 # --- files of other versions ----------------------------------------------------------------------
 
 
-def test_a_file_of_an_older_version_is_made_anew(tmp_path: Path) -> None:
+def test_projection_file_of_an_older_version_is_rebuilt(tmp_path: Path) -> None:
     path = tmp_path / "statements.sqlite"
     with Projection(path, LEDGER) as projection:
         projection.add(PAYEE, OWNER, UnitId(b"\x03" * 16))

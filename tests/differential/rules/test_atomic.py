@@ -48,7 +48,7 @@ def test_the_first_failure_keeps_its_code_and_aborts_all_others(book: Book) -> N
     assert book.available(book.alice) == START_AMOUNT
 
 
-def test_shape_refusals_abort_too(book: Book) -> None:
+def test_malformed_record_aborts_atomic_envelope(book: Book) -> None:
     pay = raw.transfer(book.alice.account, book.bob.account, 1)
     receipt = book.send(book.alice.key, pay, raw.head(0x0666, 0, {}), atomic=True)
     assert receipt.codes == [Code.ATOMIC_ABORTED, Code.UNKNOWN_KIND]
@@ -56,7 +56,7 @@ def test_shape_refusals_abort_too(book: Book) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
-def test_every_kind_is_undone(kind: KindCases, engine: MakeEngine) -> None:
+def test_every_record_kind_is_rolled_back_on_abort(kind: KindCases, engine: MakeEngine) -> None:
     """A record followed by a failing one leaves the same state as failing records alone."""
     digests = []
     for with_record in (True, False):
@@ -88,19 +88,19 @@ def rows_but_live_ids(book: Book) -> object:
     return digest, book.engine.digest()
 
 
-def test_the_envelope_id_stays_consumed(book: Book) -> None:
+def test_aborted_envelope_still_consumes_its_id(book: Book) -> None:
     envelope = book.envelope(book.alice.key, FAILING, atomic=True)
     assert book.apply(envelope)[0].codes == [Code.HOLD_NOT_FOUND]
     assert book.apply(envelope)[0].codes == [Code.DUPLICATE]
 
 
-def test_marks_are_undone(book: Book) -> None:
+def test_abort_releases_idempotency_keys(book: Book) -> None:
     pay = raw.transfer(book.alice.account, book.bob.account, 1, 7, flags=raw.UNIQUE)
     book.send(book.alice.key, pay, FAILING, atomic=True)
     assert book.codes(book.alice.key, pay) == [Code.OK]
 
 
-def test_a_revocation_is_undone_and_acts_inside(book: Book) -> None:
+def test_revocation_applies_within_envelope_and_rolls_back_on_abort(book: Book) -> None:
     key = book.add_key(book.alice, raw.SPEND)
     revoke = raw.key(raw.REVOKE, key, book.alice.principal)
     pay = raw.transfer(book.alice.account, book.bob.account, 1)
@@ -109,7 +109,7 @@ def test_a_revocation_is_undone_and_acts_inside(book: Book) -> None:
     assert book.codes(key, pay) == [Code.OK]
 
 
-def test_sweeps_stay_and_do_not_run_inside(book: Book) -> None:
+def test_expiry_sweep_runs_only_before_envelope_and_survives_abort(book: Book) -> None:
     """One hold is due at the envelope's first record, another at its second."""
     due_ns = book.now_ns + 10 * SECOND_NS
     for number, expires_at_ns in enumerate((due_ns, due_ns + 1)):
@@ -126,7 +126,7 @@ def test_sweeps_stay_and_do_not_run_inside(book: Book) -> None:
     assert book.available(book.alice) == START_AMOUNT - 101
 
 
-def test_an_open_hold_that_is_due_inside_answers_expired(book: Book) -> None:
+def test_hold_expiring_mid_envelope_returns_hold_expired(book: Book) -> None:
     due_ns = book.now_ns + 10 * SECOND_NS
     record = raw.reserve(book.alice.account, book.bob.account, 100, due_ns)
     hold = book.ok(book.alice.key, record).ids[0]
@@ -139,7 +139,7 @@ def test_an_open_hold_that_is_due_inside_answers_expired(book: Book) -> None:
     assert book.hold(hold).captured == 0
 
 
-def test_an_undone_end_of_a_hold_can_come_again(book: Book) -> None:
+def test_hold_can_end_again_after_rollback(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 100)
     final = raw.capture(hold, 40, flags=raw.FINAL)
     book.send(book.bob.key, final, FAILING, atomic=True)
@@ -172,7 +172,7 @@ def test_an_undone_end_of_a_hold_can_come_again(book: Book) -> None:
     ],
     ids=["accounts", "names", "keys", "open_holds", "references"],
 )
-def test_counts_for_caps_are_undone(
+def test_abort_rolls_back_cap_counters(
     engine: MakeEngine, caps: Caps, make: Callable[[Book], bytes]
 ) -> None:
     book = Book(engine, genesis_for_tests(caps))

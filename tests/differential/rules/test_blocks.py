@@ -92,7 +92,7 @@ def test_the_same_block_does_not_apply_twice(book: Book) -> None:
         book.engine.apply(block)
 
 
-def test_time_may_stand_but_not_go_back(engine: MakeEngine) -> None:
+def test_block_time_may_stall_but_not_decrease(engine: MakeEngine) -> None:
     book = Book(engine)
     _, earliest_ns, _ = book.engine.position()
     receipt = book.send(book.node.key, raw.tick(), at_ns=earliest_ns)
@@ -113,14 +113,14 @@ def test_records_count_one_nanosecond_and_one_sequence_number_each(book: Book) -
     assert book.available(book.alice) == START_AMOUNT - 3
 
 
-def test_the_last_possible_nanosecond(book: Book) -> None:
+def test_record_at_maximum_timestamp_is_accepted(book: Book) -> None:
     tick = book.envelope(book.node.key, raw.tick(), valid_until_ns=MAX_U64)
     receipt = book.apply(tick, at_ns=MAX_U64 - 1)[0]
     assert receipt.codes == [Code.OK]
     assert book.engine.position()[1] == MAX_U64
 
 
-def test_the_digest_of_the_tests_is_that_of_the_specification() -> None:
+def test_incremental_test_digest_matches_spec_digest() -> None:
     """The test engine reads only new rows for its digest, for speed."""
     engine = SpecEngine(genesis_for_tests().encode())
     book = Book(lambda _: engine)

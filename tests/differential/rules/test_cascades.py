@@ -53,7 +53,7 @@ def crowd(book: Book, seed: int) -> tuple[Ring, list[Member]]:
     return ring, members
 
 
-def test_whoever_follows_a_failed_member_is_found_in_one_pass() -> None:
+def test_member_failure_cascade_matches_iterative_netting() -> None:
     followed = 0
     for seed in range(CROWDS):
         digests = set()
@@ -72,7 +72,7 @@ def test_whoever_follows_a_failed_member_is_found_in_one_pass() -> None:
     assert followed > CROWDS, "most failures take others along"
 
 
-def test_under_version_1_nobody_follows() -> None:
+def test_member_failure_does_not_cascade_in_v1() -> None:
     for seed in range(2):
         digests = set()
         for engine in (SpecEngine, KernelEngine):

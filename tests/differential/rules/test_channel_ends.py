@@ -15,7 +15,7 @@ from tallystick_ledger.state_rows import ChannelStatus
 RETENTION_NS = 50 * SECOND_NS
 
 
-def test_the_payee_closes_at_once(book: Book) -> None:
+def test_payee_close_takes_effect_immediately(book: Book) -> None:
     channel, key = opened(book)
     book.ok(book.bob.key, book.voucher(key, channel, 150))
     receipt = book.ok(book.bob.key, raw.channel_close(channel))
@@ -27,13 +27,13 @@ def test_the_payee_closes_at_once(book: Book) -> None:
     assert book.codes(book.bob.key, replay, raw.channel_close(channel)) == [Code.CHANNEL_ENDED] * 2
 
 
-def test_close_of_a_channel_that_has_paid_all_has_no_effect(book: Book) -> None:
+def test_closing_fully_paid_channel_emits_no_effect(book: Book) -> None:
     channel, key = opened(book)
     book.ok(book.bob.key, book.voucher(key, channel, 400))
     assert book.ok(book.bob.key, raw.channel_close(channel)).effects == []
 
 
-def test_the_payer_closes_after_the_challenge(book: Book) -> None:
+def test_payer_close_takes_effect_after_challenge_period(book: Book) -> None:
     """A closing channel pays until its last nanosecond. Then the sweep returns the rest."""
     channel, key = opened(book)
     announced = book.ok(book.alice.key, raw.channel_close(channel))
@@ -55,7 +55,7 @@ def test_the_payer_closes_after_the_challenge(book: Book) -> None:
     )
 
 
-def test_the_payee_may_close_what_the_payer_is_closing(book: Book) -> None:
+def test_payee_can_close_channel_during_challenge_period(book: Book) -> None:
     channel, _ = opened(book)
     book.ok(book.alice.key, raw.channel_close(channel))
     receipt = book.ok(book.bob.key, raw.channel_close(channel))
@@ -64,7 +64,7 @@ def test_the_payee_may_close_what_the_payer_is_closing(book: Book) -> None:
     assert late.effects == []
 
 
-def test_the_sweep_tells_of_a_rest_of_zero(book: Book) -> None:
+def test_sweep_of_fully_paid_channel_emits_zero_amount_effect(book: Book) -> None:
     channel, key = opened(book)
     book.ok(book.bob.key, book.voucher(key, channel, 400))
     book.ok(book.alice.key, raw.channel_close(channel))
@@ -91,7 +91,7 @@ def test_sweeps_take_holds_first_then_channels_by_time_and_id(book: Book) -> Non
     assert origins == [hold, *[channel for _, channel in sorted(due)]]
 
 
-def test_channels_due_at_once_go_by_id(book: Book) -> None:
+def test_channels_due_together_are_swept_in_id_order(book: Book) -> None:
     """Each record closes 1 ns later with a 1 ns shorter challenge, so all are due together."""
     key = book.channel_key(book.alice)
     accounts = (book.alice.account, book.bob.account)
@@ -105,7 +105,7 @@ def test_channels_due_at_once_go_by_id(book: Book) -> None:
     assert [item.origin for item in receipt.effects] == sorted(made)
 
 
-def test_an_undone_close_leaves_no_trace(book: Book) -> None:
+def test_rolled_back_close_does_not_affect_sweep_order(book: Book) -> None:
     """A rolled-back close does not affect the sweep order when the payer closes again."""
     first, key = opened(book, 100)
     second = book.channel(book.alice, book.bob, 100, key, 20 * SECOND_NS)
@@ -122,7 +122,7 @@ def test_an_undone_close_leaves_no_trace(book: Book) -> None:
     assert [item.origin for item in receipt.effects] == [second]
 
 
-def test_all_of_a_channel_is_undone(book: Book) -> None:
+def test_atomic_abort_rolls_back_all_channel_changes(book: Book) -> None:
     channel, key = opened(book, 100)
     book.ok(book.bob.key, book.voucher(key, channel, 10))
     before = book.channel_row(channel), columns(book, book.alice), columns(book, book.bob)
@@ -134,7 +134,7 @@ def test_all_of_a_channel_is_undone(book: Book) -> None:
     assert after == before
 
 
-def test_a_channel_that_is_due_in_an_atomic_envelope_is_over(book: Book) -> None:
+def test_channel_due_mid_atomic_envelope_returns_channel_ended(book: Book) -> None:
     """No sweep runs inside the envelope, so the money stays reserved until the next one."""
     channel, key = opened(book, START_AMOUNT)
     book.ok(book.alice.key, raw.channel_close(channel))
@@ -164,7 +164,7 @@ def test_holds_and_channels_share_a_cap(engine: MakeEngine) -> None:
 
 
 @pytest.mark.thorough
-def test_one_limit_for_holds_and_channels(engine: MakeEngine) -> None:
+def test_holds_and_channels_share_per_block_sweep_limit(engine: MakeEngine) -> None:
     """A block sweeps 10,000: holds first, with leftover channels in the next block."""
     book = Book(engine, genesis_for_tests(hold_retention_ns=SECOND_NS))
     book.issue(book.alice.account, 20_000)
@@ -194,7 +194,7 @@ def test_one_limit_for_holds_and_channels(engine: MakeEngine) -> None:
 
 
 @pytest.mark.parametrize("end", ["payee", "sweep"])
-def test_closed_channels_are_forgotten_after_the_retention(book: Book, end: str) -> None:
+def test_closed_channels_are_pruned_after_retention(book: Book, end: str) -> None:
     channel, _ = opened(book)
     if end == "payee":
         book.ok(book.bob.key, raw.channel_close(channel))
@@ -209,7 +209,7 @@ def test_closed_channels_are_forgotten_after_the_retention(book: Book, end: str)
     assert book.engine.channel(channel) is None
 
 
-def test_open_and_closing_channels_are_never_forgotten(engine: MakeEngine) -> None:
+def test_open_and_closing_channels_are_never_pruned(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(hold_retention_ns=0))
     key = book.channel_key(book.alice)
     channels = [book.channel(book.alice, book.bob, 1, key, 1_000 * SECOND_NS) for _ in range(2)]
@@ -221,7 +221,7 @@ def test_open_and_closing_channels_are_never_forgotten(engine: MakeEngine) -> No
     ]
 
 
-def test_a_challenge_beyond_the_end_of_time_never_ends(engine: MakeEngine) -> None:
+def test_challenge_deadline_saturates_at_maximum_timestamp(engine: MakeEngine) -> None:
     end_ns = (1 << 64) - 1
     book = Book(engine, genesis_for_tests(hold_max_lifetime_ns=end_ns))
     key = book.channel_key(book.alice)

@@ -35,7 +35,7 @@ def effect(book: Book, cause: Cause, amount: int, channel: bytes, index: int = 0
     return Effect(cause, index, row.payer_account, row.payee_account, Amount(amount), row.channel)
 
 
-def test_a_channel_pins_its_deposit(book: Book) -> None:
+def test_opening_channel_reserves_deposit(book: Book) -> None:
     channel, key = opened(book)
     row = book.channel_row(channel)
     assert (row.deposit, row.paid, row.highest) == (400, 0, 0)
@@ -73,7 +73,7 @@ def test_a_voucher_above_the_deposit_is_paid_in_two_parts(book: Book) -> None:
     assert book.channel_row(channel).rest == 20
 
 
-def test_replays_need_a_good_signature_too(book: Book) -> None:
+def test_replayed_voucher_requires_valid_signature(book: Book) -> None:
     channel, key = opened(book)
     book.ok(book.bob.key, book.voucher(key, channel, 150))
     forged = raw.voucher(channel, 150, b"c" * 24, bytes(63) + b"\x01")
@@ -81,7 +81,7 @@ def test_replays_need_a_good_signature_too(book: Book) -> None:
     assert book.codes(book.bob.key, book.voucher(key, channel, 150)) == [Code.OK]
 
 
-def test_what_a_voucher_signs(book: Book) -> None:
+def test_voucher_signature_covers_all_fields(book: Book) -> None:
     channel, key = opened(book)
     other, _ = opened(book)
     ledger_id, commitment = book.genesis.ledger_id, commitment_to(b"1,204 tokens")
@@ -102,7 +102,7 @@ def test_what_a_voucher_signs(book: Book) -> None:
     assert attempt(good) == [Code.OK]
 
 
-def test_every_bit_of_a_signature_counts(book: Book) -> None:
+def test_corrupted_voucher_signature_is_rejected(book: Book) -> None:
     channel, key = opened(book)
     good = book.voucher(key, channel, 1)
     spoilt = [
@@ -113,7 +113,7 @@ def test_every_bit_of_a_signature_counts(book: Book) -> None:
     assert codes == [Code.BAD_VOUCHER] * 64 + [Code.OK]
 
 
-def test_vouchers_of_one_block_are_judged_one_by_one(book: Book) -> None:
+def test_vouchers_in_one_block_are_validated_independently(book: Book) -> None:
     """Mixes valid and invalid vouchers for many channels, one opened in the same block."""
     key = book.channel_key(book.alice)
     channels = [book.channel(book.alice, book.bob, 100, key) for _ in range(3)]
@@ -138,7 +138,7 @@ def test_vouchers_of_one_block_are_judged_one_by_one(book: Book) -> None:
     assert [item.amount for item in after.effects] == [1, 1, 1, 2, 7]
 
 
-def test_a_key_that_no_one_holds_signs_what_anybody_writes(book: Book) -> None:
+def test_small_order_channel_key_accepts_trivial_signature(book: Book) -> None:
     """No honest block registers such a key, but both engines must verify it the same way."""
     record = raw.key(raw.ADD, IDENTITY, book.alice.principal, scope=raw.CHANNEL_SCOPE)
     book.ok(book.alice.key, record)
@@ -151,7 +151,7 @@ def test_a_key_that_no_one_holds_signs_what_anybody_writes(book: Book) -> None:
     assert book.codes(book.bob.key, noise) == [Code.BAD_VOUCHER]
 
 
-def test_a_key_that_is_no_point_signs_nothing(book: Book) -> None:
+def test_off_curve_channel_key_rejects_voucher(book: Book) -> None:
     no_point = (2).to_bytes(32, "little")
     record = raw.key(raw.ADD, no_point, book.alice.principal, scope=raw.CHANNEL_SCOPE)
     book.ok(book.alice.key, record)
@@ -163,7 +163,9 @@ def test_a_key_that_is_no_point_signs_nothing(book: Book) -> None:
 
 
 @pytest.mark.parametrize("end", ["revoked", "expired"])
-def test_a_channel_outlives_its_key(book: Book, end: str) -> None:
+def test_voucher_is_redeemable_after_channel_key_is_revoked_or_expired(
+    book: Book, end: str
+) -> None:
     key = book.channel_key(book.alice, book.now_ns + 5 * SECOND_NS if end == "expired" else 0)
     channel = book.channel(book.alice, book.bob, 100, key)
     if end == "revoked":
@@ -175,7 +177,7 @@ def test_a_channel_outlives_its_key(book: Book, end: str) -> None:
     assert book.codes(book.alice.key, made) == [Code.KEY_STATE]
 
 
-def test_freezes(book: Book) -> None:
+def test_frozen_payer_blocks_top_up_and_frozen_payee_blocks_voucher(book: Book) -> None:
     """A frozen payer blocks only top-ups. A frozen payee blocks everything but closing."""
     channel, key = opened(book)
     freeze = raw.account(raw.FREEZE, account_id=book.alice.account)
@@ -187,7 +189,7 @@ def test_freezes(book: Book) -> None:
     assert book.codes(book.bob.key, *records) == [Code.ACCOUNT_FROZEN, Code.OK]
 
 
-def test_scopes_of_channels(book: Book) -> None:
+def test_channel_operations_require_spend_or_meter_scope(book: Book) -> None:
     """SPEND opens, tops up and closes as the payer; METER redeems and closes as the payee."""
     key = book.channel_key(book.alice)
     spend = book.add_key(book.alice, raw.SPEND)
@@ -210,7 +212,7 @@ def test_scopes_of_channels(book: Book) -> None:
     assert book.channel_row(channel).status is ChannelStatus.CLOSED
 
 
-def test_whoever_is_both_sides_closes_as_the_payee(book: Book) -> None:
+def test_channel_between_own_accounts_closes_immediately(book: Book) -> None:
     key, second = book.channel_key(book.alice), book.account(book.alice)
     record = raw.channel(book.alice.account, second, 100, key.public_key, CHALLENGE_NS)
     channel = book.ok(book.alice.key, record).ids[0]
@@ -221,7 +223,7 @@ def test_whoever_is_both_sides_closes_as_the_payee(book: Book) -> None:
     assert book.row(second).credits_posted == 40
 
 
-def test_a_reference_of_a_channel_is_of_its_own_group(book: Book) -> None:
+def test_channel_idempotency_keys_have_separate_namespace(book: Book) -> None:
     key = book.channel_key(book.alice)
     accounts = (book.alice.account, book.bob.account)
     pay = raw.transfer(*accounts, 1, 7, flags=raw.UNIQUE)
@@ -240,21 +242,21 @@ def test_a_reference_of_a_channel_is_of_its_own_group(book: Book) -> None:
         (1_000 * SECOND_NS + 1, Code.BAD_FIELD),
     ],
 )
-def test_bounds_of_the_challenge(book: Book, challenge_ns: int, code: Code) -> None:
+def test_challenge_period_bounds_are_enforced(book: Book, challenge_ns: int, code: Code) -> None:
     key = book.channel_key(book.alice)
     accounts = (book.alice.account, book.bob.account)
     record = raw.channel(*accounts, 1, key.public_key, challenge_ns)
     assert book.codes(book.alice.key, record) == [code]
 
 
-def test_the_largest_voucher(book: Book) -> None:
+def test_maximum_voucher_amount_pays_only_the_deposit(book: Book) -> None:
     channel, key = opened(book)
     receipt = book.ok(book.bob.key, book.voucher(key, channel, MAX_U128))
     assert receipt.effects == [effect(book, Cause.VOUCHER, 400, channel)]
     assert book.channel_row(channel).highest == MAX_U128
 
 
-def test_operators_keep_the_keys_of_auditors(book: Book) -> None:
+def test_operators_manage_audit_keys(book: Book) -> None:
     first, second = book.audit_key(), book.audit_key()
     row = book.engine.key(first)
     assert row is not None
@@ -275,7 +277,7 @@ def test_operators_keep_the_keys_of_auditors(book: Book) -> None:
 
 
 @pytest.mark.parametrize("scope", [raw.READ, raw.CHANNEL_SCOPE])
-def test_keys_that_sign_nothing_but_their_own_end(book: Book, scope: int) -> None:
+def test_non_spending_key_can_only_rotate_or_revoke_itself(book: Book, scope: int) -> None:
     key = book.add_key(book.alice, scope)
     other = book.add_key(book.alice, raw.SPEND)
     pay = raw.transfer(book.alice.account, book.bob.account, 1)
@@ -291,7 +293,9 @@ def test_keys_that_sign_nothing_but_their_own_end(book: Book, scope: int) -> Non
 
 
 @pytest.mark.parametrize("rules_version", [2, 3])
-def test_a_key_that_is_gone_ends_the_flow_of_money(engine: MakeEngine, rules_version: int) -> None:
+def test_inactive_channel_key_blocks_top_up_but_not_vouchers(
+    engine: MakeEngine, rules_version: int
+) -> None:
     """The existing deposit can still be paid, since the payee may hold earlier vouchers."""
     book = Book(engine, genesis_for_tests(rules_version=rules_version))
     refused = Code.KEY_STATE if rules_version == 3 else Code.OK

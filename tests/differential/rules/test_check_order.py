@@ -57,19 +57,19 @@ def broken(kind: KindCases, engine: MakeEngine, *rules: Violation) -> Case:
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
-def test_a_good_record_of_each_kind_is_done(kind: KindCases, engine: MakeEngine) -> None:
+def test_valid_record_of_each_kind_succeeds(kind: KindCases, engine: MakeEngine) -> None:
     assert new_case(kind, engine).send().codes == [Code.OK]
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
-def test_each_rule_alone_gives_its_code(kind: KindCases, engine: MakeEngine) -> None:
+def test_each_single_rule_violation_returns_its_code(kind: KindCases, engine: MakeEngine) -> None:
     given = {rule.name: broken(kind, engine, rule).send().codes for rule in kind.violations}
     assert given == {rule.name: [rule.code] for rule in kind.violations}
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("kind", "place"), RULES)
-def test_of_two_broken_rules_the_earlier_gives_the_code(
+def test_two_violations_return_code_of_earlier_check(
     kind: KindCases, place: int, engine: MakeEngine
 ) -> None:
     first = kind.violations[place]
@@ -80,7 +80,7 @@ def test_of_two_broken_rules_the_earlier_gives_the_code(
         assert receipt.codes == [first.code], f"{first.name} before {second.name}"
 
 
-def test_neighbouring_rules_can_be_broken_together_or_exclude_each_other() -> None:
+def test_case_tables_cover_enough_rule_pairs() -> None:
     """Checks that the case tables exercise enough pairs of rules."""
     tried = sum(
         not (first.touches & second.touches)

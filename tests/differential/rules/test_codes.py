@@ -120,7 +120,7 @@ def test_an_account_with_something_pending_cannot_be_closed(book: Book, pending_
     assert book.codes(person.key, close) == [Code.ACCOUNT_NOT_EMPTY]
 
 
-def test_a_revoked_key_signs_nothing_from_the_next_record_on(book: Book) -> None:
+def test_key_revocation_applies_from_next_record(book: Book) -> None:
     key = book.add_key(book.alice, raw.SPEND)
     revoke = raw.key(raw.REVOKE, key, book.alice.principal)
     pay = raw.transfer(book.alice.account, book.bob.account, 1)
@@ -130,14 +130,14 @@ def test_a_revoked_key_signs_nothing_from_the_next_record_on(book: Book) -> None
     assert row.revoked_at == book.next_sequence - 2
 
 
-def test_a_key_expires_on_its_nanosecond(book: Book) -> None:
+def test_key_expires_at_exact_nanosecond(book: Book) -> None:
     until_ns = book.now_ns + SECOND_NS
     key = book.add_key(book.alice, raw.SPEND, until_ns)
     pay = raw.transfer(book.alice.account, book.bob.account, 1)
     assert book.codes(key, pay, pay, at_ns=until_ns - 1) == [Code.OK, Code.KEY_EXPIRED]
 
 
-def test_rotation_at_once_revokes_and_keeps_the_scope(book: Book) -> None:
+def test_immediate_rotation_revokes_old_key_and_keeps_scope(book: Book) -> None:
     old = book.add_key(book.alice, raw.SPEND)
     new = book.rotate_key(old)
     pay = raw.transfer(book.alice.account, book.bob.account, 1)
@@ -148,7 +148,7 @@ def test_rotation_at_once_revokes_and_keeps_the_scope(book: Book) -> None:
     assert (row.scope, row.until_ns) == (Scope.SPEND, 0)
 
 
-def test_rotation_with_overlap_takes_the_smaller_end(book: Book) -> None:
+def test_rotation_with_overlap_uses_earlier_expiry(book: Book) -> None:
     end_ns = book.now_ns + 10 * SECOND_NS
     old = book.add_key(book.alice, raw.SPEND, end_ns)
     book.rotate_key(old, end_ns + SECOND_NS)
@@ -171,7 +171,7 @@ def test_the_only_owner_key_may_rotate_but_not_revoke_itself(book: Book) -> None
     assert book.codes(new, again) == [Code.LAST_OWNER_KEY]
 
 
-def test_an_expired_owner_key_does_not_count_as_another(book: Book) -> None:
+def test_last_owner_check_ignores_expired_owner_keys(book: Book) -> None:
     book.add_key(book.alice, raw.OWNER, book.now_ns + SECOND_NS)
     revoke = raw.key(raw.REVOKE, book.alice.key, book.alice.principal)
     assert book.codes(book.alice.key, revoke, at_ns=book.now_ns + 2 * SECOND_NS) == [
@@ -195,13 +195,13 @@ def test_names_are_unique_by_owner_kind_and_bytes(book: Book) -> None:
 
 
 @pytest.mark.parametrize("length", [1, 63, 64, 65, 168, 169, 256])
-def test_names_of_all_lengths(book: Book, length: int) -> None:
+def test_names_of_all_valid_lengths_are_registered(book: Book, length: int) -> None:
     receipt = book.ok(book.alice.key, raw.name(b"n" * length))
     assert all(result.code is Code.OK for result in receipt.results)
     assert len(receipt.results) == 1 + max(0, -(-(length - 64) // 104))
 
 
-def test_a_reference_is_unique_per_principal_and_group(book: Book) -> None:
+def test_idempotency_key_is_unique_per_principal_and_group(book: Book) -> None:
     pay = raw.transfer(book.alice.account, book.bob.account, 1, 7, flags=raw.UNIQUE)
     hold = raw.reserve(
         book.alice.account,
@@ -220,7 +220,7 @@ def test_a_reference_is_unique_per_principal_and_group(book: Book) -> None:
     assert book.codes(book.bob.key, back) == [Code.OK]
 
 
-def test_a_refused_record_uses_up_no_reference(book: Book) -> None:
+def test_rejected_record_does_not_consume_idempotency_key(book: Book) -> None:
     too_much = raw.transfer(
         book.alice.account, book.bob.account, START_AMOUNT + 1, 7, flags=raw.UNIQUE
     )
@@ -228,7 +228,7 @@ def test_a_refused_record_uses_up_no_reference(book: Book) -> None:
     assert book.codes(book.alice.key, too_much, pay) == [Code.INSUFFICIENT_FUNDS, Code.OK]
 
 
-def test_without_unique_a_reference_is_free(book: Book) -> None:
+def test_reference_without_unique_flag_can_repeat(book: Book) -> None:
     pay = raw.transfer(book.alice.account, book.bob.account, 1, 7)
     assert book.codes(book.alice.key, pay, pay) == [Code.OK, Code.OK]
 

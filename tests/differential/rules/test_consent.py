@@ -32,7 +32,7 @@ def limited(book: Book, person: Person, account: bytes, amount: int) -> None:
     book.ok(person.key, record)
 
 
-def test_a_limit_counts_what_an_account_pays_of_anothers_claim(book: Book) -> None:
+def test_claim_payment_from_another_account_counts_toward_limit(book: Book) -> None:
     alice = book.alice
     claim = Shop.of(book, book.bob).claim(alice, 9)
     treasury = book.account(alice)
@@ -58,7 +58,7 @@ def owed_after_dispute(ring: Ring, paid: int, amount: int, window: int) -> int:
     return owed
 
 
-def test_a_rejected_dispute_holds_nothing_back_again(book: Book) -> None:
+def test_dispute_after_rejected_dispute_does_not_defer_netting(book: Book) -> None:
     ring = Ring(book)
     paid = ring.pay(ring.alice, ring.bob, 60)
     assert owed_after_dispute(ring, paid, 60, 1) == 0
@@ -66,7 +66,7 @@ def test_a_rejected_dispute_holds_nothing_back_again(book: Book) -> None:
     assert owed_after_dispute(ring, paid, 60, 2) == 60
 
 
-def test_neither_does_a_lapsed_one_nor_one_after_that(book: Book) -> None:
+def test_dispute_after_lapsed_dispute_does_not_defer_netting(book: Book) -> None:
     ring = Ring(book)
     paid = ring.pay(ring.alice, ring.bob, 60)
     assert owed_after_dispute(ring, paid, 60, 1) == 0
@@ -76,7 +76,7 @@ def test_neither_does_a_lapsed_one_nor_one_after_that(book: Book) -> None:
     assert owed_after_dispute(ring, paid, 50, 2) == 60
 
 
-def test_an_accepted_dispute_leaves_the_rest_open_to_another(book: Book) -> None:
+def test_dispute_after_accepted_dispute_can_defer_remainder(book: Book) -> None:
     ring = Ring(book)
     paid = ring.pay(ring.alice, ring.bob, 60)
     assert owed_after_dispute(ring, paid, 20, 1) == 40
@@ -84,7 +84,7 @@ def test_an_accepted_dispute_leaves_the_rest_open_to_another(book: Book) -> None
     assert owed_after_dispute(ring, paid, 15, 2) == 5
 
 
-def test_a_grantee_gives_back_what_keeps_others_from_helping(book: Book) -> None:
+def test_grantee_can_return_exclusive_grant_to_unblock_another(book: Book) -> None:
     stranger, city = book.customer(50), book.customer()
     until_ns = book.now_ns + 500 * SECOND_NS
     grantee = book.alice
@@ -101,7 +101,7 @@ def test_a_grantee_gives_back_what_keeps_others_from_helping(book: Book) -> None
     assert book.codes(city.key, wanted) == [Code.OK]
 
 
-def test_the_issuer_says_who_joins_and_how_much_they_may_owe(book: Book) -> None:
+def test_issuer_controls_netting_admission_and_debit_cap(book: Book) -> None:
     unit = book.deferred_unit()
     alice, bank = book.alice, book.bank
     account = book.account(alice, unit)
@@ -122,7 +122,7 @@ def test_the_issuer_says_who_joins_and_how_much_they_may_owe(book: Book) -> None
     assert book.codes(bank.key, *wrong) == [Code.UNIT_MISMATCH, Code.ISSUANCE_ACCOUNT]
 
 
-def test_a_lower_word_of_the_issuer_holds_as_far_as_it_can(book: Book) -> None:
+def test_issuer_lowering_debit_cap_reduces_member_credit_limit(book: Book) -> None:
     ring = Ring(book)
     alice = ring.alice
     ring.pay(alice, ring.bob, 60)
@@ -140,7 +140,7 @@ def members(ring: Ring, *maxima: int) -> list[Member]:
     return [ring.book.member(ring.book.customer(), ring.unit, each, 1_000) for each in maxima]
 
 
-def test_nobody_pays_more_than_signed_for_a_failed_member(book: Book) -> None:
+def test_member_failure_never_makes_others_pay_above_agreed_cap(book: Book) -> None:
     ring = Ring(book)
     dora, erik, fay = members(ring, 0, 0, 90)
     chain = (ring.alice, dora, erik, fay, ring.bob)
@@ -164,15 +164,15 @@ def test_nobody_pays_more_than_signed_for_a_failed_member(book: Book) -> None:
 @pytest.mark.parametrize(
     "story",
     [
-        test_a_limit_counts_what_an_account_pays_of_anothers_claim,
-        test_neither_does_a_lapsed_one_nor_one_after_that,
-        test_a_grantee_gives_back_what_keeps_others_from_helping,
-        test_the_issuer_says_who_joins_and_how_much_they_may_owe,
-        test_a_lower_word_of_the_issuer_holds_as_far_as_it_can,
-        test_nobody_pays_more_than_signed_for_a_failed_member,
+        test_claim_payment_from_another_account_counts_toward_limit,
+        test_dispute_after_lapsed_dispute_does_not_defer_netting,
+        test_grantee_can_return_exclusive_grant_to_unblock_another,
+        test_issuer_controls_netting_admission_and_debit_cap,
+        test_issuer_lowering_debit_cap_reduces_member_credit_limit,
+        test_member_failure_never_makes_others_pay_above_agreed_cap,
     ],
 )
-def test_both_agree_on_the_state_and_a_checkpoint_keeps_it(story: Callable[[Book], None]) -> None:
+def test_engines_agree_and_snapshot_preserves_state(story: Callable[[Book], None]) -> None:
     spec, kernel = (second(make) for make in (SpecEngine, KernelEngine))
     for book in (spec, kernel):
         story(book)

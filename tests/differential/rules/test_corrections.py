@@ -47,7 +47,7 @@ def test_captures_vouchers_and_transfers_can_be_refunded(book: Book) -> None:
     assert book.row(book.alice.account).balance == 1_000
 
 
-def test_a_capture_is_refunded_by_what_itself_paid(book: Book) -> None:
+def test_capture_refund_is_limited_to_its_own_increment(book: Book) -> None:
     """Captures are cumulative, but each record paid only its own increment."""
     hold = book.reserve(book.alice, book.bob, 100)
     first = book.ok(book.bob.key, raw.capture(hold, 60)).first_sequence
@@ -61,7 +61,7 @@ def test_a_capture_is_refunded_by_what_itself_paid(book: Book) -> None:
         assert book.codes(book.bob.key, raw.refund(sequence, 31)) == [code]
 
 
-def test_what_moved_nothing_cannot_be_cited(book: Book) -> None:
+def test_refund_of_record_that_moved_no_money_is_rejected(book: Book) -> None:
     sequence = paid(book)
     refund = book.ok(book.bob.key, raw.refund(sequence, 10)).first_sequence
     refused = raw.transfer(book.alice.account, book.bob.account, 10_000)
@@ -76,14 +76,14 @@ def test_what_moved_nothing_cannot_be_cited(book: Book) -> None:
         assert book.codes(book.bob.key, raw.refund(cited, 1)) == [Code.CITED_NOT_FOUND]
 
 
-def test_nothing_of_the_same_block_can_be_cited(book: Book) -> None:
+def test_refund_of_payment_in_same_block_is_rejected(book: Book) -> None:
     payment = raw.transfer(book.alice.account, book.bob.account, 5)
     pays = book.envelope(book.alice.key, payment)
     refunds = book.envelope(book.bob.key, raw.refund(book.next_sequence, 1))
     assert book.apply(pays, refunds)[1].codes == [Code.CITED_NOT_FOUND]
 
 
-def test_all_corrections_share_one_ceiling_also_within_an_envelope(book: Book) -> None:
+def test_total_corrections_cannot_exceed_payment_amount(book: Book) -> None:
     sequence = paid(book)
     deadline_ns = book.now_ns + 50 * SECOND_NS
     book.ok(book.alice.key, raw.dispute(sequence, 80, deadline_ns))
@@ -99,7 +99,7 @@ def test_all_corrections_share_one_ceiling_also_within_an_envelope(book: Book) -
     assert (row.corrected, row.amount) == (100, 100)
 
 
-def test_an_atomic_envelope_that_fails_corrects_nothing(book: Book) -> None:
+def test_atomic_abort_rolls_back_corrections(book: Book) -> None:
     sequence = paid(book)
     book.ok(book.bob.key, raw.refund(sequence, 5))
     before = book.engine.correction(sequence)
@@ -115,7 +115,7 @@ def test_an_atomic_envelope_that_fails_corrects_nothing(book: Book) -> None:
     assert not receipt.effects
 
 
-def test_a_missed_deadline_is_a_rejection(book: Book) -> None:
+def test_dispute_unanswered_by_deadline_counts_as_rejected(book: Book) -> None:
     sequence = paid(book)
     deadline_ns = book.now_ns + 5 * SECOND_NS
     book.ok(book.alice.key, raw.dispute(sequence, 40, deadline_ns))
@@ -130,7 +130,7 @@ def test_a_missed_deadline_is_a_rejection(book: Book) -> None:
     assert [row.disputed for row in book.engine.disputes(book.alice.principal)] == [30]
 
 
-def test_an_answer_on_the_last_nanosecond_counts(book: Book) -> None:
+def test_dispute_answer_just_before_deadline_is_accepted(book: Book) -> None:
     sequence = paid(book)
     deadline_ns = book.now_ns + 5 * SECOND_NS
     book.ok(book.alice.key, raw.dispute(sequence, 40, deadline_ns))
@@ -141,7 +141,7 @@ def test_an_answer_on_the_last_nanosecond_counts(book: Book) -> None:
     assert book.row(book.alice.account).balance == 925
 
 
-def test_what_is_past_the_window_is_late_and_forgotten(book: Book) -> None:
+def test_corrections_are_rejected_and_pruned_after_window(book: Book) -> None:
     made = book.send(book.alice.key, raw.transfer(book.alice.account, book.bob.account, 100))
     sequence, end_ns = made.first_sequence, made.timestamp_ns + CORRECTION_WINDOW_NS
     book.ok(book.alice.key, raw.dispute(sequence, 10, end_ns))
@@ -182,7 +182,7 @@ def wrong_citations(sequence: int) -> list[bytes]:
     return [b"", other, other + right, right + right, right[:-1]]
 
 
-def test_core_and_page_look_the_same_records_up() -> None:
+def test_core_and_spec_extract_same_cited_sequences() -> None:
     sequence, block = citing_block(Book(SpecEngine))
     assert cited_sequences(block) == sequence.to_bytes(8, "little")
     assert cited_by_the_page(Block.parse(block)) == (sequence,)
@@ -190,7 +190,7 @@ def test_core_and_page_look_the_same_records_up() -> None:
 
 
 @pytest.mark.parametrize("place", range(5))
-def test_wrong_citations_change_nothing_in_the_specification(place: int) -> None:
+def test_spec_rejects_wrong_citations_without_changing_state(place: int) -> None:
     engine = SpecEngine(Book(SpecEngine).genesis.encode())
     book = Book(lambda _: engine)
     sequence, block = citing_block(book)
@@ -201,7 +201,7 @@ def test_wrong_citations_change_nothing_in_the_specification(place: int) -> None
 
 
 @pytest.mark.parametrize("place", range(5))
-def test_wrong_citations_end_the_kernel(place: int) -> None:
+def test_kernel_panics_on_wrong_citations(place: int) -> None:
     engine = KernelEngine(Book(SpecEngine).genesis.encode())
     sequence, block = citing_block(Book(lambda _: engine))
     with pytest.raises(BaseException, match="kernel invariant violated"):
@@ -210,7 +210,7 @@ def test_wrong_citations_end_the_kernel(place: int) -> None:
         engine.kernel.state_digest()
 
 
-def test_a_citation_that_contradicts_the_state_ends_the_kernel() -> None:
+def test_kernel_panics_on_citation_contradicting_state() -> None:
     engine = KernelEngine(Book(SpecEngine).genesis.encode())
     book = Book(lambda _: engine)
     sequence = paid(book)
@@ -222,7 +222,7 @@ def test_a_citation_that_contradicts_the_state_ends_the_kernel() -> None:
         engine.kernel.apply(data, 1, replace(right, amount=Amount(right.amount + 1)).encode())
 
 
-def test_postings_are_those_of_the_log() -> None:
+def test_cited_postings_match_log() -> None:
     engine = SpecEngine(Book(SpecEngine).genesis.encode())
     sequence = paid(Book(lambda _: engine), 7)
     moved = [(each.sequence_number, each.amount) for each in engine.postings]

@@ -55,7 +55,7 @@ def end_grace(shop: Shop, hold: bytes) -> None:
     shop.book.send(shop.book.node.key, raw.tick(), at_ns=over_ns + 1)
 
 
-def test_the_worst_case_counts_and_held_is_what_is_pinned(shop: Shop) -> None:
+def test_limit_counts_worst_case_debt_and_held_counts_reserved_amount(shop: Shop) -> None:
     bounds(shop, WORST, MAXIMUM)
     book = shop.book
     accounts = (book.alice.account, book.bob.account)
@@ -66,7 +66,7 @@ def test_the_worst_case_counts_and_held_is_what_is_pinned(shop: Shop) -> None:
     assert counted(shop) == (WORST, MAXIMUM)
 
 
-def test_a_worst_case_beyond_all_numbers_is_above_any_limit(shop: Shop) -> None:
+def test_overflowing_worst_case_debt_exceeds_limit(shop: Shop) -> None:
     bounds(shop, (1 << 128) - 1)
     book = shop.book
     accounts = (book.alice.account, book.bob.account)
@@ -77,7 +77,7 @@ def test_a_worst_case_beyond_all_numbers_is_above_any_limit(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("charged", [0, 1, MAXIMUM, MAXIMUM + 1, WORST])
-def test_the_last_capture_gives_back_what_it_did_not_charge(shop: Shop, charged: int) -> None:
+def test_final_capture_restores_uncharged_amount_to_limit(shop: Shop, charged: int) -> None:
     bounds(shop)
     hold = shop.reserve(shop.book.alice, MAXIMUM, DEBT)
     if charged:
@@ -87,7 +87,7 @@ def test_the_last_capture_gives_back_what_it_did_not_charge(shop: Shop, charged:
     assert counted(shop) == (charged, 0)
 
 
-def test_what_is_owed_counts_as_charged_and_its_payment_does_not(shop: Shop) -> None:
+def test_debt_counts_toward_limit_but_repayment_does_not(shop: Shop) -> None:
     bounds(shop)
     book = shop.book
     hold = shop.reserve(book.alice, MAXIMUM, DEBT)
@@ -100,7 +100,7 @@ def test_what_is_owed_counts_as_charged_and_its_payment_does_not(shop: Shop) -> 
     assert counted(shop) == (WORST - 3, 0)
 
 
-def test_release_gives_back_what_was_not_charged(shop: Shop) -> None:
+def test_release_restores_uncharged_amount_to_limit(shop: Shop) -> None:
     bounds(shop)
     book = shop.book
     hold = shop.reserve(book.alice, MAXIMUM, DEBT)
@@ -111,7 +111,7 @@ def test_release_gives_back_what_was_not_charged(shop: Shop) -> None:
     assert counted(shop) == (MAXIMUM + 5, 0)
 
 
-def test_expiry_gives_back_what_was_held_and_the_rest_after_the_grace(shop: Shop) -> None:
+def test_expired_debt_hold_counts_toward_limit_until_grace_ends(shop: Shop) -> None:
     bounds(shop)
     hold = shop.reserve(shop.book.alice, MAXIMUM, DEBT, lifetime_ns=LIFETIME_NS)
     shop.book.ok(shop.book.bob.key, shop.used(hold, 10))
@@ -121,7 +121,7 @@ def test_expiry_gives_back_what_was_held_and_the_rest_after_the_grace(shop: Shop
     assert counted(shop) == (10, 0)
 
 
-def test_a_late_capture_takes_of_what_is_still_counted(shop: Shop) -> None:
+def test_late_capture_uses_amount_still_counted_by_limit(shop: Shop) -> None:
     bounds(shop)
     hold = shop.reserve(shop.book.alice, MAXIMUM, DEBT, lifetime_ns=LIFETIME_NS)
     expire(shop)
@@ -132,7 +132,7 @@ def test_a_late_capture_takes_of_what_is_still_counted(shop: Shop) -> None:
     assert counted(shop) == (WORST - 1, 0)
 
 
-def test_without_debt_expiry_gives_back_at_once(shop: Shop) -> None:
+def test_expiry_of_hold_without_debt_restores_limit_immediately(shop: Shop) -> None:
     bounds(shop)
     shop.reserve(shop.book.alice, MAXIMUM, 0, lifetime_ns=LIFETIME_NS)
     assert counted(shop) == (MAXIMUM, MAXIMUM)
@@ -140,7 +140,7 @@ def test_without_debt_expiry_gives_back_at_once(shop: Shop) -> None:
     assert counted(shop) == (0, 0)
 
 
-def test_an_ended_hold_that_is_forgotten_gives_back(engine: MakeEngine) -> None:
+def test_pruning_ended_hold_restores_limit(engine: MakeEngine) -> None:
     """A retention below ten minutes also shortens the grace period."""
     book = Book(engine, genesis_for_tests(hold_retention_ns=50 * SECOND_NS))
     shop = Shop.of(book, book.bob)
@@ -155,7 +155,7 @@ def test_an_ended_hold_that_is_forgotten_gives_back(engine: MakeEngine) -> None:
     assert counted(shop) == (7, 0)
 
 
-def test_a_limit_set_anew_meanwhile_gets_nothing_back(shop: Shop) -> None:
+def test_recreated_limit_is_not_credited_by_older_hold(shop: Shop) -> None:
     bounds(shop)
     book = shop.book
     hold = shop.reserve(book.alice, MAXIMUM, DEBT, lifetime_ns=LIFETIME_NS)

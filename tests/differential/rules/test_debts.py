@@ -29,7 +29,7 @@ def close(account: bytes) -> bytes:
     return raw.account(raw.CLOSE, account_id=account)
 
 
-def test_within_the_maximum_nothing_is_different(book: Book) -> None:
+def test_capture_within_hold_maximum_creates_no_claim(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, 100, LIMIT)
     receipt = book.ok(book.bob.key, shop.used(hold, 70, flags=raw.FINAL))
@@ -40,7 +40,7 @@ def test_within_the_maximum_nothing_is_different(book: Book) -> None:
     assert book.engine.claims(book.alice.principal) == []
 
 
-def test_what_is_available_pays_first_and_the_effects_say_it(book: Book) -> None:
+def test_overrun_uses_available_balance_before_creating_claim(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, START_AMOUNT - 10, LIMIT)
     charged = START_AMOUNT + 40
@@ -57,7 +57,7 @@ def test_what_is_available_pays_first_and_the_effects_say_it(book: Book) -> None
     assert book.row(book.bob.account).balance == 2 * START_AMOUNT, "a claim is no balance"
 
 
-def test_a_frozen_account_gives_what_is_on_hold_and_owes_the_rest(book: Book) -> None:
+def test_frozen_payer_pays_held_amount_and_owes_remainder(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, 10, LIMIT)
     book.ok(book.alice.key, raw.account(raw.FREEZE, account_id=book.alice.account))
@@ -66,7 +66,7 @@ def test_a_frozen_account_gives_what_is_on_hold_and_owes_the_rest(book: Book) ->
     assert book.available(book.alice) == START_AMOUNT - 10
 
 
-def test_a_claim_grows_with_its_hold_and_opens_again(book: Book) -> None:
+def test_further_overrun_grows_and_reopens_claim(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, START_AMOUNT, LIMIT)
     book.ok(book.bob.key, shop.used(hold, START_AMOUNT + 10))
@@ -81,7 +81,7 @@ def test_a_claim_grows_with_its_hold_and_opens_again(book: Book) -> None:
     assert row.is_open
 
 
-def test_an_extended_hold_pays_from_what_it_holds_again(book: Book) -> None:
+def test_capture_after_extension_uses_newly_held_funds(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, START_AMOUNT, LIMIT)
     book.ok(book.bob.key, shop.used(hold, START_AMOUNT + 20))
@@ -93,7 +93,7 @@ def test_an_extended_hold_pays_from_what_it_holds_again(book: Book) -> None:
     assert only_claim(book).rest == 20
 
 
-def test_only_this_payee_waits_and_only_for_this_account(book: Book) -> None:
+def test_open_claim_blocks_only_same_account_and_payee(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     claim = shop.claim(book.alice, 5)
     carol = book.customer()
@@ -108,7 +108,7 @@ def test_only_this_payee_waits_and_only_for_this_account(book: Book) -> None:
     book.ok(book.alice.key, to_bob)
 
 
-def test_neither_side_closes_its_account_over_an_open_claim(book: Book) -> None:
+def test_open_claim_prevents_closing_either_account(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     payee = book.account(book.bob)
     claim = shop.claim(book.alice, 5, payee)
@@ -122,7 +122,7 @@ def test_neither_side_closes_its_account_over_an_open_claim(book: Book) -> None:
     book.ok(book.bob.key, close(payee))
 
 
-def test_any_account_of_the_payer_pays_and_it_can_be_refunded(book: Book) -> None:
+def test_claim_payment_from_any_payer_account_is_refundable(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     claim = shop.claim(book.alice, 30)
     other = book.account(book.alice)
@@ -134,7 +134,7 @@ def test_any_account_of_the_payer_pays_and_it_can_be_refunded(book: Book) -> Non
     assert book.row(other).balance == 30
 
 
-def test_a_capture_on_debt_is_refunded_by_what_it_posted(book: Book) -> None:
+def test_debt_capture_refund_is_limited_to_posted_amount(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, START_AMOUNT - 10, LIMIT)
     used = shop.used(hold, START_AMOUNT + 40, flags=raw.FINAL)
@@ -144,7 +144,7 @@ def test_a_capture_on_debt_is_refunded_by_what_it_posted(book: Book) -> None:
     book.ok(book.bob.key, raw.refund(sequence, START_AMOUNT))
 
 
-def test_claims_have_a_cap_and_at_the_cap_no_debt_is_made(engine: MakeEngine) -> None:
+def test_debt_capture_is_rejected_at_claim_cap(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(Caps(references=2)))
     shop = Shop.of(book, book.bob)
     holds = [shop.reserve(book.alice, 1, LIMIT) for _ in range(3)]
@@ -160,7 +160,7 @@ def test_claims_have_a_cap_and_at_the_cap_no_debt_is_made(engine: MakeEngine) ->
     book.ok(book.bob.key, shop.used(holds[2], 2))  # the waived one was pruned
 
 
-def test_an_open_claim_outlives_its_hold_for_good(book: Book) -> None:
+def test_open_claim_survives_pruning_of_its_hold(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     claim = shop.claim(book.alice, 5)
     book.now_ns += 400 * 86_400 * SECOND_NS
@@ -174,7 +174,7 @@ def test_an_open_claim_outlives_its_hold_for_good(book: Book) -> None:
 
 
 @pytest.mark.parametrize("retention_s", [50, 3_600])
-def test_a_late_capture_has_its_grace_to_the_nanosecond(
+def test_late_capture_grace_period_ends_at_exact_nanosecond(
     engine: MakeEngine, retention_s: int
 ) -> None:
     """The grace period is ten minutes, capped by the retention of ended holds."""
@@ -196,7 +196,7 @@ def test_a_late_capture_has_its_grace_to_the_nanosecond(
         assert book.available(book.bob) == START_AMOUNT + paid
 
 
-def test_a_late_capture_goes_on_from_what_was_captured_and_repeats(book: Book) -> None:
+def test_late_capture_is_cumulative_and_idempotent(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, 100, LIMIT, lifetime_ns=5 * SECOND_NS)
     book.ok(book.bob.key, shop.used(hold, 60))
@@ -213,7 +213,7 @@ def test_a_late_capture_goes_on_from_what_was_captured_and_repeats(book: Book) -
     assert book.ok(book.bob.key, late).effects == [], "a replay is one as long as it is known"
 
 
-def test_nothing_comes_late_without_the_payers_word(book: Book) -> None:
+def test_late_capture_requires_payer_consent(book: Book) -> None:
     shop = Shop.of(book, book.bob)
     hold = shop.reserve(book.alice, 100, 0, lifetime_ns=5 * SECOND_NS)
     book.now_ns += 6 * SECOND_NS
@@ -222,7 +222,7 @@ def test_nothing_comes_late_without_the_payers_word(book: Book) -> None:
     assert book.codes(book.bob.key, late)[0] is Code.HOLD_EXPIRED
 
 
-def test_claims_are_listed_by_id_to_both_sides_alone() -> None:
+def test_claims_are_listed_by_id_only_for_payer_and_payee() -> None:
     book = Book(KernelEngine)
     shop = Shop.of(book, book.bob)
     claims = sorted(shop.claim(book.alice, 5, book.account(book.bob)) for _ in range(3))

@@ -36,7 +36,7 @@ def rows(book: Book) -> list[DestinationRow]:
     return [DestinationRow.decode(row) for row in book.engine.rows(Table.DESTINATION)]
 
 
-def test_the_payee_is_paid_for_a_delivery(book: Book) -> None:
+def test_delivery_capture_pays_payee(book: Book) -> None:
     hold = held(book)
     north = Destination(b"nrth", b"p" * 16, 90)
     assert rows(book) == [DestinationRow(hold, north, 0)]
@@ -47,18 +47,18 @@ def test_the_payee_is_paid_for_a_delivery(book: Book) -> None:
 
 
 @pytest.mark.parametrize("byte", [0, 15, 16, 27, 28, 31])
-def test_a_capture_names_every_byte_that_the_payer_signed(book: Book, byte: int) -> None:
+def test_capture_with_different_destination_is_rejected(book: Book, byte: int) -> None:
     other = raw.patched(NORTH, byte, b"\x01")
     assert book.codes(book.bob.key, delivered(held(book), 100, to=other)) == [Code.HOLD_MODE]
 
 
-def test_holds_with_and_without_a_destination_are_not_mixed_up(book: Book) -> None:
+def test_delivery_capture_on_hold_without_destination_is_rejected(book: Book) -> None:
     plain = book.reserve(book.alice, book.bob, 100)
     assert book.codes(book.bob.key, delivered(plain, 100)) == [Code.HOLD_MODE]
     assert book.codes(book.alice.key, delivered(plain, 100)) == [Code.NOT_PAYEE]
 
 
-def test_a_payee_that_knows_no_destinations_is_paid_and_proves_no_delivery(book: Book) -> None:
+def test_ordinary_capture_pays_without_recording_delivery(book: Book) -> None:
     hold, empty = held(book), held(book)
     steps = [raw.capture(hold, 1), delivered(hold, 100), raw.capture(hold, 60, flags=raw.FINAL)]
     steps += [delivered(hold, 60), raw.capture(empty, 0, flags=raw.FINAL), delivered(empty, 0)]
@@ -68,7 +68,7 @@ def test_a_payee_that_knows_no_destinations_is_paid_and_proves_no_delivery(book:
     assert [row.delivered for row in rows(book)] == [0, 0]
 
 
-def test_only_the_same_capture_is_a_replay(book: Book) -> None:
+def test_only_identical_delivery_capture_can_be_replayed(book: Book) -> None:
     """Otherwise the payee could get a receipt for every record on the other ledger."""
     hold = held(book)
     book.ok(book.bob.key, delivered(hold, 100))
@@ -78,7 +78,7 @@ def test_only_the_same_capture_is_a_replay(book: Book) -> None:
     assert [row.delivered for row in rows(book)] == [7]
 
 
-def test_it_cannot_be_extended(book: Book) -> None:
+def test_destination_hold_cannot_be_extended(book: Book) -> None:
     hold = held(book)
     more = [raw.extend(hold, 1), raw.extend(hold, 0, book.now_ns + 20 * SECOND_NS)]
     assert book.codes(book.alice.key, *more) == [Code.HOLD_MODE] * 2
@@ -87,7 +87,7 @@ def test_it_cannot_be_extended(book: Book) -> None:
     assert book.codes(book.bob.key, more[0]) == [Code.NOT_PAYER]
 
 
-def test_no_grant_pays_of_it(book: Book) -> None:
+def test_grants_do_not_fund_destination_hold(book: Book) -> None:
     book.grant(book.customer(), book.alice, 500)
     held(book)
     assert book.available(book.alice) == START_AMOUNT - 100
@@ -95,7 +95,7 @@ def test_no_grant_pays_of_it(book: Book) -> None:
     assert book.available(book.alice) == START_AMOUNT - 100
 
 
-def test_what_is_undone_leaves_nothing(book: Book) -> None:
+def test_atomic_abort_rolls_back_destination_rows(book: Book) -> None:
     book.send(book.alice.key, bound(flat(book)), raw.tick(), atomic=True)
     assert rows(book) == []
     hold = held(book)
@@ -104,7 +104,7 @@ def test_what_is_undone_leaves_nothing(book: Book) -> None:
     book.ok(book.bob.key, delivered(hold, 100, 8))
 
 
-def test_it_is_forgotten_with_its_hold(book: Book) -> None:
+def test_destination_row_is_pruned_with_its_hold(book: Book) -> None:
     paid, expiring = held(book), held(book)
     book.ok(book.bob.key, delivered(paid, 100))
     for wait_s, left in ((20, {paid, expiring}), (40, {expiring}), (20, set())):
@@ -112,7 +112,7 @@ def test_it_is_forgotten_with_its_hold(book: Book) -> None:
         assert {row.hold for row in rows(book)} == left
 
 
-def test_it_survives_a_restart() -> None:
+def test_destination_hold_survives_restart() -> None:
     book = Book(KernelEngine, genesis_for_tests(rules_version=3))
     paid, waiting = held(book), held(book)
     book.ok(book.bob.key, delivered(paid, 100), raw.capture(waiting, 1))
@@ -122,21 +122,23 @@ def test_it_survives_a_restart() -> None:
     assert book.codes(book.bob.key, *again) == [Code.OK, Code.HOLD_ENDED, Code.HOLD_MODE]
 
 
-def test_it_can_be_refunded_and_disputed(book: Book) -> None:
+def test_delivery_capture_can_be_refunded_and_disputed(book: Book) -> None:
     cited = book.ok(book.bob.key, delivered(held(book), 100)).first_sequence
     book.ok(book.bob.key, raw.refund(cited, 30))
     book.ok(book.alice.key, raw.dispute(cited, 70, book.now_ns + 60 * SECOND_NS))
     assert book.available(book.alice) == START_AMOUNT - 70
 
 
-def test_any_hold_is_released_for_any_reason(book: Book) -> None:
+def test_any_hold_accepts_any_release_reason(book: Book) -> None:
     plain = book.reserve(book.alice, book.bob, 100)
     book.ok(book.bob.key, returned(plain, 65_535), returned(held(book), 0))
     assert book.available(book.alice) == START_AMOUNT
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
-def test_shapes_in_each_version(engine: MakeEngine, version: int) -> None:
+def test_destination_field_validation_depends_on_rules_version(
+    engine: MakeEngine, version: int
+) -> None:
     """Before version 3 these bytes are reserved. Only flags and CONTs are checked earlier."""
     book = Book(engine, genesis_for_tests(rules_version=version))
     shop, hold = Shop.of(book, book.bob), b"h" * 16

@@ -80,7 +80,7 @@ def desk(book: Book) -> Desk:
     return Desk.on(book)
 
 
-def test_both_halves_move_and_the_second_is_an_effect(desk: Desk) -> None:
+def test_exchange_moves_both_legs_and_reports_second_as_effect(desk: Desk) -> None:
     quote = desk.quote()
     receipt = desk.book.ok(desk.book.alice.key, desk.take(quote, 11, 16))
     (paid,) = receipt.effects
@@ -90,7 +90,7 @@ def test_both_halves_move_and_the_second_is_an_effect(desk: Desk) -> None:
     assert desk.have() == (989, 1011, 16, 984)
 
 
-def test_a_cap_holds_over_many_takes(desk: Desk) -> None:
+def test_quote_cap_applies_across_exchanges(desk: Desk) -> None:
     quote, book = desk.quote(cap=50), desk.book
     for taken in range(1, 17):
         assert book.codes(book.alice.key, desk.take(quote, 2, 3)) == [Code.OK]
@@ -102,7 +102,7 @@ def test_a_cap_holds_over_many_takes(desk: Desk) -> None:
     assert desk.given(quote) == 49
 
 
-def test_what_is_sent_again_is_not_taken_again(desk: Desk) -> None:
+def test_resent_exchange_executes_once(desk: Desk) -> None:
     quote, book = desk.quote(), desk.book
     envelope = book.envelope(book.alice.key, desk.take(quote, 2, 3))
     first, second = (book.apply(envelope)[0] for _ in range(2))
@@ -112,7 +112,7 @@ def test_what_is_sent_again_is_not_taken_again(desk: Desk) -> None:
     assert desk.have() == (998, 1002, 3, 997)
 
 
-def test_an_atomic_envelope_takes_both_halves_back(desk: Desk) -> None:
+def test_atomic_abort_rolls_back_both_exchange_legs(desk: Desk) -> None:
     quote, book = desk.quote(cap=4), desk.book
     digest = desk.have()
     records = desk.take(quote, 2, 3), desk.take(quote, 2, 3)
@@ -122,7 +122,7 @@ def test_an_atomic_envelope_takes_both_halves_back(desk: Desk) -> None:
     assert book.codes(book.alice.key, *records) == [Code.OK, Code.QUOTE_EXCEEDED]
 
 
-def test_the_key_that_signed_it_ends_it(desk: Desk) -> None:
+def test_revoking_signing_key_invalidates_exchange_quote(desk: Desk) -> None:
     quote, book = desk.quote(), desk.book
     book.ok(book.alice.key, desk.take(quote, 2, 3))
     book.revoke_key(book.bob, desk.key.public_key)
@@ -130,7 +130,7 @@ def test_the_key_that_signed_it_ends_it(desk: Desk) -> None:
     assert desk.given(quote) == 3
 
 
-def test_it_is_forgotten_after_its_end_and_cannot_come_again(desk: Desk) -> None:
+def test_expired_quote_is_pruned_and_stays_rejected(desk: Desk) -> None:
     quote, book = desk.quote(life_ns=5 * SECOND_NS), desk.book
     book.ok(book.alice.key, desk.take(quote, 2, 3))
     book.now_ns += 5 * SECOND_NS
@@ -139,7 +139,7 @@ def test_it_is_forgotten_after_its_end_and_cannot_come_again(desk: Desk) -> None
     assert book.codes(book.alice.key, desk.take(quote, 2, 3)) == [Code.QUOTE_EXPIRED]
 
 
-def test_the_last_nanosecond_is_good(desk: Desk) -> None:
+def test_quote_is_valid_until_its_last_nanosecond(desk: Desk) -> None:
     quote, book = desk.quote(), desk.book
     records = desk.take(quote, 2, 3), desk.take(quote, 2, 3)
     ends_ns = int.from_bytes(quote[128:136], "little")
@@ -147,7 +147,7 @@ def test_the_last_nanosecond_is_good(desk: Desk) -> None:
     assert receipt.codes == [Code.OK, Code.QUOTE_EXPIRED]
 
 
-def test_limits_of_the_maker_count_what_it_gives(desk: Desk) -> None:
+def test_exchange_output_counts_toward_maker_limits(desk: Desk) -> None:
     quote, book = desk.quote(), desk.book
     bound = raw.limit(raw.OF_KEY, raw.TOTAL, desk.key.public_key, desk.tokens, 5)
     book.ok(book.bob.key, bound)
@@ -157,7 +157,7 @@ def test_limits_of_the_maker_count_what_it_gives(desk: Desk) -> None:
     assert book.codes(book.alice.key, desk.take(quote, 1, 1)) == [Code.OK]
 
 
-def test_limits_of_the_taker_count_what_it_pays(desk: Desk) -> None:
+def test_exchange_input_counts_toward_taker_limits(desk: Desk) -> None:
     quote, book = desk.quote(), desk.book
     subject = book.alice.account + bytes(16)
     book.ok(book.alice.key, raw.limit(raw.OF_ACCOUNT, raw.TOTAL, subject, book.usd, 3))
@@ -165,7 +165,7 @@ def test_limits_of_the_taker_count_what_it_pays(desk: Desk) -> None:
     assert codes == [Code.OK, Code.LIMIT_EXCEEDED]
 
 
-def test_neither_half_is_given_back(desk: Desk) -> None:
+def test_exchange_cannot_be_refunded_or_disputed(desk: Desk) -> None:
     quote, book = desk.quote(), desk.book
     cited = book.ok(book.alice.key, desk.take(quote, 2, 3)).first_sequence
     assert book.codes(book.bob.key, raw.refund(cited, 1)) == [Code.CITED_NOT_FOUND]
@@ -173,7 +173,7 @@ def test_neither_half_is_given_back(desk: Desk) -> None:
     assert book.codes(book.alice.key, raw.dispute(cited, 1, until_ns)) == [Code.CITED_NOT_FOUND]
 
 
-def test_a_maker_who_has_none_does_not_pay(engine: MakeEngine) -> None:
+def test_exchange_is_rejected_when_maker_lacks_funds(engine: MakeEngine) -> None:
     desk = Desk.on(Book(engine), stock=2)
     quote, book = desk.quote(), desk.book
     assert book.codes(book.alice.key, desk.take(quote, 2, 3)) == [Code.MAKER_CANNOT_PAY]
@@ -200,7 +200,7 @@ def test_an_output_is_never_more_than_the_exact_ratio(amount: int, give: int, ta
 
 
 @given(amount=st.integers(1, START_AMOUNT), give=AMOUNTS, take=AMOUNTS, off=st.integers(-1, 1))
-def test_both_implementations_take_the_same_output_and_no_other(
+def test_both_engines_accept_only_the_exact_output_amount(
     amount: int, give: int, take: int, off: int
 ) -> None:
     exact = amount * give // take

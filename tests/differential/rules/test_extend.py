@@ -11,7 +11,7 @@ from tallystick_ledger.state_rows import HoldStatus
 LONGEST_NS = 1_000 * SECOND_NS  # maximum hold lifetime in these tests
 
 
-def test_the_maximum_grows_on_both_sides(book: Book) -> None:
+def test_extend_raises_pending_amount_of_payer_and_payee(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400)
     before = book.hold(hold)
     receipt = book.ok(book.alice.key, raw.extend(hold, 600))
@@ -26,7 +26,7 @@ def test_the_maximum_grows_on_both_sides(book: Book) -> None:
     assert book.codes(book.alice.key, raw.extend(hold, 1)) == [Code.INSUFFICIENT_FUNDS]
 
 
-def test_the_row_says_when_the_hold_was_made(book: Book) -> None:
+def test_hold_row_records_creation_time(book: Book) -> None:
     record = raw.reserve(book.alice.account, book.bob.account, 1, book.now_ns + 99 * SECOND_NS)
     receipt = book.ok(book.alice.key, record, record)
     times = [book.hold(hold).created_at_ns for hold in receipt.ids]
@@ -48,9 +48,7 @@ def test_a_later_expiry_replaces_the_first(book: Book) -> None:
 @pytest.mark.parametrize(
     ("offset_ns", "code"), [(0, Code.OK), (1, Code.EXPIRY_INVALID), (-1, Code.OK)]
 )
-def test_a_hold_lives_no_longer_than_one_made_at_once(
-    book: Book, offset_ns: int, code: Code
-) -> None:
+def test_extend_cannot_exceed_maximum_hold_lifetime(book: Book, offset_ns: int, code: Code) -> None:
     """The lifetime counts from the RESERVE, however often or late the hold is extended."""
     hold = book.reserve(book.alice, book.bob, 400)
     book.now_ns += 50 * SECOND_NS
@@ -59,14 +57,16 @@ def test_a_hold_lives_no_longer_than_one_made_at_once(
 
 
 @pytest.mark.parametrize(("ahead_ns", "code"), [(0, Code.OK), (-1, Code.EXPIRY_INVALID)])
-def test_the_new_expiry_is_a_second_ahead(book: Book, ahead_ns: int, code: Code) -> None:
+def test_new_expiry_must_be_at_least_one_second_ahead(
+    book: Book, ahead_ns: int, code: Code
+) -> None:
     hold = book.reserve(book.alice, book.bob, 400, 10 * SECOND_NS)
     at_ns = book.hold(hold).expires_at_ns - SECOND_NS // 2
     record = raw.extend(hold, 0, at_ns + SECOND_NS + ahead_ns)
     assert book.codes(book.alice.key, record, at_ns=at_ns) == [code]
 
 
-def test_the_same_expiry_again_is_good_until_a_second_before(book: Book) -> None:
+def test_unchanged_expiry_is_accepted_until_one_second_before_due(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400, 10 * SECOND_NS)
     expires_at_ns = book.hold(hold).expires_at_ns
     book.ok(book.alice.key, raw.extend(hold, 1, expires_at_ns))
@@ -78,7 +78,7 @@ def test_the_same_expiry_again_is_good_until_a_second_before(book: Book) -> None
     assert book.codes(book.alice.key, raw.extend(hold, 1)) == [Code.OK]
 
 
-def test_an_undone_extension_leaves_the_first_expiry(book: Book) -> None:
+def test_rolled_back_extension_keeps_original_expiry(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400, 10 * SECOND_NS)
     first = book.hold(hold)
     later = raw.extend(hold, 5, first.expires_at_ns + 10 * SECOND_NS)
@@ -90,7 +90,7 @@ def test_an_undone_extension_leaves_the_first_expiry(book: Book) -> None:
     assert [(item.cause, item.amount) for item in due.effects] == [(Cause.EXPIRY, 400)]
 
 
-def test_the_sweep_goes_by_the_new_order(book: Book) -> None:
+def test_sweep_order_uses_extended_expiry(book: Book) -> None:
     first = book.reserve(book.alice, book.bob, 10, 10 * SECOND_NS)
     second = book.reserve(book.alice, book.bob, 20, 12 * SECOND_NS)
     later_ns = book.hold(second).expires_at_ns + SECOND_NS
@@ -106,7 +106,7 @@ def test_a_spend_key_extends_and_a_meter_key_does_not(book: Book) -> None:
     assert book.codes(meter, raw.extend(hold, 1)) == [Code.SCOPE_DENIED]
 
 
-def test_near_the_end_of_time_the_bounds_are_exact(engine: MakeEngine) -> None:
+def test_expiry_bounds_do_not_overflow_near_maximum_timestamp(engine: MakeEngine) -> None:
     """created_at_ns plus the maximum lifetime exceeds 2**64, so no expiry is too late."""
     end_ns = (1 << 64) - 1
     book = Book(engine, genesis_for_tests(hold_max_lifetime_ns=end_ns))

@@ -70,9 +70,7 @@ def test_a_grant_moves_money_of_its_pool_into_its_own_account(book: Book, sponso
     assert book.engine.grants(book.bob.principal) == []
 
 
-def test_a_hold_pins_the_share_and_captures_pay_it_in_proportion(
-    book: Book, sponsor: Person
-) -> None:
+def test_hold_reserves_grant_share_and_captures_pay_pro_rata(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, 300, ratio=400_000)
     until_ns = book.now_ns + 99 * SECOND_NS
     reserve = raw.reserve(book.alice.account, book.bob.account, 100, until_ns)
@@ -113,7 +111,7 @@ def test_grants_pay_by_priority_then_expiry_then_age_and_at_most_four(
     assert [share[0] for share in shares(book, hold)] == [fifth, soon, late, same]
 
 
-def test_a_share_is_bounded_by_ratio_cap_what_is_there_and_what_is_left(
+def test_share_is_bounded_by_ratio_cap_balance_and_uncovered_amount(
     book: Book, sponsor: Person
 ) -> None:
     capped = book.grant(sponsor, book.alice, 100, cap=30, priority=1)
@@ -124,7 +122,7 @@ def test_a_share_is_bounded_by_ratio_cap_what_is_there_and_what_is_left(
     assert book.available(book.alice) == START_AMOUNT
 
 
-def test_who_has_no_money_of_their_own_can_spend_a_grant(book: Book, sponsor: Person) -> None:
+def test_grantee_with_zero_balance_can_spend_grant(book: Book, sponsor: Person) -> None:
     poor = book.customer(amount=0)
     book.grant(sponsor, poor, 100)
     hold = book.reserve(poor, book.bob, 100)
@@ -133,7 +131,7 @@ def test_who_has_no_money_of_their_own_can_spend_a_grant(book: Book, sponsor: Pe
     assert book.codes(poor.key, reserve) == [Code.INSUFFICIENT_FUNDS]
 
 
-def test_many_small_captures_cost_what_one_does(book: Book, sponsor: Person) -> None:
+def test_incremental_captures_accumulate_no_rounding_error(book: Book, sponsor: Person) -> None:
     """Rounding errors do not accumulate over captures."""
     grants = [
         book.grant(sponsor, book.alice, 50, ratio=ratio, priority=place)
@@ -151,7 +149,7 @@ def test_many_small_captures_cost_what_one_does(book: Book, sponsor: Person) -> 
     assert [book.row(grant).debits_posted for grant in grants] == [32, 24, 0]
 
 
-def test_what_extend_adds_is_the_payers_alone(book: Book, sponsor: Person) -> None:
+def test_grants_do_not_fund_extended_amount(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, 300, ratio=500_000)
     hold = book.reserve(book.alice, book.bob, 100)
     book.ok(book.alice.key, raw.extend(hold, 60))
@@ -162,7 +160,7 @@ def test_what_extend_adds_is_the_payers_alone(book: Book, sponsor: Person) -> No
     assert effects(receipt) == [("RELEASE", 20, False)]
 
 
-def test_a_grant_pays_for_nobody_else_and_not_its_grantee(book: Book, sponsor: Person) -> None:
+def test_grant_funds_only_payments_from_grantee_to_others(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, 300)
     own = Person(book.alice.principal, book.alice.key, book.account(book.alice))
     for payer, payee in ((book.bob, book.alice), (book.alice, own), (sponsor, book.bob)):
@@ -178,7 +176,7 @@ def test_a_grant_of_another_unit_does_not_pay(book: Book, sponsor: Person) -> No
     assert shares(book, book.reserve(book.alice, book.bob, 10)) == []
 
 
-def test_a_list_of_providers_keeps_the_money_with_them(book: Book, sponsor: Person) -> None:
+def test_grant_pays_only_allowlisted_providers(book: Book, sponsor: Person) -> None:
     providers = book.id_list(sponsor, book.bob.principal, b"somebody else...")
     grant = book.grant(sponsor, book.alice, 300, providers=providers)
     stranger = book.customer()
@@ -193,7 +191,7 @@ def priced_hold(book: Book, card: bytes, names: Names, regions: tuple[bytes, ...
     return book.ok(book.alice.key, record).ids[0]
 
 
-def test_lists_of_models_and_regions_ask_for_a_card(book: Book, sponsor: Person) -> None:
+def test_model_and_region_allowlists_require_price_card(book: Book, sponsor: Person) -> None:
     names = names_of(book)
     card = published_card(book, book.bob, names)
     book.now_ns += 3 * MINUTE_NS
@@ -229,9 +227,7 @@ def test_captures_of_a_priced_hold_name_card_and_grant(book: Book, sponsor: Pers
     ]
 
 
-def test_related_parties_are_not_paid_while_the_registrar_says_so(
-    book: Book, sponsor: Person
-) -> None:
+def test_grant_does_not_pay_registered_related_parties(book: Book, sponsor: Person) -> None:
     registrar, other = book.register(), book.register()
     grant = book.grant(sponsor, book.alice, 300, registrar=registrar.principal)
     pair = sorted((book.alice.principal, book.bob.principal))
@@ -253,7 +249,7 @@ def test_related_parties_are_not_paid_while_the_registrar_says_so(
     assert pays()
 
 
-def test_nobody_declares_their_own_relation(book: Book, sponsor: Person) -> None:
+def test_self_declared_relation_is_rejected(book: Book, sponsor: Person) -> None:
     pair = sorted((book.alice.principal, book.bob.principal))
     for party in (book.alice, book.bob):
         assert book.codes(party.key, raw_grants.relation(pair)) == [Code.SELF_DECLARED]
@@ -267,7 +263,7 @@ def test_nobody_declares_their_own_relation(book: Book, sponsor: Person) -> None
     assert book.codes(sponsor.key, grant) == [Code.SELF_DECLARED]
 
 
-def test_an_expired_grant_goes_back_at_its_nanosecond(book: Book, sponsor: Person) -> None:
+def test_grant_returns_to_pool_at_exact_expiry(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, 300)
     row = book.engine.grant(grant)
     assert row is not None
@@ -293,7 +289,7 @@ def test_an_expired_grant_goes_back_at_its_nanosecond(book: Book, sponsor: Perso
     assert settled.settled_at_ns == receipt.timestamp_ns
 
 
-def test_claw_back_takes_what_no_hold_pins(book: Book, sponsor: Person) -> None:
+def test_claw_back_takes_only_unreserved_funds(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, 300)
     hold = book.reserve(book.alice, book.bob, 100, 20 * SECOND_NS)
     receipt = book.ok(sponsor.key, raw_grants.claw_back(grant))
@@ -310,7 +306,7 @@ def test_claw_back_takes_what_no_hold_pins(book: Book, sponsor: Person) -> None:
     assert book.available(sponsor) == START_AMOUNT - 1
 
 
-def test_a_due_grant_pays_nothing_before_it_is_swept(book: Book, sponsor: Person) -> None:
+def test_expired_unswept_grant_funds_no_new_hold(book: Book, sponsor: Person) -> None:
     """No sweep runs inside an ATOMIC envelope."""
     grant = book.grant(sponsor, book.alice, 300)
     row = book.engine.grant(grant)
@@ -377,9 +373,7 @@ def test_a_refund_goes_back_to_all_sources_in_proportion(book: Book, sponsor: Pe
     assert book.codes(book.bob.key, raw.refund(sequence, 1)) == [Code.CORRECTION_EXCEEDS]
 
 
-def test_an_accepted_dispute_goes_back_to_the_pool_of_a_grant_that_is_over(
-    book: Book, sponsor: Person
-) -> None:
+def test_accepted_dispute_refunds_pool_of_ended_grant(book: Book, sponsor: Person) -> None:
     sequence, first, second = paid_by_two(book, sponsor)
     book.ok(sponsor.key, raw_grants.claw_back(first))
     before = book.available(sponsor)
@@ -394,9 +388,7 @@ def test_an_accepted_dispute_goes_back_to_the_pool_of_a_grant_that_is_over(
     assert book.available(sponsor) == before + 15
 
 
-def test_a_record_that_grants_paid_in_full_is_disputed_by_its_payer(
-    book: Book, sponsor: Person
-) -> None:
+def test_payer_can_dispute_fully_grant_funded_payment(book: Book, sponsor: Person) -> None:
     book.grant(sponsor, book.alice, 300)
     hold = book.reserve(book.alice, book.bob, 100)
     sequence = book.ok(book.bob.key, raw.capture(hold, 80)).first_sequence
@@ -407,7 +399,7 @@ def test_a_record_that_grants_paid_in_full_is_disputed_by_its_payer(
     assert book.available(book.alice) == START_AMOUNT
 
 
-def test_a_pool_cannot_be_closed_while_something_may_come_back(book: Book, sponsor: Person) -> None:
+def test_pool_cannot_close_until_correction_window_ends(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, START_AMOUNT)
     hold = book.reserve(book.alice, book.bob, START_AMOUNT)
     book.ok(book.bob.key, raw.capture(hold, START_AMOUNT, flags=raw.FINAL))
@@ -429,7 +421,7 @@ def test_a_frozen_pool_gets_its_money_back(book: Book, sponsor: Person) -> None:
     assert book.available(sponsor) == START_AMOUNT
 
 
-def test_a_pool_without_room_gets_what_fits(book: Book, sponsor: Person) -> None:
+def test_claw_back_is_capped_to_avoid_pool_overflow(book: Book, sponsor: Person) -> None:
     """The rest stays in the grant, because no ledger amount may exceed 128 bits."""
     grant = book.grant(sponsor, book.alice, 300)
     limit = MAX_U128 - START_AMOUNT - 100
@@ -439,7 +431,7 @@ def test_a_pool_without_room_gets_what_fits(book: Book, sponsor: Person) -> None
     assert rest(book, grant) == (200, 0)
 
 
-def test_one_live_grant_of_anybody_has_an_exclusivity_key(book: Book, sponsor: Person) -> None:
+def test_exclusivity_key_is_unique_among_active_grants(book: Book, sponsor: Person) -> None:
     key = b"the programme..."
     grant = book.grant(sponsor, book.alice, 10, exclusivity=key)
     until_ns = book.now_ns + 99 * SECOND_NS
@@ -452,14 +444,14 @@ def test_one_live_grant_of_anybody_has_an_exclusivity_key(book: Book, sponsor: P
     assert book.codes(book.bob.key, another) == [Code.OK]
 
 
-def test_channels_take_no_shares(book: Book, sponsor: Person) -> None:
+def test_grants_do_not_fund_channels(book: Book, sponsor: Person) -> None:
     grant = book.grant(sponsor, book.alice, 300)
     book.channel(book.alice, book.bob, 100, book.channel_key(book.alice))
     assert (rest(book, grant), book.available(book.alice)) == ((300, 0), START_AMOUNT - 100)
 
 
 @pytest.mark.parametrize("spoilt", ["after", "longest"])
-def test_lists_of_all_lengths(book: Book, spoilt: str) -> None:
+def test_allowlists_up_to_maximum_length_are_accepted(book: Book, spoilt: str) -> None:
     if spoilt == "longest":
         ids = [number.to_bytes(16, "big") for number in range(1, 257)]
         receipt = book.ok(book.alice.key, raw_grants.id_list(ids))
@@ -469,7 +461,7 @@ def test_lists_of_all_lengths(book: Book, spoilt: str) -> None:
         book.ok(book.alice.key, raw_grants.id_list(ids))
 
 
-def test_a_share_is_exact_in_any_size(engine: MakeEngine) -> None:
+def test_share_calculation_does_not_overflow_for_large_amounts(engine: MakeEngine) -> None:
     """Intermediate products do not overflow for amounts near 2**128."""
     book = Book(engine)
     euro = book.unit(b"EUR")
@@ -490,7 +482,7 @@ def test_a_share_is_exact_in_any_size(engine: MakeEngine) -> None:
     assert shares(book, hold) == [(grant, pinned, captured * pinned // maximum)]
 
 
-def test_a_meter_takes_shares_at_once_and_gives_back_to_them(book: Book, sponsor: Person) -> None:
+def test_metered_charge_uses_grants_and_refund_restores_them(book: Book, sponsor: Person) -> None:
     names = names_of(book)
     card = published_card(book, book.bob, names)
     book.now_ns += 3 * MINUTE_NS
@@ -515,7 +507,7 @@ def test_a_meter_takes_shares_at_once_and_gives_back_to_them(book: Book, sponsor
     assert book.row(of_region).available == 295
 
 
-def test_limits_count_what_grants_pay(book: Book, sponsor: Person) -> None:
+def test_grant_shares_count_toward_payer_limits(book: Book, sponsor: Person) -> None:
     """Limits count the whole hold, including grant shares, and get back the uncaptured part."""
     book.grant(sponsor, book.alice, 300, ratio=400_000)
     both = book.alice.account + book.bob.account
@@ -537,7 +529,7 @@ def test_limits_count_what_grants_pay(book: Book, sponsor: Person) -> None:
     assert used() == [30, 0]
 
 
-def test_a_limit_counts_what_is_set_aside(book: Book, sponsor: Person) -> None:
+def test_grant_funding_counts_toward_sponsor_limit(book: Book, sponsor: Person) -> None:
     subject = sponsor.principal + bytes(16)
     book.ok(sponsor.key, raw.limit(raw.OF_PRINCIPAL, raw.TOTAL, subject, book.usd, 300))
     grant = book.grant(sponsor, book.alice, 300)
@@ -548,9 +540,7 @@ def test_a_limit_counts_what_is_set_aside(book: Book, sponsor: Person) -> None:
     assert book.codes(sponsor.key, more) == [Code.LIMIT_EXCEEDED]
 
 
-def test_what_a_hold_charges_beyond_its_maximum_is_the_payers_alone(
-    book: Book, sponsor: Person
-) -> None:
+def test_grants_do_not_fund_hold_overrun(book: Book, sponsor: Person) -> None:
     """A charge uses the held funds first, then the payer's balance, then becomes a claim."""
     grant = book.grant(sponsor, book.alice, 300, ratio=400_000)
     shop = Shop.of(book, book.bob)

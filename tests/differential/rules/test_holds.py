@@ -31,7 +31,7 @@ def effect(book: Book, cause: Cause, amount: int, hold: bytes, index: int = 0) -
     return Effect(cause, index, row.payer_account, row.payee_account, Amount(amount), row.hold)
 
 
-def test_reserve_pins_the_maximum_on_both_sides(book: Book) -> None:
+def test_reserve_marks_maximum_pending_for_payer_and_payee(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400)
     assert columns(book, book.alice) == (400, 0, 0, START_AMOUNT)
     assert columns(book, book.bob) == (0, 0, 400, START_AMOUNT)
@@ -52,7 +52,7 @@ def test_captures_are_cumulative(book: Book) -> None:
     assert columns(book, book.bob) == (0, 0, 150, START_AMOUNT + 250)
 
 
-def test_final_pays_and_frees_in_this_order(book: Book) -> None:
+def test_final_capture_pays_then_releases_remainder(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400)
     receipt = book.ok(book.bob.key, raw.capture(hold, 150, flags=raw.FINAL))
     assert receipt.effects == [
@@ -68,13 +68,13 @@ def test_final_pays_and_frees_in_this_order(book: Book) -> None:
     assert columns(book, book.alice) == (0, 150, 0, START_AMOUNT)
 
 
-def test_final_of_everything_frees_nothing(book: Book) -> None:
+def test_full_final_capture_emits_no_release(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400)
     receipt = book.ok(book.bob.key, raw.capture(hold, 400, flags=raw.FINAL))
     assert [item.cause for item in receipt.effects] == [Cause.CAPTURE]
 
 
-def test_final_of_nothing_frees_everything(book: Book) -> None:
+def test_zero_final_capture_releases_whole_hold(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400)
     receipt = book.ok(book.bob.key, raw.capture(hold, 0, flags=raw.FINAL))
     assert receipt.effects == [effect(book, Cause.RELEASE, 400, hold)]
@@ -92,7 +92,7 @@ def test_the_last_capture_can_be_replayed(book: Book, flags: int) -> None:
         assert book.codes(book.bob.key, again) == [Code.HOLD_ENDED]
 
 
-def test_a_replay_is_good_even_after_the_expiry(book: Book) -> None:
+def test_final_capture_replay_succeeds_after_expiry(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 400, 10 * SECOND_NS)
     final = raw.capture(hold, 150, flags=raw.FINAL)
     book.ok(book.bob.key, final)
@@ -115,7 +115,7 @@ def test_release_of_a_fully_captured_hold_has_no_effect(book: Book) -> None:
     assert book.ok(book.bob.key, raw.release(hold)).effects == []
 
 
-def test_capture_just_before_and_at_the_expiry(book: Book) -> None:
+def test_capture_succeeds_before_expiry_and_fails_at_expiry(book: Book) -> None:
     expires_at_ns = book.now_ns + 10 * SECOND_NS
     record = raw.reserve(book.alice.account, book.bob.account, 400, expires_at_ns)
     hold = book.ok(book.alice.key, record).ids[0]
@@ -129,7 +129,7 @@ def test_capture_just_before_and_at_the_expiry(book: Book) -> None:
     assert columns(book, book.alice) == (0, 1, 0, START_AMOUNT)
 
 
-def test_money_of_a_due_hold_is_free_for_the_record_that_finds_it_due(book: Book) -> None:
+def test_held_funds_are_spendable_at_exact_expiry(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, START_AMOUNT, 10 * SECOND_NS)
     pay_all = raw.transfer(book.alice.account, book.bob.account, START_AMOUNT)
     due_ns = book.hold(hold).expires_at_ns
@@ -146,7 +146,7 @@ def test_expiry_of_a_fully_captured_hold_has_an_effect_of_zero(book: Book) -> No
     assert receipt.effects == [effect(book, Cause.EXPIRY, 0, hold)]
 
 
-def test_sweeps_go_by_expiry_then_id(book: Book) -> None:
+def test_holds_are_swept_by_expiry_then_id(book: Book) -> None:
     expires = [book.now_ns + seconds * SECOND_NS for seconds in (12, 10, 11, 10, 10)]
     records = [
         raw.reserve(book.alice.account, book.bob.account, 10 + number, expires_at_ns)
@@ -158,7 +158,7 @@ def test_sweeps_go_by_expiry_then_id(book: Book) -> None:
     assert [item.origin for item in receipt.effects] == [hold for _, hold in order]
 
 
-def test_several_sweeps_in_one_block(book: Book) -> None:
+def test_expiry_sweep_runs_before_each_record_in_block(book: Book) -> None:
     """A sweep runs before each head. Three holds fall due at three records in two envelopes."""
     start_ns = book.now_ns + 10 * SECOND_NS
     records = [
@@ -204,7 +204,7 @@ def test_payer_and_payee_may_be_one_principal(book: Book) -> None:
     assert book.row(second).credits_posted == 10
 
 
-def test_competing_holds_share_the_money(book: Book) -> None:
+def test_holds_cannot_together_exceed_balance(book: Book) -> None:
     record = raw.reserve(book.alice.account, book.bob.account, 600, book.now_ns + 100 * SECOND_NS)
     assert book.codes(book.alice.key, record, record) == [Code.OK, Code.FUNDS_HELD]
     larger = raw.reserve(book.alice.account, book.bob.account, 1_001, book.now_ns + 100 * SECOND_NS)
@@ -220,12 +220,12 @@ def test_competing_holds_share_the_money(book: Book) -> None:
         (1_000 * SECOND_NS + 1, Code.EXPIRY_INVALID),
     ],
 )
-def test_bounds_of_the_expiry(book: Book, lifetime_ns: int, code: Code) -> None:
+def test_hold_expiry_bounds_are_enforced(book: Book, lifetime_ns: int, code: Code) -> None:
     record = raw.reserve(book.alice.account, book.bob.account, 1, book.now_ns + lifetime_ns)
     assert book.codes(book.alice.key, record) == [code]
 
 
-def test_bounds_near_the_end_of_time_are_exact(engine: MakeEngine) -> None:
+def test_expiry_bounds_do_not_overflow_near_maximum_timestamp(engine: MakeEngine) -> None:
     """With 2**64 - 1 less than a second ahead, no representable expiry is late enough."""
     end_ns = (1 << 64) - 1
     book = Book(engine, genesis_for_tests(hold_max_lifetime_ns=end_ns))
@@ -236,7 +236,7 @@ def test_bounds_near_the_end_of_time_are_exact(engine: MakeEngine) -> None:
     assert book.apply(late, at_ns=end_ns - 1_000_000)[0].codes == [Code.EXPIRY_INVALID]
 
 
-def test_ended_holds_make_room_under_the_cap(engine: MakeEngine) -> None:
+def test_ended_holds_do_not_count_toward_cap(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(Caps(open_holds=1)))
     hold = book.reserve(book.alice, book.bob, 1)
     record = raw.reserve(book.alice.account, book.bob.account, 1, book.now_ns + 9 * SECOND_NS)

@@ -32,7 +32,7 @@ def test_the_same_envelope_is_executed_once(book: Book) -> None:
     assert book.available(book.alice) == START_AMOUNT - 5
 
 
-def test_twice_in_one_block(book: Book) -> None:
+def test_envelope_repeated_in_one_block_is_duplicate(book: Book) -> None:
     envelope = book.envelope(book.alice.key, payment(book))
     first, second = book.apply(envelope, envelope)
     assert (first.codes, second.codes) == ([Code.OK], [Code.DUPLICATE])
@@ -53,7 +53,7 @@ def test_another_header_under_the_same_id_conflicts(book: Book) -> None:
     assert book.available(book.alice) == START_AMOUNT - 5
 
 
-def test_another_key_of_the_principal_conflicts(book: Book) -> None:
+def test_same_id_from_another_key_of_principal_conflicts(book: Book) -> None:
     key = book.add_key(book.alice, raw.SPEND)
     envelope = book.envelope(book.alice.key, payment(book))
     book.apply(envelope)
@@ -68,7 +68,7 @@ def test_ids_are_per_principal(book: Book) -> None:
     assert (first.codes, second.codes) == ([Code.OK], [Code.OK])
 
 
-def test_duplicate_comes_before_expiry_and_revocation(book: Book) -> None:
+def test_duplicate_check_precedes_expiry_and_revocation_checks(book: Book) -> None:
     key = book.add_key(book.alice, raw.SPEND)
     envelope = book.envelope(key, payment(book))
     book.apply(envelope)
@@ -77,7 +77,7 @@ def test_duplicate_comes_before_expiry_and_revocation(book: Book) -> None:
     assert book.apply(envelope, at_ns=late_ns)[0].codes == [Code.DUPLICATE]
 
 
-def test_valid_until_is_the_last_nanosecond_of_the_block(book: Book) -> None:
+def test_envelope_expiry_is_checked_against_block_timestamp(book: Book) -> None:
     """Expiry is checked against the block's timestamp, not the records' timestamps."""
     in_time = book.envelope(book.alice.key, payment(book), valid_until_ns=book.now_ns)
     filler = book.envelope(book.node.key, raw.tick(), raw.tick())
@@ -88,14 +88,14 @@ def test_valid_until_is_the_last_nanosecond_of_the_block(book: Book) -> None:
     assert receipt.outcome.envelope_codes == (Code.EXPIRED,)
 
 
-def test_an_expired_envelope_uses_its_id_up(book: Book) -> None:
+def test_expired_envelope_consumes_its_id(book: Book) -> None:
     envelope = book.envelope(book.alice.key, payment(book), valid_until_ns=book.now_ns - 1)
     assert book.apply(envelope)[0].codes == [Code.EXPIRED]
     assert book.apply(envelope)[0].codes == [Code.DUPLICATE]
     assert book.engine.is_live(book.alice.principal, envelope.envelope_id)
 
 
-def test_an_unknown_key_uses_no_id_up(book: Book) -> None:
+def test_envelope_from_unknown_key_does_not_consume_id(book: Book) -> None:
     key = book.fresh_key()
     envelope = book.envelope(key, payment(book))
     receipt = book.apply(envelope)[0]
@@ -105,7 +105,7 @@ def test_an_unknown_key_uses_no_id_up(book: Book) -> None:
     assert book.apply(envelope)[0].codes == [Code.OK]
 
 
-def test_a_key_is_known_from_the_next_envelope_on(book: Book) -> None:
+def test_new_key_is_usable_from_next_envelope(book: Book) -> None:
     key = book.fresh_key()
     add = book.envelope(
         book.alice.key, raw.key(raw.ADD, key, book.alice.principal, scope=raw.SPEND)
@@ -114,7 +114,7 @@ def test_a_key_is_known_from_the_next_envelope_on(book: Book) -> None:
     assert (first.codes, second.codes) == ([Code.OK], [Code.OK])
 
 
-def test_a_refused_envelope_still_sweeps_at_its_first_record(book: Book) -> None:
+def test_rejected_envelope_still_triggers_expiry_sweep(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 100, 10 * SECOND_NS)
     due_ns = book.hold(hold).expires_at_ns
     receipt = book.send(book.fresh_key(), raw.tick(), raw.tick(), at_ns=due_ns)
@@ -124,7 +124,7 @@ def test_a_refused_envelope_still_sweeps_at_its_first_record(book: Book) -> None
     ]
 
 
-def test_no_good_envelope_is_ever_executed_twice(book: Book) -> None:
+def test_envelope_resent_after_id_pruning_is_expired(book: Book) -> None:
     """Worst case: an id dated 5 s ahead, the maximum lifetime, resent at the last moment."""
     ahead_ns = book.now_ns + MAX_ID_AHEAD_NS
     made_ms = ahead_ns // 1_000_000
@@ -144,7 +144,7 @@ def test_no_good_envelope_is_ever_executed_twice(book: Book) -> None:
 @pytest.mark.parametrize(
     "kind", [PRINCIPAL, NAME, ACCOUNT_OPEN, UNIT, RESERVE, CHANNEL], ids=lambda kind: kind.name
 )
-def test_a_derived_id_that_is_taken_conflicts(kind: KindCases, engine: MakeEngine) -> None:
+def test_derived_id_collision_returns_id_conflict(kind: KindCases, engine: MakeEngine) -> None:
     """This needs a hash collision, or as here a false id timestamp, which admission rejects."""
     case = new_case(kind, engine)
     book = case.book

@@ -50,7 +50,7 @@ def later(book: Book) -> int:
 
 
 @pytest.mark.parametrize("scope", ROTATING)
-def test_a_successor_ends_with_the_key_that_it_replaces(book: Book, scope: int) -> None:
+def test_rotated_key_inherits_expiry(book: Book, scope: int) -> None:
     end_ns = later(book)
     first = book.add_key(book.alice, scope, end_ns)
     second = book.rotate_key(first, end_ns - SECOND_NS)
@@ -60,7 +60,7 @@ def test_a_successor_ends_with_the_key_that_it_replaces(book: Book, scope: int) 
 
 
 @pytest.mark.parametrize("scope", ROTATING)
-def test_a_key_is_replaced_once(book: Book, scope: int) -> None:
+def test_key_can_be_rotated_only_once(book: Book, scope: int) -> None:
     first = book.add_key(book.alice, scope)
     second = book.rotate_key(first, later(book))
     assert book.codes(first, rotated(book)) == [Code.KEY_STATE]
@@ -70,7 +70,7 @@ def test_a_key_is_replaced_once(book: Book, scope: int) -> None:
 
 
 @pytest.mark.parametrize("scope", ROTATING)
-def test_a_thief_who_rotated_goes_with_the_stolen_key(book: Book, scope: int) -> None:
+def test_revoking_key_revokes_its_rotation_successors(book: Book, scope: int) -> None:
     stolen, other = (book.add_key(book.alice, scope) for _ in range(2))
     second = book.rotate_key(stolen)
     third = book.rotate_key(second, later(book))
@@ -81,7 +81,7 @@ def test_a_thief_who_rotated_goes_with_the_stolen_key(book: Book, scope: int) ->
     assert book.codes(book.alice.key, revoked(book, stolen)) == [Code.KEY_STATE]
 
 
-def test_older_keys_of_a_line_stay(book: Book) -> None:
+def test_revoking_key_keeps_its_rotation_predecessors(book: Book) -> None:
     first = book.add_key(book.alice, raw.METER_SCOPE)
     second = book.rotate_key(first, later(book))
     third = book.rotate_key(second, later(book))
@@ -89,7 +89,7 @@ def test_older_keys_of_a_line_stay(book: Book) -> None:
     assert active(book, first, second, third) == [True, False, False]
 
 
-def test_an_owner_is_left(book: Book) -> None:
+def test_cascading_revocation_must_leave_an_owner_key(book: Book) -> None:
     """The check looks at the owners that remain after the whole revocation."""
     owner = book.alice.key
     heir = book.rotate_key(owner, later(book))
@@ -99,7 +99,7 @@ def test_an_owner_is_left(book: Book) -> None:
 
 
 @pytest.mark.parametrize("scope", [raw.READ, raw.AUDIT])
-def test_keys_that_only_read_can_only_end(book: Book, scope: int) -> None:
+def test_read_only_key_cannot_rotate(book: Book, scope: int) -> None:
     person = book.operator if scope == raw.AUDIT else book.alice
     key = book.add_key(person, scope)
     record = raw.key(raw.ROTATE, book.fresh_key(), person.principal)
@@ -107,7 +107,7 @@ def test_keys_that_only_read_can_only_end(book: Book, scope: int) -> None:
     book.ok(key, raw.key(raw.REVOKE, key, person.principal))
 
 
-def test_no_key_takes_the_owners_room(book: Book) -> None:
+def test_key_slots_are_reserved_for_owner_and_recovery(book: Book) -> None:
     """Alice has her OWNER key, a RECOVERY key, and a SPEND key that a thief rotates."""
     vault = book.add_key(book.alice, raw.RECOVERY)
     spend = stolen = book.add_key(book.alice, raw.SPEND)
@@ -123,7 +123,7 @@ def test_no_key_takes_the_owners_room(book: Book) -> None:
     assert active(book, heir) == [True]
 
 
-def test_keys_that_ended_are_not_without_number(book: Book) -> None:
+def test_number_of_inactive_keys_is_capped(book: Book) -> None:
     for _ in range(KEYS * ENDED_KEYS_FACTOR - 1):
         end_ns = book.now_ns + 1_000
         book.add_key(book.alice, raw.SPEND, end_ns)
@@ -132,14 +132,14 @@ def test_keys_that_ended_are_not_without_number(book: Book) -> None:
     assert book.codes(book.alice.key, added, rotated(book)) == [Code.CAP_EXCEEDED] * 2
 
 
-def test_lines_of_other_keys_are_not_delegated(book: Book) -> None:
+def test_delegate_and_kill_reject_rotated_meter_key(book: Book) -> None:
     meter = book.rotate_key(book.add_key(book.alice, raw.METER_SCOPE))
     spend = book.rotate_key(book.add_key(book.alice, raw.SPEND))
     records = (raw.delegate(meter, spend), raw.delegate(spend, meter), raw.kill(meter))
     assert book.codes(book.alice.key, *records) == [Code.KEY_NOT_FOUND] * 3
 
 
-def test_lines_outlive_a_checkpoint() -> None:
+def test_rotation_chains_survive_snapshot_restore() -> None:
     books = [ledger(make) for make in (SpecEngine, KernelEngine)]
     for book in books:
         first = book.add_key(book.alice, raw.METER_SCOPE)
@@ -152,7 +152,7 @@ def test_lines_outlive_a_checkpoint() -> None:
     assert books[0].engine.digest() == books[1].engine.digest()
 
 
-def test_version_1_stays_as_it_was(engine: MakeEngine) -> None:
+def test_v1_does_not_propagate_expiry_or_revocation(engine: MakeEngine) -> None:
     book = ledger(engine, rules_version=1)
     end_ns = later(book)
     for scope in (raw.METER_SCOPE, raw.READ):

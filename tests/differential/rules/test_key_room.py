@@ -46,7 +46,7 @@ def used_up(book: Book) -> list[bytes]:
 
 
 @pytest.mark.parametrize("rules_version", [2, 3])
-def test_keys_from_which_nothing_has_grown_leave_at_once(
+def test_inactive_keys_without_descendants_are_evicted_immediately(
     engine: MakeEngine, rules_version: int
 ) -> None:
     book = ledger(engine, rules_version)
@@ -59,7 +59,7 @@ def test_keys_from_which_nothing_has_grown_leave_at_once(
         assert book.codes(book.alice.key, added(book)) == [Code.CAP_EXCEEDED], "permanently"
 
 
-def test_what_was_forgotten_never_comes_back(book: Book) -> None:
+def test_evicted_key_cannot_be_registered_again(book: Book) -> None:
     keys = used_up(book)
     book.now_ns += KEY_MEMORY_NS + SECOND_NS
     assert book.codes(book.alice.key, added(book, keys[0])) == [Code.KEY_EXISTS]
@@ -77,7 +77,7 @@ def test_what_was_forgotten_never_comes_back(book: Book) -> None:
     assert sent.codes == [Code.KEY_EXISTS]
 
 
-def test_the_oldest_goes_first_and_nothing_but_one(book: Book) -> None:
+def test_each_record_evicts_only_the_oldest_inactive_key(book: Book) -> None:
     """Evicting thousands of keys in one record would cost as much as 10,000 payments."""
     keys = used_up(book)
     book.now_ns += KEY_MEMORY_NS + SECOND_NS
@@ -87,7 +87,7 @@ def test_the_oldest_goes_first_and_nothing_but_one(book: Book) -> None:
         assert left == keys[gone:]
 
 
-def test_a_block_makes_room_so_often(book: Book) -> None:
+def test_key_evictions_per_block_are_limited(book: Book) -> None:
     """Each eviction scans all keys, even if rolled back, so a full block would take seconds."""
     used_up(book)
     keys = [book.fresh_key() for _ in range(MAX_KEY_SEARCHES + 1)]
@@ -98,7 +98,7 @@ def test_a_block_makes_room_so_often(book: Book) -> None:
     assert book.codes(book.alice.key, added(book)) == [Code.OK]
 
 
-def test_an_undone_record_forgets_nothing(book: Book) -> None:
+def test_atomic_abort_rolls_back_key_eviction(book: Book) -> None:
     keys = used_up(book)
     book.now_ns += KEY_MEMORY_NS + SECOND_NS
     impossible = raw.transfer(book.alice.account, book.bob.account, 10**9)
@@ -113,7 +113,7 @@ def test_an_undone_record_forgets_nothing(book: Book) -> None:
     book.ok(book.alice.key, added(book))
 
 
-def test_a_thief_takes_the_room_of_nobody_else(book: Book) -> None:
+def test_exhausted_rotations_of_one_key_do_not_block_other_keys(book: Book) -> None:
     """After a stolen key uses up its rotations, other keys can still rotate immediately."""
     honest, stolen = (book.add_key(book.alice, raw.SPEND) for _ in range(2))
     thief = book.rotate_key(book.rotate_key(stolen))
@@ -122,7 +122,7 @@ def test_a_thief_takes_the_room_of_nobody_else(book: Book) -> None:
     assert book.codes(book.alice.key, added(book), rotated(book)) == [Code.OK] * 2
 
 
-def test_a_key_can_be_replaced_again_and_again(book: Book) -> None:
+def test_repeated_rotation_evicts_intermediate_keys(book: Book) -> None:
     """A rotation chain keeps its first key and evicts the intermediate ones."""
     first = newest = book.add_key(book.alice, raw.SPEND)
     for _ in range(5):
@@ -133,7 +133,7 @@ def test_a_key_can_be_replaced_again_and_again(book: Book) -> None:
     assert len(book.engine.rows(Table.FORGOTTEN_KEY)) == 3
 
 
-def test_a_line_goes_by_its_first_key_as_long_as_it_lives(book: Book) -> None:
+def test_active_rotation_chain_keeps_its_first_key_and_limits(book: Book) -> None:
     """The chain's limits and parent key therefore persist, however old its first key is."""
     above, first = (book.add_key(book.alice, raw.SPEND) for _ in range(2))
     book.ok(book.alice.key, raw.delegate(first, above))
@@ -161,7 +161,7 @@ def churn(book: Book) -> None:
         book.ok(book.alice.key, added(book, key, raw.CHANNEL_SCOPE), revoked)
 
 
-def test_a_pending_recovery_keeps_its_key(book: Book) -> None:
+def test_key_with_pending_recovery_is_not_evicted(book: Book) -> None:
     until_ns = book.now_ns + 10 * SECOND_NS
     vault = book.add_key(book.alice, raw.RECOVERY, until_ns)
     heir = book.fresh_key()
@@ -175,7 +175,7 @@ def test_a_pending_recovery_keeps_its_key(book: Book) -> None:
     assert row.until_ns == until_ns
 
 
-def test_both_agree_and_a_checkpoint_remembers_what_was_forgotten() -> None:
+def test_engines_agree_and_snapshot_preserves_evicted_keys() -> None:
     books = [ledger(make) for make in (SpecEngine, KernelEngine)]
     for book in books:
         payer = Person(book.alice.principal, book.alice.key, book.alice.account)

@@ -27,7 +27,7 @@ def capped(shop: Shop, maximum: int) -> bytes:
 
 
 @pytest.mark.parametrize("rules_version", [2, 3])
-def test_it_is_paid_as_long_as_the_hold_is_remembered(
+def test_late_capped_capture_succeeds_until_hold_is_pruned(
     engine: MakeEngine, rules_version: int
 ) -> None:
     book = ledger(engine, rules_version)
@@ -43,7 +43,7 @@ def test_it_is_paid_as_long_as_the_hold_is_remembered(
     assert late.codes == [Code.HOLD_EXPIRED]
 
 
-def test_what_the_account_lacks_is_owed(engine: MakeEngine) -> None:
+def test_late_capture_shortfall_becomes_claim(engine: MakeEngine) -> None:
     book = ledger(engine)
     shop = Shop.of(book, book.bob)
     hold = capped(shop, 100)
@@ -54,7 +54,7 @@ def test_what_the_account_lacks_is_owed(engine: MakeEngine) -> None:
     assert (claim.rest, book.available(book.alice)) == (70, 0)
 
 
-def test_a_limit_tells_what_may_come_back(engine: MakeEngine) -> None:
+def test_limit_error_reports_whether_holds_caused_the_excess(engine: MakeEngine) -> None:
     """While a hold is open or can be captured late, the limit may get its amount back."""
     book = ledger(engine)
     subject = book.alice.principal + bytes(16)
@@ -74,7 +74,7 @@ def by_holds(book: Book, *records: bytes) -> list[bool]:
     return [LimitDetail.decode(result.detail).by_holds for result in receipt.results]
 
 
-def test_before_nobody_tells(engine: MakeEngine) -> None:
+def test_limit_error_does_not_report_holds_before_v3(engine: MakeEngine) -> None:
     book = ledger(engine, 2)
     subject = book.alice.principal + bytes(16)
     limit = raw.limit(LimitTarget.PRINCIPAL, LimitWindow.TOTAL, subject, book.usd, 100)

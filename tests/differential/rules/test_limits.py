@@ -44,7 +44,7 @@ def used(book: Book) -> list[int]:
     return [row.used for row in book.engine.limits(book.alice.principal)]
 
 
-def test_all_limits_count_or_none(book: Book) -> None:
+def test_payment_counts_toward_all_limits_or_none(book: Book) -> None:
     parent = agent(book)
     child = agent(book, parent.key)
     limit(book, raw.OF_KEY, raw.TOTAL, child.key, 100)
@@ -67,7 +67,7 @@ def test_all_limits_count_or_none(book: Book) -> None:
         (LimitTarget.PRINCIPAL, 0, LimitWindow.TOTAL),
     ],
 )
-def test_the_detail_says_which_limit(
+def test_error_detail_identifies_exceeded_limit(
     book: Book, target: LimitTarget, above: int, window: LimitWindow
 ) -> None:
     top = agent(book)
@@ -88,7 +88,7 @@ def test_the_detail_says_which_limit(
     assert (0 <= left_ns < SECOND_NS) if row.ends_at_ns else detail.resets_in_s == 0
 
 
-def test_the_detail_of_an_atomic_envelope(book: Book) -> None:
+def test_aborted_atomic_envelope_keeps_limit_error_detail(book: Book) -> None:
     limit(book, raw.OF_PRINCIPAL, raw.TOTAL, one(book.alice.principal), 9)
     receipt = book.send(book.alice.key, pays(book, 5), pays(book, 5), atomic=True)
     assert receipt.codes == [Code.ATOMIC_ABORTED, Code.LIMIT_EXCEEDED]
@@ -97,7 +97,7 @@ def test_the_detail_of_an_atomic_envelope(book: Book) -> None:
     assert used(book) == [0]
 
 
-def test_what_is_not_captured_comes_back(book: Book) -> None:
+def test_uncaptured_amount_is_restored_to_limit(book: Book) -> None:
     limit(book, raw.OF_PRINCIPAL, raw.DAY, one(book.alice.principal), 100)
     hold = book.reserve(book.alice, book.bob, 70)
     book.ok(book.alice.key, raw.extend(hold, 30))
@@ -109,7 +109,7 @@ def test_what_is_not_captured_comes_back(book: Book) -> None:
 
 
 @pytest.mark.parametrize("end", ["release", "expiry", "close"])
-def test_each_end_gives_back(book: Book, end: str) -> None:
+def test_every_way_of_ending_hold_restores_limit(book: Book, end: str) -> None:
     limit(book, raw.OF_ACCOUNT, raw.TOTAL, one(book.alice.account), 100)
     if end == "close":
         key = book.channel_key(book.alice)
@@ -130,7 +130,7 @@ def test_each_end_gives_back(book: Book, end: str) -> None:
     assert used(book) == [0]
 
 
-def test_nothing_comes_back_to_another_window(book: Book) -> None:
+def test_hold_from_earlier_window_does_not_credit_current_window(book: Book) -> None:
     """Each part of a hold counts on its own day. Only the current day's part is given back."""
     zone = publish(book, 1, 90 * DAY_S, before_midnight_s=10)
     subject = one(book.alice.principal)
@@ -149,14 +149,14 @@ def test_nothing_comes_back_to_another_window(book: Book) -> None:
     assert used(book) == [0]
 
 
-def test_refunds_do_not_come_back(book: Book) -> None:
+def test_refund_does_not_restore_limit(book: Book) -> None:
     limit(book, raw.OF_PRINCIPAL, raw.TOTAL, one(book.alice.principal), 100)
     paid = book.ok(book.alice.key, pays(book, 100)).first_sequence
     book.ok(book.bob.key, raw.refund(paid, 100))
     assert used(book) == [100]
 
 
-def test_a_rotation_does_not_give_a_second_budget(book: Book) -> None:
+def test_key_rotation_does_not_reset_limit(book: Book) -> None:
     old = agent(book)
     child = agent(book, old.key)
     limit(book, raw.OF_KEY, raw.TOTAL, old.key, 100)
@@ -174,7 +174,7 @@ def test_a_rotation_does_not_give_a_second_budget(book: Book) -> None:
     assert book.codes(child.key, pays(book, 1)) == [Code.OK]
 
 
-def test_a_revoked_or_expired_key_stops_those_under_it(book: Book) -> None:
+def test_revoked_or_expired_key_disables_its_delegates(book: Book) -> None:
     parent = agent(book)
     child = agent(book, parent.key)
     new = book.rotate_key(parent.key)  # revokes the old key; the chain continues
@@ -190,7 +190,7 @@ def test_a_revoked_or_expired_key_stops_those_under_it(book: Book) -> None:
     book.ok(child.key, pays(book, 1))
 
 
-def test_kill_revokes_all_under_a_key(book: Book) -> None:
+def test_kill_revokes_all_descendant_keys(book: Book) -> None:
     top = agent(book)
     middle = agent(book, top.key)
     bottom = agent(book, middle.key)
@@ -206,7 +206,7 @@ def test_kill_revokes_all_under_a_key(book: Book) -> None:
     assert book.codes(beside.key, pays(book, 1)) == [Code.KEY_REVOKED]
 
 
-def test_at_most_four_keys_stand_above_one(book: Book) -> None:
+def test_delegation_rejects_cycles_and_more_than_four_ancestors(book: Book) -> None:
     keys = [agent(book)]
     for _ in range(4):
         keys.append(agent(book, keys[-1].key))
@@ -220,7 +220,7 @@ def test_at_most_four_keys_stand_above_one(book: Book) -> None:
     assert book.codes(book.alice.key, cycle) == [Code.DELEGATION_INVALID]
 
 
-def test_a_delegate_moves_keys_further_down_only(book: Book) -> None:
+def test_delegate_can_only_move_keys_down_the_hierarchy(book: Book) -> None:
     top = agent(book)
     middle = agent(book, top.key)
     bottom = agent(book, top.key)
@@ -229,7 +229,7 @@ def test_a_delegate_moves_keys_further_down_only(book: Book) -> None:
     assert book.codes(top.key, up, raw.delegate(bottom.key)) == [Code.SCOPE_DENIED] * 2
 
 
-def test_what_a_payee_keeps_on_hold(book: Book) -> None:
+def test_per_payee_limit_caps_held_amount(book: Book) -> None:
     pair = book.alice.account + book.bob.account
     limit(book, raw.OF_PAYEE, raw.HELD, pair, 100)
     first = book.reserve(book.alice, book.bob, 60)
@@ -249,7 +249,7 @@ def test_what_a_payee_keeps_on_hold(book: Book) -> None:
     assert used(book) == [0]
 
 
-def test_a_limit_begun_anew_does_not_know_older_holds(book: Book) -> None:
+def test_recreated_limit_ignores_older_holds(book: Book) -> None:
     subject = one(book.alice.principal)
     limit(book, raw.OF_PRINCIPAL, raw.TOTAL, subject, 100)
     hold = book.reserve(book.alice, book.bob, 80)
@@ -262,7 +262,7 @@ def test_a_limit_begun_anew_does_not_know_older_holds(book: Book) -> None:
     assert used(book) == [50]
 
 
-def test_a_lower_limit_refuses_and_a_higher_one_goes_on(book: Book) -> None:
+def test_changing_limit_amount_keeps_current_usage(book: Book) -> None:
     subject = one(book.alice.account)
     limit(book, raw.OF_ACCOUNT, raw.DAY, subject, 100)
     book.ok(book.alice.key, pays(book, 60))
@@ -275,7 +275,7 @@ def test_a_lower_limit_refuses_and_a_higher_one_goes_on(book: Book) -> None:
     ]
 
 
-def test_a_window_that_has_begun_keeps_its_end(book: Book) -> None:
+def test_time_zone_change_applies_from_next_window(book: Book) -> None:
     """A new zone table or a different zone takes effect from the next window."""
     zone = publish(book, 1, 90 * DAY_S, before_midnight_s=10)
     subject = one(book.alice.principal)
@@ -296,7 +296,7 @@ def test_a_window_that_has_begun_keeps_its_end(book: Book) -> None:
     assert (renewed.used, renewed.since_ns) == (1, second_ns)
 
 
-def test_caps(engine: MakeEngine) -> None:
+def test_number_of_limits_and_time_zones_is_capped(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(Caps(accounts=2_000, keys=200)))
     accounts = book.ok(book.alice.key, *[raw.open_account(book.usd)] * 1_366).ids
     windows = (raw.DAY, raw.MONTH, raw.TOTAL)

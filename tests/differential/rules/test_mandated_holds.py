@@ -88,7 +88,7 @@ def service(engine: MakeEngine) -> Service:
     return Service.of(engine)
 
 
-def test_a_server_needs_its_own_key_only(service: Service) -> None:
+def test_payee_reserves_and_captures_with_only_its_own_key(service: Service) -> None:
     hold = service.hold(50)
     assert service.book.available(service.book.alice) == START_AMOUNT - 50
     assert service.extend(hold, 5) == [Code.OK]
@@ -97,7 +97,7 @@ def test_a_server_needs_its_own_key_only(service: Service) -> None:
     assert service.used == 30
 
 
-def test_older_rules_know_no_such_record(engine: MakeEngine) -> None:
+def test_mandated_hold_is_rejected_before_v3(engine: MakeEngine) -> None:
     """Older rules reject the flag before checking anything else in the record."""
     book = Book(engine, genesis_for_tests(rules_version=2))
     hold = book.reserve(book.alice, book.bob, 5)
@@ -112,7 +112,7 @@ def test_older_rules_know_no_such_record(engine: MakeEngine) -> None:
     assert codes == [Code.UNKNOWN_FLAGS, Code.RESERVED_NONZERO]
 
 
-def test_many_holds_do_not_get_around_the_cap(service: Service) -> None:
+def test_multiple_holds_cannot_exceed_mandate_cap(service: Service) -> None:
     """Held and charged amounts both count. Uncharged amounts can be held again."""
     first, _ = service.hold(60), service.hold(30)
     more = [service.record(11), service.meter(11), service.record(10), service.meter(1)]
@@ -122,7 +122,7 @@ def test_many_holds_do_not_get_around_the_cap(service: Service) -> None:
     assert service.codes(service.record(41), service.record(40)) == [exceeded, Code.OK]
 
 
-def test_extending_does_not_either(service: Service) -> None:
+def test_extension_cannot_exceed_mandate_cap(service: Service) -> None:
     hold = service.hold(50)
     assert service.extend(hold, 11) == [Code.MANDATE_EXCEEDED], "above that of each charge"
     assert service.extend(hold, 10) == [Code.OK]
@@ -132,7 +132,7 @@ def test_extending_does_not_either(service: Service) -> None:
     assert service.extend(other, 25) == [Code.OK]
 
 
-def test_money_comes_back_within_an_hour_of_the_end(service: Service) -> None:
+def test_holds_expire_within_an_hour_of_mandate_cancellation(service: Service) -> None:
     """This is true whatever the maximum hold lifetime and however often the payee extends."""
     invalid = Code.EXPIRY_INVALID
     assert service.codes(service.record(5, HOUR_NS + SECOND_NS)) == [invalid]
@@ -162,7 +162,7 @@ def test_no_hold_outlives_its_mandate(service: Service) -> None:
     assert service.extend(hold, 0, row.expires_at_ns) == [Code.OK]
 
 
-def test_a_payer_that_ends_the_mandate_pays_what_is_held(service: Service) -> None:
+def test_existing_hold_can_be_captured_after_mandate_cancellation(service: Service) -> None:
     """The payee has delivered, so it is paid even if the payer's account is frozen."""
     hold, released = service.hold(50, HOUR_NS - SECOND_NS), service.hold(10, HOUR_NS - SECOND_NS)
     service.end()
@@ -173,7 +173,7 @@ def test_a_payer_that_ends_the_mandate_pays_what_is_held(service: Service) -> No
     assert book.available(book.alice) == START_AMOUNT - 50
 
 
-def test_a_payee_makes_no_debts(service: Service) -> None:
+def test_mandated_hold_never_creates_claim(service: Service) -> None:
     """Neither debt terms nor a late capture of already spent funds creates a claim."""
     book = service.book
     debt = service.record(5, overrun=raw.DEBT, debt=5)
@@ -187,7 +187,7 @@ def test_a_payee_makes_no_debts(service: Service) -> None:
     assert book.engine.claims(book.alice.principal) == []
 
 
-def test_what_may_come_late_counts_until_it_may_not(service: Service) -> None:
+def test_expired_hold_counts_toward_mandate_during_grace_period(service: Service) -> None:
     """Otherwise a payee could hold the same money repeatedly and charge for all of it later."""
     hold, _ = service.hold(50), service.hold(40)
     service.book.now_ns += 2 * MINUTE_NS
@@ -200,7 +200,7 @@ def test_what_may_come_late_counts_until_it_may_not(service: Service) -> None:
     assert service.codes(service.record(60)) == [Code.OK]
 
 
-def test_a_payer_keeps_half_of_its_holds(engine: MakeEngine) -> None:
+def test_mandated_holds_use_at_most_half_of_payer_hold_cap(engine: MakeEngine) -> None:
     service = Service.of(engine, caps=Caps(open_holds=6))
     book = service.book
     full = [Code.OK] * 3 + [Code.CAP_EXCEEDED]
@@ -209,7 +209,7 @@ def test_a_payer_keeps_half_of_its_holds(engine: MakeEngine) -> None:
     assert book.codes(book.alice.key, *[own] * 4) == full
 
 
-def test_only_the_payee_of_the_mandate_uses_it(service: Service) -> None:
+def test_only_mandate_payee_can_reserve_or_extend(service: Service) -> None:
     book = service.book
     record, hold = service.record(5), service.hold(5)
     extended = mandated(raw.extend(hold, 1))
@@ -223,7 +223,7 @@ def test_only_the_payee_of_the_mandate_uses_it(service: Service) -> None:
     assert service.codes(elsewhere, other_payer) == [Code.CREDIT_NOT_FOUND, Code.DEBIT_NOT_FOUND]
 
 
-def test_each_side_extends_its_own_holds(service: Service) -> None:
+def test_only_hold_creator_can_extend(service: Service) -> None:
     book = service.book
     own, held = book.reserve(book.alice, book.bob, 5), service.hold(5)
     assert service.extend(own, 1) == [Code.MANDATE_NOT_FOUND]
@@ -232,7 +232,7 @@ def test_each_side_extends_its_own_holds(service: Service) -> None:
     assert book.codes(book.alice.key, raw.extend(held, 1)) == [Code.NOT_PAYEE]
 
 
-def test_it_has_to_have_a_price(service: Service) -> None:
+def test_mandated_hold_requires_agreed_price_card(service: Service) -> None:
     """Otherwise the payee could charge any amount. The card must match the mandate's."""
     book, unnamed = service.book, mandated(service.record(5), raw.ZERO_ID)
     flat = raw.reserve(book.alice.account, book.bob.account, 5, book.now_ns + MINUTE_NS)
@@ -244,7 +244,7 @@ def test_it_has_to_have_a_price(service: Service) -> None:
     assert service.codes(mandated(service.record(5), only)) == [Code.PRICE_NOT_AGREED]
 
 
-def test_a_quote_prices_it_too(service: Service) -> None:
+def test_quoted_hold_is_limited_by_mandate_and_quote(service: Service) -> None:
     """Both the mandate and the quote limit the hold. The mandate is checked first."""
     book, deal = service.book, Deal.of(service.book)
     quoted = [mandated(deal.reserve(maximum), service.mandate) for maximum in (61, 50, 20)]
@@ -254,7 +254,7 @@ def test_a_quote_prices_it_too(service: Service) -> None:
     assert (row.agreed, service.used) == (50, 50)
 
 
-def test_limits_of_the_payer_count_it(service: Service) -> None:
+def test_mandated_hold_counts_toward_payer_limits(service: Service) -> None:
     """The per-payee hold limit applies too. Key limits do not, since the payee's key signs."""
     book = service.book
     pair = book.alice.account + book.bob.account
@@ -265,7 +265,7 @@ def test_limits_of_the_payer_count_it(service: Service) -> None:
     assert service.codes(service.record(10)) == [Code.OK]
 
 
-def test_an_undone_envelope_leaves_no_trace() -> None:
+def test_atomic_abort_rolls_back_mandate_usage() -> None:
     """Both engines agree, and a restarted kernel continues correctly."""
     services = [Service.of(make) for make in (SpecEngine, KernelEngine)]
     for service in services:

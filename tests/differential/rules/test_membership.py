@@ -69,7 +69,7 @@ def join(book: Book, raft_id: int) -> NewNode:
     return made
 
 
-def test_a_node_joins_learns_votes_and_leaves(book: Book) -> None:
+def test_node_joins_as_learner_becomes_voter_and_leaves(book: Book) -> None:
     made = new_node(book, 8)
     assert book.codes(made.key, raw.tick()) == [Code.UNKNOWN_KEY]
     book.ok(book.operator.key, made.invite())
@@ -87,7 +87,7 @@ def test_a_node_joins_learns_votes_and_leaves(book: Book) -> None:
     assert book.codes(book.node.key, raw.tick()) == [Code.KEY_REVOKED]
 
 
-def test_the_record_that_programs_make(book: Book) -> None:
+def test_library_encoded_node_records_are_accepted(book: Book) -> None:
     made = new_node(book, 8)
     details = NodeDetails.prove(
         book.genesis.ledger_id, 8, made.keys[:32], (made.ledger, made.cosigner), "n:1 n:2 [::1]:2"
@@ -100,7 +100,7 @@ def test_the_record_that_programs_make(book: Book) -> None:
     assert roles(book)[8] is NodeRole.LEARNER
 
 
-def test_a_learner_votes_by_an_order_of_its_own(book: Book) -> None:
+def test_learner_promotion_requires_separate_proposal(book: Book) -> None:
     book.ok(book.operator.key, new_node(book, 8).invite(LEARNER))
     assert step(book, LEARNER, 8) == Code.OK
     assert step(book, VOTER, 8) == Code.NODE_STATE
@@ -109,7 +109,7 @@ def test_a_learner_votes_by_an_order_of_its_own(book: Book) -> None:
     assert book.codes(book.operator.key, node(PROMOTE, 8)) == [Code.NODE_STATE]
 
 
-def test_an_invitation_is_called_off(book: Book) -> None:
+def test_cancelled_invitation_revokes_node_key(book: Book) -> None:
     made = new_node(book, 8)
     book.ok(book.operator.key, made.invite(), node(REMOVE, 8))
     assert roles(book)[8] is NodeRole.GONE
@@ -118,7 +118,7 @@ def test_an_invitation_is_called_off(book: Book) -> None:
     assert book.codes(book.operator.key, node(PROMOTE, 8)) == [Code.NODE_STATE]
 
 
-def test_a_living_node_gets_new_keys(book: Book) -> None:
+def test_node_key_rotation_overlaps_until_next_membership_change(book: Book) -> None:
     """Old and new keys both work until the next configuration, so the node can restart."""
     new = new_node(book, FIRST, seed=1)
     book.ok(book.operator.key, new.change(b"moved:1 moved:2 other:2"))
@@ -134,7 +134,7 @@ def test_a_living_node_gets_new_keys(book: Book) -> None:
     assert step(book, VOTER, FIRST, by=new.key) == Code.NODE_STATE, "nothing changes"
 
 
-def test_keys_that_were_never_used_end_with_the_next_order(book: Book) -> None:
+def test_next_proposal_revokes_unused_pending_node_keys(book: Book) -> None:
     first, second = (new_node(book, FIRST, seed) for seed in (1, 2))
     book.ok(book.operator.key, first.change())
     book.ok(book.operator.key, second.change())
@@ -146,7 +146,7 @@ def test_keys_that_were_never_used_end_with_the_next_order(book: Book) -> None:
     assert rows(book)[8].keys == rows(book)[8].next_keys
 
 
-def test_ids_and_keys_are_never_used_again(book: Book) -> None:
+def test_node_ids_and_keys_cannot_be_reused(book: Book) -> None:
     made = join(book, 8)
     book.ok(book.operator.key, node(REMOVE, 8))
     assert step(book, GONE, 8) == Code.OK
@@ -163,7 +163,7 @@ def test_ids_and_keys_are_never_used_again(book: Book) -> None:
         assert book.codes(book.operator.key, record) == [Code.NODE_EXISTS]
 
 
-def test_as_many_nodes_as_a_leader_can_serve(book: Book) -> None:
+def test_number_of_voters_and_learners_is_capped(book: Book) -> None:
     operator = book.operator.key
     for raft_id in range(100, 100 + MAX_NODES - 1):
         book.ok(operator, new_node(book, raft_id).invite())
@@ -176,7 +176,7 @@ def test_as_many_nodes_as_a_leader_can_serve(book: Book) -> None:
     book.ok(operator, node(REMOVE, 100), more.invite(LEARNER), node(PROMOTE, 200))
 
 
-def test_there_is_no_tenth_voter_before_one_has_gone(book: Book) -> None:
+def test_tenth_voter_is_rejected_until_one_leaves(book: Book) -> None:
     for raft_id in range(10, 10 + MAX_NODES - 1):
         join(book, raft_id)
     book.ok(book.operator.key, node(REMOVE, 10), new_node(book, 8).invite())
@@ -186,7 +186,7 @@ def test_there_is_no_tenth_voter_before_one_has_gone(book: Book) -> None:
     assert step(book, VOTER, 8) == Code.OK
 
 
-def test_somebody_always_votes(book: Book) -> None:
+def test_last_voter_cannot_be_removed(book: Book) -> None:
     assert book.codes(book.operator.key, node(REMOVE, FIRST)) == [Code.NODE_STATE]
     book.ok(book.operator.key, new_node(book, 8).invite(), node(REMOVE, FIRST))
     assert step(book, LEARNER, 8) == Code.OK
@@ -219,7 +219,7 @@ def test_operators_change_their_quorum(engine: MakeEngine) -> None:
     assert book.codes(first, gone) == [Code.LAST_OWNER_KEY], "the quorum needs it"
 
 
-def test_an_authority_beside_the_old_one(book: Book) -> None:
+def test_certificate_authorities_can_be_added_and_retired(book: Book) -> None:
     operator = book.operator.key
     hashes = [bytes([number]) * 32 for number in range(MAX_AUTHORITIES + 1)]
     for each in hashes[:-1]:
@@ -253,12 +253,12 @@ BAD_SHAPES = {
 
 
 @pytest.mark.parametrize("name", BAD_SHAPES)
-def test_what_no_order_is(book: Book, name: str) -> None:
+def test_invalid_membership_proposal_is_rejected(book: Book, name: str) -> None:
     make, code = BAD_SHAPES[name]
     assert book.codes(book.operator.key, make(new_node(book, 8))) == [code]
 
 
-def test_both_keep_the_same_through_undone_envelopes_and_restarts() -> None:
+def test_engines_agree_after_rollbacks_and_restarts() -> None:
     books = [Book(make, genesis_for_tests(rules_version=3)) for make in (SpecEngine, KernelEngine)]
     for book in books:
         join(book, 8)
@@ -317,7 +317,7 @@ LIES: dict[str, Callable[[Book, dict[int, NodeRow]], bytes]] = {
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_a_leader_that_lies_is_refused(book: Book, lie: str) -> None:
+def test_unapproved_membership_change_by_leader_is_rejected(book: Book, lie: str) -> None:
     """The leader can only apply approved changes, in the right order."""
     join(book, 8)
     book.ok(book.operator.key, new_node(book, 9).invite(), new_node(book, 10).invite(LEARNER))
@@ -327,7 +327,7 @@ def test_a_leader_that_lies_is_refused(book: Book, lie: str) -> None:
     assert rows(book) == before
 
 
-def test_a_step_is_alone_in_its_block(book: Book) -> None:
+def test_membership_change_must_be_alone_in_block(book: Book) -> None:
     """The consensus layer recognises such a block by its first record."""
     book.ok(book.operator.key, new_node(book, 8).invite())
     record = members(LEARNER, 8, 1, rows(book)[8].keys.encode())
@@ -337,7 +337,7 @@ def test_a_step_is_alone_in_its_block(book: Book) -> None:
     assert book.codes(book.node.key, record) == [Code.OK]
 
 
-def test_only_voters_make_configurations(book: Book) -> None:
+def test_only_voters_can_sign_membership_change(book: Book) -> None:
     """Keys of new nodes, removed nodes and other principals cannot write a configuration."""
     gone, learner, invited = (new_node(book, raft_id) for raft_id in (8, 9, 10))
     operator = book.operator.key
@@ -356,7 +356,7 @@ def test_only_voters_make_configurations(book: Book) -> None:
     assert {key: step(book, VOTER, 9, by=key) for key in answers} == answers
 
 
-def test_nobody_joins_with_the_keys_of_somebody_else(book: Book) -> None:
+def test_node_cannot_join_with_keys_of_another_party(book: Book) -> None:
     """Otherwise a provider could count as a second cosigner, or claim another key's signatures."""
     victim, made = new_node(book, 9), new_node(book, 8)
     for part, whose in ((1, victim.key), (2, victim.cosigner.public_key)):
@@ -371,7 +371,7 @@ def test_nobody_joins_with_the_keys_of_somebody_else(book: Book) -> None:
     assert book.codes(book.operator.key, stolen) == [Code.NODE_UNPROVED], "proved for another id"
 
 
-def test_a_ledger_that_changes_over_gets_the_nodes_of_its_genesis(engine: MakeEngine) -> None:
+def test_rules_upgrade_creates_node_rows_from_genesis(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(rules_version=2))
     assert rows(book) == {}
     change_over(book)
@@ -380,7 +380,7 @@ def test_a_ledger_that_changes_over_gets_the_nodes_of_its_genesis(engine: MakeEn
     assert roles(book) == {FIRST: NodeRole.VOTER, 8: NodeRole.VOTER}
 
 
-def test_older_rules_know_none_of_it(engine: MakeEngine) -> None:
+def test_older_rules_reject_membership_records(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(rules_version=2))
     records = (new_node(book, 8).invite(), quorum(1), authority(raw.ADD, b"a" * 32))
     assert book.codes(book.operator.key, *records) == [Code.UNKNOWN_KIND] * 3

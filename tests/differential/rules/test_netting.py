@@ -80,14 +80,14 @@ def ring(book: Book) -> Ring:
     return Ring(book)
 
 
-def test_a_deferred_unit_is_a_unit_with_an_open_window(ring: Ring) -> None:
+def test_new_deferred_unit_has_open_netting_window(ring: Ring) -> None:
     (row,) = map(DeferredUnitRow.decode, ring.book.engine.rows(Table.DEFERRED_UNIT))
     assert (row.unit, row.settlement_unit, row.open_window) == (ring.unit, ring.book.usd, 1)
     assert ring.book.row(ring.unit).flags == AccountFlags.ISSUANCE
     assert ring.book.row(ring.alice.account).flags == AccountFlags.DEFERRED
 
 
-def test_what_is_paid_in_a_deferred_unit_is_owed(ring: Ring) -> None:
+def test_transfer_in_deferred_unit_creates_obligation(ring: Ring) -> None:
     ring.pay(ring.alice, ring.bob, 60)
     ring.pay(ring.alice, ring.bob, 10)
     ring.pay(ring.bob, ring.alice, 5)
@@ -100,7 +100,7 @@ def test_what_is_paid_in_a_deferred_unit_is_owed(ring: Ring) -> None:
     assert ring.book.codes(ring.alice.key, too_much) == [Code.INSUFFICIENT_FUNDS]
 
 
-def test_captures_and_refunds_are_owed_as_well(ring: Ring) -> None:
+def test_captures_and_refunds_create_obligations(ring: Ring) -> None:
     book, alice, bob = ring.book, ring.alice, ring.bob
     reserve = raw.reserve(alice.account, bob.account, 40, book.now_ns + 100 * SECOND_NS)
     hold = book.ok(alice.key, reserve).ids[0]
@@ -145,7 +145,7 @@ def test_net_positions_are_paid_in_the_settlement_unit(ring: Ring) -> None:
     assert (window.gross, window.moved) == (110, 90)
 
 
-def test_what_is_due_cannot_be_spent_before_it_is_settled(ring: Ring) -> None:
+def test_closed_window_credit_is_unspendable_until_settled(ring: Ring) -> None:
     ring.pay(ring.alice, ring.bob, 60)
     ring.close()
     bob = ring.book.row(ring.bob.account)
@@ -158,7 +158,7 @@ def test_what_is_due_cannot_be_spent_before_it_is_settled(ring: Ring) -> None:
     assert ring.pairs(2) == {(ring.bob.account, ring.carol.account): 100}
 
 
-def test_holds_on_what_is_due_raise_the_limit_until_the_next_settlement(ring: Ring) -> None:
+def test_holds_on_due_credit_raise_credit_limit_until_next_settlement(ring: Ring) -> None:
     book, bob = ring.book, ring.bob
     ring.pay(ring.alice, bob, 60)
     until_ns = book.now_ns + 100 * SECOND_NS
@@ -172,7 +172,7 @@ def test_holds_on_what_is_due_raise_the_limit_until_the_next_settlement(ring: Ri
     assert (row.credit_limit, row.available) == (100, 100)
 
 
-def test_a_debtor_without_money_stops_the_settlement_and_is_named(ring: Ring) -> None:
+def test_settlement_fails_and_identifies_underfunded_debtor(ring: Ring) -> None:
     ring.pay(ring.alice, ring.bob, 60)
     ring.pay(ring.carol, ring.bob, 10)
     ring.spend(ring.carol)
@@ -264,7 +264,7 @@ def test_disputed_amounts_roll_over_until_they_are_answered(ring: Ring) -> None:
     assert (ring.money(alice), ring.money(bob)) == (MONEY - 40, MONEY + 40)
 
 
-def test_a_dispute_about_a_settled_payment_holds_nothing_back(ring: Ring) -> None:
+def test_dispute_of_settled_payment_does_not_defer_netting(ring: Ring) -> None:
     book, alice, bob = ring.book, ring.alice, ring.bob
     paid = ring.pay(alice, bob, 60)
     ring.close()
@@ -275,7 +275,7 @@ def test_a_dispute_about_a_settled_payment_holds_nothing_back(ring: Ring) -> Non
     assert (ring.pairs(2), ring.pairs(3)) == ({(alice.account, bob.account): 30}, {})
 
 
-def test_a_lapsed_dispute_holds_nothing_back(ring: Ring) -> None:
+def test_lapsed_dispute_does_not_defer_netting(ring: Ring) -> None:
     book, alice, bob = ring.book, ring.alice, ring.bob
     paid = ring.pay(alice, bob, 60)
     book.ok(alice.key, raw.dispute(paid, 60, book.now_ns + 5 * SECOND_NS))
@@ -284,7 +284,7 @@ def test_a_lapsed_dispute_holds_nothing_back(ring: Ring) -> None:
     assert ring.pairs(1) == {(alice.account, bob.account): 60}
 
 
-def test_an_atomic_envelope_undoes_a_whole_settlement(ring: Ring) -> None:
+def test_atomic_abort_rolls_back_settlement(ring: Ring) -> None:
     book = ring.book
     paid = ring.pay(ring.alice, ring.bob, 60)
     ring.pay(ring.carol, ring.bob, 5)
@@ -303,7 +303,7 @@ def test_an_atomic_envelope_undoes_a_whole_settlement(ring: Ring) -> None:
     assert set(book.send(book.bank.key, *records, atomic=True).codes) == {Code.OK}
 
 
-def test_an_atomic_envelope_undoes_a_failure(ring: Ring) -> None:
+def test_atomic_abort_rolls_back_member_failure(ring: Ring) -> None:
     book = ring.book
     ring.pay(ring.alice, ring.bob, 60)
     ring.pay(ring.bob, ring.carol, 50)
@@ -325,7 +325,7 @@ def test_only_members_pay_and_are_paid(ring: Ring) -> None:
     assert book.codes(ring.alice.key, into, out_of) == [Code.NOT_A_MEMBER] * 2
 
 
-def test_who_leaves_closes_the_account_once_all_is_settled(ring: Ring) -> None:
+def test_member_can_close_account_only_after_settlement(ring: Ring) -> None:
     book, alice, bob = ring.book, ring.alice, ring.bob
     ring.pay(alice, bob, 60)
     ring.pay(bob, alice, 60)

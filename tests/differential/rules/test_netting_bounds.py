@@ -37,7 +37,7 @@ def turns(ring: Ring, first: int, count: int) -> list[bytes]:
     ]
 
 
-def test_a_block_closes_and_settles_only_so_much(engine: MakeEngine) -> None:
+def test_netting_work_per_block_is_limited(engine: MakeEngine) -> None:
     ring = crowded(engine, 3)
     book, bank = ring.book, ring.book.bank.key
     codes = book.codes(bank, *turns(ring, 1, TURNS + 1))
@@ -54,7 +54,7 @@ def test_a_block_closes_and_settles_only_so_much(engine: MakeEngine) -> None:
     assert book.codes(bank, fail) == [Code.OK]
 
 
-def test_an_issuer_takes_no_room_of_another(engine: MakeEngine) -> None:
+def test_per_block_netting_limit_is_per_issuer(engine: MakeEngine) -> None:
     ring = crowded(engine, 3)
     book, bank, other = ring.book, ring.book.bank, ring.book.register()
     made = raw.unit(
@@ -69,14 +69,14 @@ def test_an_issuer_takes_no_room_of_another(engine: MakeEngine) -> None:
     assert [receipt.codes[-1] for receipt in receipts] == [Code.OK, Code.NETTING_FULL, Code.OK]
 
 
-def test_earlier_versions_net_without_end(engine: MakeEngine) -> None:
+def test_netting_is_unlimited_before_v3(engine: MakeEngine) -> None:
     ring = crowded(engine, 2)
     codes = ring.book.codes(ring.book.bank.key, *turns(ring, 1, TURNS + 1))
     assert set(codes) == {Code.OK}
 
 
 @pytest.mark.parametrize("version", [2, 3])
-def test_netting_waits_for_so_many_disputes_of_an_account(version: int) -> None:
+def test_disputes_deferring_netting_are_capped_per_account(version: int) -> None:
     digests = set()
     for engine in (SpecEngine, KernelEngine):
         ring = Ring(Book(engine, genesis_for_tests(rules_version=version)))

@@ -31,7 +31,7 @@ def audit_key(book: Book, person: Person) -> tuple[bytes, bytes]:
     return key, raw.key(raw.ADD, key, person.principal, scope=raw.AUDIT)
 
 
-def test_an_order_waits_for_the_quorum(book: Book) -> None:
+def test_proposal_executes_only_at_quorum(book: Book) -> None:
     first, second, _ = book.operators
     key, record = audit_key(book, first)
     assert signed(book, first, record) == (Code.OK, 1)
@@ -44,7 +44,7 @@ def test_an_order_waits_for_the_quorum(book: Book) -> None:
     assert signed(book, second, record) == (Code.KEY_EXISTS, 0)
 
 
-def test_only_the_same_record_is_the_same_order(book: Book) -> None:
+def test_different_records_are_separate_proposals(book: Book) -> None:
     first, second, _ = book.operators
     key, record = audit_key(book, first)
     other = raw.key(raw.ADD, key, second.principal, scope=raw.AUDIT)
@@ -52,7 +52,7 @@ def test_only_the_same_record_is_the_same_order(book: Book) -> None:
     assert signed(book, second, other) == (Code.OK, 1)
 
 
-def test_each_signature_passes_all_checks(book: Book) -> None:
+def test_proposal_is_validated_on_every_signature(book: Book) -> None:
     first, second, _ = book.operators
     table = raw.zone(b"Z", 1, 0, 1 << 62, 0)
     assert signed(book, first, table) == (Code.OK, 1)
@@ -60,12 +60,12 @@ def test_each_signature_passes_all_checks(book: Book) -> None:
     assert signed(book, first, table) == (Code.ZONE_STATE, 0), "there is one by now"
 
 
-def test_daily_work_does_not_wait(book: Book) -> None:
+def test_routine_registration_needs_no_quorum(book: Book) -> None:
     person = book.register()
     assert book.account(person)
 
 
-def test_a_register_key_does_the_daily_work_and_nothing_else(book: Book) -> None:
+def test_register_key_is_limited_to_routine_registration(book: Book) -> None:
     first, second, _ = book.operators
     key = book.fresh_key()
     record = raw.key(raw.ADD, key, first.principal, scope=raw.REGISTER)
@@ -82,7 +82,7 @@ def test_a_register_key_does_the_daily_work_and_nothing_else(book: Book) -> None
     assert book.codes(key, rotated) == [Code.SCOPE_DENIED]
 
 
-def test_a_stolen_operators_key_is_replaced(book: Book) -> None:
+def test_quorum_can_replace_stolen_operator_key(book: Book) -> None:
     thief, second, third = book.operators
     key, planted = audit_key(book, thief)
     assert signed(book, thief, planted) == (Code.OK, 1)
@@ -99,7 +99,7 @@ def test_a_stolen_operators_key_is_replaced(book: Book) -> None:
     assert signed(book, Person(thief.principal, fresh), planted) == (Code.OK, 0)
 
 
-def test_operators_join_and_none_leaves_that_the_quorum_needs(book: Book) -> None:
+def test_operators_can_be_added_but_not_reduced_below_quorum(book: Book) -> None:
     first, second, third = book.operators
     key = book.fresh_key()
     ledger_id = LedgerId(book.genesis.ledger_id)
@@ -123,7 +123,7 @@ def test_operators_join_and_none_leaves_that_the_quorum_needs(book: Book) -> Non
     assert signed(book, first, ending) == (Code.EXPIRY_INVALID, 0)
 
 
-def test_orders_are_forgotten_after_a_week(book: Book) -> None:
+def test_proposals_expire_after_one_week(book: Book) -> None:
     first, second, _ = book.operators
     _, record = audit_key(book, first)
     made = book.send(first.key, record)
@@ -132,7 +132,7 @@ def test_orders_are_forgotten_after_a_week(book: Book) -> None:
     assert book.send(second.key, record, at_ns=at_ns + 1).results[0].detail == 1
 
 
-def test_an_operator_proposes_so_many_at_most(book: Book) -> None:
+def test_open_proposals_per_operator_are_capped(book: Book) -> None:
     first, second, _ = book.operators
     records = [audit_key(book, first)[1] for _ in range(MAX_ORDERS + 1)]
     assert book.codes(first.key, *records) == [Code.OK] * MAX_ORDERS + [Code.CAP_EXCEEDED]
@@ -140,7 +140,7 @@ def test_an_operator_proposes_so_many_at_most(book: Book) -> None:
     assert signed(book, first, records[-1]) == (Code.OK, 1)
 
 
-def test_a_signature_goes_with_its_atomic_envelope(book: Book) -> None:
+def test_atomic_abort_rolls_back_proposal_signature(book: Book) -> None:
     first, second, _ = book.operators
     _, record = audit_key(book, first)
     bad = raw.zone(b"Z", 7, 0, 1 << 62, 0)
@@ -151,7 +151,7 @@ def test_a_signature_goes_with_its_atomic_envelope(book: Book) -> None:
     assert signed(book, second, record) == (Code.OK, 0)
 
 
-def test_version_1_knows_none_of_it(engine: MakeEngine) -> None:
+def test_v1_has_no_proposals(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(operators=3, quorum=2))
     first = book.operator
     key, record = audit_key(book, first)

@@ -24,7 +24,7 @@ def tick(book: Book, at_ns: int) -> Receipt:
     return book.send(book.node.key, raw.tick(), at_ns=at_ns)
 
 
-def test_live_ids_are_forgotten_after_lifetime_and_five_seconds(book: Book) -> None:
+def test_live_ids_are_pruned_after_lifetime_plus_five_seconds(book: Book) -> None:
     receipt = book.ok(book.alice.key, raw.transfer(book.alice.account, book.bob.account, 1))
     last_ns = receipt.timestamp_ns + book.genesis.max_lifetime_ns + MAX_ID_AHEAD_NS
     envelope_id = receipt.envelope.envelope_id
@@ -34,7 +34,7 @@ def test_live_ids_are_forgotten_after_lifetime_and_five_seconds(book: Book) -> N
     assert not book.engine.is_live(book.alice.principal, envelope_id)
 
 
-def test_live_ids_go_by_the_time_of_their_block(book: Book) -> None:
+def test_live_ids_are_pruned_by_block_timestamp(book: Book) -> None:
     filler = book.envelope(book.node.key, *[raw.tick()] * 50)
     late = book.envelope(book.alice.key, raw.name(b"n"))
     block_ns = book.apply(filler, late)[0].timestamp_ns
@@ -42,7 +42,7 @@ def test_live_ids_go_by_the_time_of_their_block(book: Book) -> None:
     assert not book.engine.is_live(book.alice.principal, late.envelope_id)
 
 
-def test_references_are_forgotten_after_the_window(book: Book) -> None:
+def test_idempotency_keys_are_pruned_after_window(book: Book) -> None:
     """Pruning uses the block's timestamp, so later records in the block prune nothing more."""
     pay = raw.transfer(book.alice.account, book.bob.account, 1, 7, flags=raw.UNIQUE)
     other = raw.transfer(book.alice.account, book.bob.account, 1, 8, flags=raw.UNIQUE)
@@ -54,7 +54,7 @@ def test_references_are_forgotten_after_the_window(book: Book) -> None:
 
 
 @pytest.mark.parametrize("end", ["captured", "released", "expired"])
-def test_ended_holds_are_forgotten_after_the_retention(book: Book, end: str) -> None:
+def test_ended_holds_are_pruned_after_retention(book: Book, end: str) -> None:
     hold = book.reserve(book.alice, book.bob, 10, 5 * SECOND_NS)
     if end == "captured":
         book.ok(book.bob.key, raw.capture(hold, 1, flags=raw.FINAL))
@@ -71,14 +71,14 @@ def test_ended_holds_are_forgotten_after_the_retention(book: Book, end: str) -> 
     assert book.engine.hold(hold) is None
 
 
-def test_open_holds_are_never_forgotten(engine: MakeEngine) -> None:
+def test_open_holds_are_never_pruned(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(hold_retention_ns=0))
     hold = book.reserve(book.alice, book.bob, 10, 1_000 * SECOND_NS)
     tick(book, book.now_ns + 900 * SECOND_NS)
     assert book.hold(hold).status is HoldStatus.OPEN
 
 
-def test_without_retention_a_hold_is_forgotten_by_the_next_later_block(
+def test_zero_retention_prunes_ended_hold_in_next_block(
     engine: MakeEngine,
 ) -> None:
     book = Book(engine, genesis_for_tests(hold_retention_ns=0))
@@ -97,7 +97,7 @@ def many_holds(book: Book, count: int, expires_at_ns: int) -> list[bytes]:
 
 
 @pytest.mark.thorough
-def test_a_block_sweeps_and_forgets_at_most_10_000_holds(engine: MakeEngine) -> None:
+def test_block_sweeps_and_prunes_at_most_10000_holds(engine: MakeEngine) -> None:
     extra = 5
     book = Book(engine, genesis_for_tests(hold_retention_ns=SECOND_NS))
     book.issue(book.alice.account, 20_000)
@@ -127,7 +127,7 @@ def test_a_block_sweeps_and_forgets_at_most_10_000_holds(engine: MakeEngine) -> 
 
 
 @pytest.mark.thorough
-def test_references_beyond_the_limit_are_still_remembered(engine: MakeEngine) -> None:
+def test_idempotency_keys_beyond_prune_limit_stay_in_effect(engine: MakeEngine) -> None:
     book = Book(engine)
     book.issue(book.alice.account, 20_000)
     total = MAX_PRUNED_ROWS + 2
@@ -150,7 +150,7 @@ def test_references_beyond_the_limit_are_still_remembered(engine: MakeEngine) ->
     assert book.codes(book.alice.key, kept) == [Code.OK]
 
 
-def test_forgotten_references_make_room_under_the_cap(engine: MakeEngine) -> None:
+def test_pruned_idempotency_keys_do_not_count_toward_cap(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(Caps(references=1)))
     first, second = (
         raw.transfer(book.alice.account, book.bob.account, 1, reference, flags=raw.UNIQUE)

@@ -62,7 +62,7 @@ def expected(book: Book) -> Code:
     return Code.BAD_QUOTE if book.rules_version == 3 else Code.OK
 
 
-def test_a_revoked_key_ends_its_quotes(book: Book) -> None:
+def test_key_revocation_invalidates_its_quotes(book: Book) -> None:
     """Existing holds are still paid at the quoted price."""
     deal = Deal.of(book)
     hold = book.ok(book.alice.key, deal.reserve()).ids[0]
@@ -75,14 +75,14 @@ def test_a_revoked_key_ends_its_quotes(book: Book) -> None:
     assert book.codes(book.bob.key, paid) == [Code.OK]
 
 
-def test_so_does_one_that_is_over(book: Book) -> None:
+def test_key_expiry_invalidates_its_quotes(book: Book) -> None:
     deal = Deal.of(book, book.now_ns + DAY_NS)
     assert deal.codes(deal.meter()) == [Code.OK]
     book.now_ns += DAY_NS
     assert deal.codes(deal.meter()) == [expected(book)]
 
 
-def test_a_key_that_replaces_another_signs_again(book: Book) -> None:
+def test_quote_from_rotated_key_is_valid_only_during_overlap(book: Book) -> None:
     deal = Deal.of(book)
     book.ok(book.alice.key, deal.meter())
     book.rotate_key(deal.key.public_key, book.now_ns + DAY_NS)
@@ -91,7 +91,7 @@ def test_a_key_that_replaces_another_signs_again(book: Book) -> None:
     assert deal.codes(deal.meter()) == [expected(book)]
 
 
-def test_older_quotes_come_along_once_more() -> None:
+def test_v2_quote_must_be_attached_again_after_upgrade() -> None:
     """Version 2 stored no key, so a quote must be attached again. Its holds can be extended."""
     books = [Book(make, genesis_for_tests(rules_version=2)) for make in (SpecEngine, KernelEngine)]
     for book in books:

@@ -32,7 +32,7 @@ def is_active(book: Book, key: bytes) -> bool:
     return row.status is KeyStatus.ACTIVE
 
 
-def test_the_row_says_what_is_to_come(book: Book) -> None:
+def test_pending_recovery_row_has_new_key_and_due_time(book: Book) -> None:
     recovery_key = book.add_key(book.alice, raw.RECOVERY)
     record = raw_recovery.recover(PENDING_KEY, book.alice.principal, MAX_RECOVERY_NS)
     receipt = book.ok(recovery_key, record)
@@ -49,7 +49,7 @@ def test_the_row_says_what_is_to_come(book: Book) -> None:
     assert book.engine.key(PENDING_KEY) is None
 
 
-def test_it_takes_effect_on_its_nanosecond(book: Book) -> None:
+def test_recovery_takes_effect_at_exact_due_time(book: Book) -> None:
     """In one envelope, the record 1 ns before the due time is the old key's last valid one."""
     second = book.add_key(book.alice, raw.OWNER)
     spend = book.add_key(book.alice, raw.SPEND)
@@ -72,7 +72,7 @@ def test_it_takes_effect_on_its_nanosecond(book: Book) -> None:
     assert book.codes(PENDING_KEY, revoke) == [Code.OK]
 
 
-def test_the_new_key_signs_from_the_record_that_is_due_on(book: Book) -> None:
+def test_recovered_key_is_usable_only_from_due_time(book: Book) -> None:
     begin(book, book.alice)
     book.now_ns = due_ns(book) - 1
     early = book.envelope(PENDING_KEY, raw.name(b"early"))
@@ -81,14 +81,14 @@ def test_the_new_key_signs_from_the_record_that_is_due_on(book: Book) -> None:
     assert [receipt.codes for receipt in receipts] == [[Code.UNKNOWN_KEY], [Code.OK]]
 
 
-def test_an_envelope_of_strangers_is_enough(book: Book) -> None:
+def test_unrelated_envelope_triggers_due_recovery(book: Book) -> None:
     begin(book, book.alice)
     book.send(book.fresh_key(), raw.tick(), at_ns=due_ns(book))
     assert not is_active(book, book.alice.key)
     assert is_active(book, PENDING_KEY)
 
 
-def test_inside_an_atomic_envelope_nothing_takes_effect(book: Book) -> None:
+def test_recovery_does_not_take_effect_mid_atomic_envelope(book: Book) -> None:
     """The old owner's records succeed, except a veto of a recovery that is already due."""
     begin(book, book.alice)
     records = [pay(book), pay(book)]
@@ -98,20 +98,20 @@ def test_inside_an_atomic_envelope_nothing_takes_effect(book: Book) -> None:
     assert book.codes(book.alice.key, pay(book)) == [Code.KEY_REVOKED]
 
 
-def test_what_is_due_cannot_be_vetoed(book: Book) -> None:
+def test_due_recovery_cannot_be_vetoed(book: Book) -> None:
     begin(book, book.alice)
     records = [pay(book), raw_recovery.veto(PENDING_KEY)]
     receipt = book.send(book.alice.key, *records, atomic=True, at_ns=due_ns(book) - 1)
     assert receipt.codes == [Code.ATOMIC_ABORTED, Code.RECOVERY_NOT_FOUND]
 
 
-def test_the_last_moment_of_a_veto(book: Book) -> None:
+def test_veto_just_before_due_time_succeeds(book: Book) -> None:
     begin(book, book.alice)
     veto = raw_recovery.veto(PENDING_KEY)
     assert book.codes(book.alice.key, veto, at_ns=due_ns(book) - 1) == [Code.OK]
 
 
-def test_a_veto_ends_it_and_revokes_the_key_that_began_it(book: Book) -> None:
+def test_veto_cancels_recovery_and_revokes_recovery_key(book: Book) -> None:
     other = book.add_key(book.alice, raw.RECOVERY)
     thief = begin(book, book.alice)
     last_ns = due_ns(book)
@@ -127,7 +127,7 @@ def test_a_veto_ends_it_and_revokes_the_key_that_began_it(book: Book) -> None:
     assert book.codes(other, again) == [Code.OK]
 
 
-def test_revoking_the_key_that_began_it_is_refused(book: Book) -> None:
+def test_revoking_key_with_pending_recovery_is_rejected(book: Book) -> None:
     """Only VETO cancels a recovery, so a revocation must not appear to have done so."""
     recovery_key = begin(book, book.alice)
     revoke = raw.key(raw.REVOKE, recovery_key, book.alice.principal)
@@ -155,7 +155,7 @@ def test_kill_spares_recovery_keys(book: Book) -> None:
     ]
 
 
-def test_it_outlives_the_key_that_began_it(book: Book) -> None:
+def test_recovery_completes_after_recovery_key_expires(book: Book) -> None:
     """As with a hold, a record signed by a then-valid key stays in effect."""
     recovery_key = book.add_key(book.alice, raw.RECOVERY, book.now_ns + 10 * SECOND_NS)
     record = raw_recovery.recover(PENDING_KEY, book.alice.principal)
@@ -166,7 +166,7 @@ def test_it_outlives_the_key_that_began_it(book: Book) -> None:
     assert book.codes(PENDING_KEY, pay(book), at_ns=due_ns(book)) == [Code.OK]
 
 
-def test_owners_that_come_meanwhile_go_as_well(book: Book) -> None:
+def test_recovery_revokes_owner_keys_added_during_delay(book: Book) -> None:
     begin(book, book.alice)
     added = book.add_key(book.alice, raw.OWNER)
     rotated = book.rotate_key(book.alice.key)
@@ -174,14 +174,14 @@ def test_owners_that_come_meanwhile_go_as_well(book: Book) -> None:
     assert [is_active(book, key) for key in (added, rotated, PENDING_KEY)] == [False, False, True]
 
 
-def test_it_helps_where_no_owner_key_is_good_any_more(book: Book) -> None:
+def test_recovery_works_without_active_owner_key(book: Book) -> None:
     recovery_key = book.add_key(book.alice, raw.RECOVERY)
     book.rotate_key(book.alice.key)  # to a key that nobody has
     book.ok(recovery_key, raw_recovery.recover(PENDING_KEY, book.alice.principal))
     assert book.codes(PENDING_KEY, pay(book), at_ns=due_ns(book)) == [Code.OK]
 
 
-def test_an_announced_key_is_nobody_elses(book: Book) -> None:
+def test_pending_key_cannot_be_registered_by_others(book: Book) -> None:
     begin(book, book.alice)
     bob = book.bob.principal
     add = raw.key(raw.ADD, PENDING_KEY, bob, scope=raw.SPEND)
@@ -196,7 +196,7 @@ def test_an_announced_key_is_nobody_elses(book: Book) -> None:
     assert book.codes(book.bob.key, add) == [Code.OK]
 
 
-def test_it_counts_for_the_cap_on_keys(engine: MakeEngine) -> None:
+def test_pending_key_counts_toward_key_cap(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests(Caps(keys=4)))
     begin(book, book.alice)
     book.add_key(book.alice, raw.SPEND)
@@ -206,7 +206,7 @@ def test_it_counts_for_the_cap_on_keys(engine: MakeEngine) -> None:
     assert book.codes(PENDING_KEY, more) == [Code.CAP_EXCEEDED]
 
 
-def test_a_rollback_brings_back_what_was_vetoed(book: Book) -> None:
+def test_atomic_abort_restores_vetoed_recovery(book: Book) -> None:
     recovery_key = begin(book, book.alice)
     before, digest = pending(book), book.engine.digest()
     bad = raw.transfer(book.alice.account, book.bob.account, 0)
@@ -224,7 +224,7 @@ def test_a_rollback_brings_back_what_was_vetoed(book: Book) -> None:
     assert book.codes(PENDING_KEY, pay(book), at_ns=due_ns(book)) == [Code.OK]
 
 
-def test_they_take_effect_in_the_order_of_their_times(book: Book) -> None:
+def test_several_due_recoveries_take_effect_at_same_record(book: Book) -> None:
     carol = book.customer()
     keys = [bytes((number,)) * 32 for number in (1, 2, 3)]
     for person, key, more_ns in zip((book.alice, book.bob, carol), keys, (9, 5, 7), strict=True):
@@ -238,7 +238,7 @@ def test_they_take_effect_in_the_order_of_their_times(book: Book) -> None:
     assert {row and row.registered_at for row in rows} == {receipt.first_sequence}
 
 
-def test_a_time_that_leaves_64_bits_never_comes(book: Book) -> None:
+def test_recovery_due_time_saturates_at_maximum_timestamp(book: Book) -> None:
     recovery_key = book.add_key(book.alice, raw.RECOVERY)
     record = raw_recovery.recover(PENDING_KEY, book.alice.principal)
     late_ns = MAX_U64 - MIN_RECOVERY_NS // 2
@@ -247,7 +247,7 @@ def test_a_time_that_leaves_64_bits_never_comes(book: Book) -> None:
     assert due_ns(book) == MAX_U64
 
 
-def test_a_checkpoint_keeps_what_is_pending() -> None:
+def test_snapshot_preserves_pending_recovery() -> None:
     book = Book(KernelEngine)
     begin(book, book.alice)
     assert isinstance(book.engine, KernelEngine)
@@ -262,7 +262,7 @@ def test_a_checkpoint_keeps_what_is_pending() -> None:
 
 
 @pytest.mark.parametrize("scope", [raw.SPEND, raw.READ, raw.CHANNEL_SCOPE])
-def test_no_other_scope_recovers(book: Book, scope: int) -> None:
+def test_only_recovery_scope_can_start_recovery(book: Book, scope: int) -> None:
     key = book.add_key(book.alice, scope)
     record = raw_recovery.recover(PENDING_KEY, book.alice.principal)
     assert book.codes(key, record) == [Code.SCOPE_DENIED]

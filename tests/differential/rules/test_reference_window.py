@@ -31,7 +31,7 @@ def order(book: Book, seconds: int, cap: int = 2) -> None:
         book.ok(operator.key, reference_window(seconds * SECOND_NS, cap))
 
 
-def test_a_longer_window_keeps_what_is_remembered(book: Book) -> None:
+def test_longer_window_extends_existing_idempotency_keys(book: Book) -> None:
     assert pay(book, 1) == Code.OK
     order(book, 1_000)
     assert pay(book, 2, after_s=500) == Code.OK
@@ -40,7 +40,7 @@ def test_a_longer_window_keeps_what_is_remembered(book: Book) -> None:
     assert pay(book, 2) == Code.REFERENCE_USED
 
 
-def test_a_shorter_window_keeps_what_was_promised_longer(book: Book) -> None:
+def test_shorter_window_does_not_shorten_existing_idempotency_keys(book: Book) -> None:
     assert pay(book, 1) == Code.OK
     order(book, 10)
     assert pay(book, 1, after_s=90) == Code.REFERENCE_USED
@@ -49,7 +49,7 @@ def test_a_shorter_window_keeps_what_was_promised_longer(book: Book) -> None:
     assert pay(book, 1, after_s=2) == Code.OK, "the new window counts for what came after it"
 
 
-def test_the_cap_goes_with_it(book: Book) -> None:
+def test_window_change_also_sets_idempotency_key_cap(book: Book) -> None:
     assert [pay(book, reference) for reference in (1, 2, 3)] == [
         Code.OK,
         Code.OK,
@@ -60,7 +60,7 @@ def test_the_cap_goes_with_it(book: Book) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_no_row_of_orders_lets_a_reference_through_too_soon(engine: MakeEngine, seed: int) -> None:
+def test_window_changes_never_expire_idempotency_key_early(engine: MakeEngine, seed: int) -> None:
     """A reused reference is rejected for at least the window in force at its first use."""
     rng = Random(seed)
     book = Book(engine, genesis_for_tests(Caps(references=1_000), rules_version=3))
@@ -77,7 +77,7 @@ def test_no_row_of_orders_lets_a_reference_through_too_soon(engine: MakeEngine, 
     assert len(until_ns) == 19
 
 
-def test_it_is_an_order_of_rules_version_3(engine: MakeEngine) -> None:
+def test_window_change_requires_operator_quorum_and_v3(engine: MakeEngine) -> None:
     record = reference_window(100 * SECOND_NS)
     old = Book(engine, genesis_for_tests(rules_version=2))
     assert old.codes(old.operator.key, record) == [Code.UNKNOWN_KIND]
@@ -87,7 +87,7 @@ def test_it_is_an_order_of_rules_version_3(engine: MakeEngine) -> None:
     assert book.codes(book.alice.key, record) == [Code.SCOPE_DENIED]
 
 
-def test_what_no_window_can_be(book: Book) -> None:
+def test_out_of_range_window_or_cap_is_rejected(book: Book) -> None:
     sizes = (SECOND_NS - 1, SECOND_NS, 400 * DAY_NS, 400 * DAY_NS + 1)
     assert [book.codes(book.operator.key, reference_window(size))[0] for size in sizes] == [
         Code.BAD_FIELD,

@@ -34,7 +34,7 @@ def again(shop: Shop, cited: int, amount: int, quantity: int, card: bytes = b"")
     return raw.reprice(cited, amount, content)
 
 
-def test_a_card_to_come_and_one_that_is_over_will_do(book: Book, shop: Shop) -> None:
+def test_reprice_accepts_future_and_expired_cards(book: Book, shop: Shop) -> None:
     cited = metered(shop, 90)
     newer = published_card(book, book.bob, shop.names, supersedes=shop.card)
     assert book.codes(book.bob.key, again(shop, cited, 60, 60, newer)) == [Code.OK]
@@ -43,7 +43,7 @@ def test_a_card_to_come_and_one_that_is_over_will_do(book: Book, shop: Shop) -> 
     assert book.available(book.bob) == START_AMOUNT + 50
 
 
-def test_windows_are_those_of_the_time_when_it_was_booked(book: Book, shop: Shop) -> None:
+def test_reprice_uses_time_window_of_original_charge(book: Book, shop: Shop) -> None:
     envelope_id = book.new_id()
     card = book.derived(book.bob.principal, envelope_id, 0)
     minute = book.now_ns // MINUTE_NS % 1_440
@@ -60,7 +60,7 @@ def test_windows_are_those_of_the_time_when_it_was_booked(book: Book, shop: Shop
     assert book.codes(book.bob.key, *late) == [Code.PRICE_MISMATCH, Code.OK]
 
 
-def test_a_slice_of_a_hold_is_priced_by_itself(book: Book, shop: Shop) -> None:
+def test_each_capture_increment_is_repriced_separately(book: Book, shop: Shop) -> None:
     hold = shop.reserve(book.alice, 100, 0)
     slices = [book.ok(book.bob.key, shop.used(hold, amount)).first_sequence for amount in (60, 90)]
     replay = book.ok(book.bob.key, shop.used(hold, 90)).first_sequence
@@ -73,7 +73,7 @@ def test_a_slice_of_a_hold_is_priced_by_itself(book: Book, shop: Shop) -> None:
     assert book.available(book.bob) == START_AMOUNT + 70
 
 
-def test_what_became_a_claim_is_no_part_of_it(book: Book, shop: Shop) -> None:
+def test_reprice_excludes_amount_owed_as_claim(book: Book, shop: Shop) -> None:
     book.ok(book.alice.key, raw.transfer(book.alice.account, book.customer().account, 900))
     hold = shop.reserve(book.alice, 60, 90)
     cited = book.ok(book.bob.key, shop.used(hold, 130, flags=raw.FINAL)).first_sequence
@@ -84,7 +84,7 @@ def test_what_became_a_claim_is_no_part_of_it(book: Book, shop: Shop) -> None:
     assert book.codes(book.alice.key, raw.pay_claim(hold, 1, book.alice.account)) == [Code.OK]
 
 
-def test_what_a_quote_priced_is_priced_by_a_card(book: Book, shop: Shop) -> None:
+def test_quoted_charge_can_be_repriced_by_card(book: Book, shop: Shop) -> None:
     key, names = book.price_key(book.bob), shop.names
     lines = [raw_quotes.quote_line(names.model, names.meter, 3_000_000)]
     until_ns = book.now_ns + 100 * SECOND_NS
@@ -99,7 +99,7 @@ def test_what_a_quote_priced_is_priced_by_a_card(book: Book, shop: Shop) -> None
     assert (effect.amount, effect.card) == (60, shop.card)
 
 
-def test_what_costs_nothing_goes_back_whole(book: Book, shop: Shop) -> None:
+def test_reprice_to_zero_refunds_full_amount(book: Book, shop: Shop) -> None:
     cited = metered(shop, 90)
     nothing = raw.repriced(shop.card, shop.names.model, raw.usage([]))
     assert book.codes(book.bob.key, raw.reprice(cited, 0, nothing)) == [Code.OK]
@@ -107,7 +107,7 @@ def test_what_costs_nothing_goes_back_whole(book: Book, shop: Shop) -> None:
     assert book.available(book.alice) == START_AMOUNT
 
 
-def test_an_obligation_that_is_priced_again_is_owed_back(book: Book) -> None:
+def test_reprice_in_deferred_unit_creates_reverse_obligation(book: Book) -> None:
     unit = book.deferred_unit()
     debtor, creditor = (book.member(person, unit, 100) for person in (book.alice, book.bob))
     shop = Shop.of(book, book.bob)
@@ -122,7 +122,7 @@ def test_an_obligation_that_is_priced_again_is_owed_back(book: Book) -> None:
     assert book.codes(book.bob.key, again(shop, cited, 4, 4)) == [Code.UNIT_MISMATCH]
 
 
-def test_what_grants_paid_goes_back_to_them(book: Book, shop: Shop) -> None:
+def test_reprice_refunds_grant_share_to_grant(book: Book, shop: Shop) -> None:
     sponsor = book.customer()
     grant = book.grant(sponsor, book.alice, 300, ratio=250_000)
     cited = metered(shop, 80)

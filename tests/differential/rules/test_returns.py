@@ -35,7 +35,7 @@ def paid(book: Book) -> int:
     return book.ok(book.alice.key, record).first_sequence
 
 
-def test_refunds_count(book: Book, gateway: bytes) -> None:
+def test_refunds_count_toward_meter_key_limit(book: Book, gateway: bytes) -> None:
     cited = paid(book)
     receipt = book.send(gateway, raw.refund(cited, 51), raw.refund(cited, 50))
     assert receipt.codes == [Code.LIMIT_EXCEEDED, Code.OK]
@@ -46,7 +46,7 @@ def test_refunds_count(book: Book, gateway: bytes) -> None:
     assert [row.used for row in book.engine.limits(book.bob.principal)] == [50]
 
 
-def test_answers_to_disputes_count(book: Book, gateway: bytes) -> None:
+def test_accepted_disputes_count_toward_meter_key_limit(book: Book, gateway: bytes) -> None:
     cited = paid(book)
     book.ok(book.alice.key, raw.dispute(cited, 100, book.now_ns + 60 * SECOND_NS))
     answers = (raw.dispute_answer(cited, 51), raw.dispute_answer(cited, 50))
@@ -54,7 +54,7 @@ def test_answers_to_disputes_count(book: Book, gateway: bytes) -> None:
     assert book.codes(gateway, raw.refund(cited, 1)) == [Code.LIMIT_EXCEEDED]
 
 
-def test_new_prices_count_what_goes_back(book: Book, gateway: bytes) -> None:
+def test_reprice_refunds_count_toward_meter_key_limit(book: Book, gateway: bytes) -> None:
     shop = Shop.of(book, book.bob)
 
     def used(quantity: int) -> bytes:
@@ -70,14 +70,14 @@ def test_new_prices_count_what_goes_back(book: Book, gateway: bytes) -> None:
     assert book.codes(gateway, again(39), again(40)) == [Code.LIMIT_EXCEEDED, Code.OK]
 
 
-def test_only_returns_by_this_key_count(book: Book, gateway: bytes) -> None:
+def test_meter_key_limit_counts_only_its_own_refunds(book: Book, gateway: bytes) -> None:
     hold = book.reserve(book.alice, book.bob, 100)
     cited = book.ok(gateway, raw.capture(hold, 100)).first_sequence
     book.ok(book.bob.key, raw.refund(cited, 60))
     assert book.codes(gateway, raw.refund(cited, 40)) == [Code.OK]
 
 
-def test_another_day_gives_more(book: Book) -> None:
+def test_daily_refund_limit_resets_next_day(book: Book) -> None:
     key = book.add_key(book.bob, raw.METER_SCOPE)
     book.ok(book.bob.key, limit(book, key, raw.DAY))
     cited = paid(book)
@@ -89,7 +89,7 @@ def test_another_day_gives_more(book: Book) -> None:
 
 
 @pytest.mark.parametrize("rules_version", [2, 3])
-def test_claims_count_that_are_waived(engine: MakeEngine, rules_version: int) -> None:
+def test_waived_claims_count_toward_meter_key_limit(engine: MakeEngine, rules_version: int) -> None:
     """Released holds and closed channels do not count, because the amount owed is unknown."""
     book = Book(engine, genesis_for_tests(rules_version=rules_version))
     shop = Shop.of(book, book.bob)
@@ -105,7 +105,7 @@ def test_claims_count_that_are_waived(engine: MakeEngine, rules_version: int) ->
     assert book.codes(book.bob.key, waivers[1]) == [Code.OK if refused else Code.CLAIM_ENDED]
 
 
-def test_version_1_has_no_such_limits(engine: MakeEngine) -> None:
+def test_v1_rejects_limit_on_meter_key(engine: MakeEngine) -> None:
     book = Book(engine)
     key = book.add_key(book.bob, raw.METER_SCOPE)
     assert book.codes(book.bob.key, limit(book, key)) == [Code.KEY_NOT_FOUND]

@@ -23,7 +23,7 @@ def shares(book: Book, hold: bytes) -> list[tuple[bytes, int]]:
 
 
 @pytest.mark.parametrize(("rules_version", "city_pays"), [(1, False), (2, True)])
-def test_small_grants_of_a_stranger_keep_no_sponsor_from_paying(
+def test_small_grants_do_not_crowd_out_larger_grant(
     engine: MakeEngine, rules_version: int, city_pays: bool
 ) -> None:
     book = Book(engine, genesis_for_tests(rules_version=rules_version))
@@ -37,7 +37,7 @@ def test_small_grants_of_a_stranger_keep_no_sponsor_from_paying(
     assert paid == expected
 
 
-def test_the_first_pay_where_they_leave_nothing_to_the_payer(book: Book) -> None:
+def test_first_grants_are_used_when_they_cover_whole_hold(book: Book) -> None:
     sponsor = book.customer()
     quarters = [book.grant(sponsor, book.alice, 25, priority=place) for place in range(4)]
     book.grant(sponsor, book.alice, MAXIMUM, priority=9)
@@ -45,7 +45,7 @@ def test_the_first_pay_where_they_leave_nothing_to_the_payer(book: Book) -> None
     assert paid == [(grant, 25) for grant in quarters]
 
 
-def test_no_other_four_grants_would_pay_more(book: Book) -> None:
+def test_selected_four_grants_maximize_covered_amount(book: Book) -> None:
     rng = Random(7)
     for _ in range(12):
         grantee, sponsor = book.customer(), book.customer()
@@ -60,7 +60,7 @@ def test_no_other_four_grants_would_pay_more(book: Book) -> None:
         assert [grant for grant, _ in paid] == in_order
 
 
-def test_one_sponsor_cannot_take_all_places(book: Book) -> None:
+def test_one_sponsor_cannot_fill_all_grant_slots(book: Book) -> None:
     def one_more(sponsor: Person) -> Code:
         until_ns = book.now_ns + 500 * SECOND_NS
         record = raw_grants.grant(sponsor.account, book.alice.principal, 1, until_ns)

@@ -37,7 +37,7 @@ def until_forgotten(book: Book, key: bytes) -> None:
 
 
 @pytest.mark.parametrize("scope", [raw.SPEND, raw.METER_SCOPE, raw.PRICE_SCOPE, raw.CHANNEL_SCOPE])
-def test_a_thief_cannot_push_out_what_revokes_him(book: Book, scope: int) -> None:
+def test_revoking_first_key_revokes_chain_despite_eviction(book: Book, scope: int) -> None:
     """The stolen key is evicted, but revoking the chain's first key revokes the thief's."""
     first = book.add_key(book.alice, scope)
     stolen = book.rotate_key(first)
@@ -51,7 +51,7 @@ def test_a_thief_cannot_push_out_what_revokes_him(book: Book, scope: int) -> Non
     assert book.codes(thief, more) == [Code.KEY_REVOKED]
 
 
-def test_thieves_of_all_other_keys_leave_the_owner_room(book: Book) -> None:
+def test_stolen_keys_cannot_exhaust_owner_key_slots(book: Book) -> None:
     """Each thief rotates with an overlap, to keep as many keys active as possible."""
     until_ns = book.now_ns + 10**9 * SECOND_NS
     stolen = [book.add_key(book.alice, raw.SPEND) for _ in range(KEYS - 1)]
@@ -86,7 +86,7 @@ def under_one_another(book: Book, thief: Person) -> None:
 
 
 @pytest.mark.parametrize("fill", [alone, in_lines, under_one_another])
-def test_a_thief_of_an_owner_key_takes_no_room_with_what_has_ended(
+def test_inactive_keys_left_by_thief_do_not_block_rotation(
     book: Book, fill: Callable[[Book, Person], None]
 ) -> None:
     honest = book.add_key(book.alice, raw.SPEND)
@@ -99,7 +99,7 @@ def test_a_thief_of_an_owner_key_takes_no_room_with_what_has_ended(
     book.rotate_key(book.add_key(book.alice, raw.SPEND))
 
 
-def test_nor_longer_than_it_lives_with_what_has_not(book: Book) -> None:
+def test_revoking_thief_keys_frees_slots_immediately(book: Book) -> None:
     """Revoking the thief's keys frees slots immediately, without a week's wait."""
     honest = book.add_key(book.alice, raw.SPEND)
     stolen = newest = book.add_key(book.alice, raw.OWNER)
@@ -118,7 +118,7 @@ def test_nor_longer_than_it_lives_with_what_has_not(book: Book) -> None:
     assert book.codes(honest, rotate) == [Code.OK]
 
 
-def test_a_meter_key_keeps_its_limit_when_it_is_replaced(book: Book) -> None:
+def test_meter_key_limit_survives_rotation(book: Book) -> None:
     """A thief can waive claims up to the limit once, not again after each rotation."""
     shop = Shop.of(book, book.bob)
     claims = [shop.claim(book.customer(), 10) for _ in range(2)]
@@ -129,7 +129,7 @@ def test_a_meter_key_keeps_its_limit_when_it_is_replaced(book: Book) -> None:
     assert book.codes(book.rotate_key(meter), waivers[1]) == [Code.LIMIT_EXCEEDED]
 
 
-def test_no_quote_outlives_a_forgotten_key(book: Book) -> None:
+def test_price_quote_from_evicted_key_is_rejected(book: Book) -> None:
     """This covers both an already redeemed quote and one attached for the first time."""
     shop = Person(book.alice.principal, book.alice.key, book.alice.account)
     book.alice, book.bob = book.bob, shop  # Bob is the seller
@@ -143,7 +143,7 @@ def test_no_quote_outlives_a_forgotten_key(book: Book) -> None:
     assert known.codes(known.meter(), fresh.meter()) == [Code.BAD_QUOTE] * 2
 
 
-def test_nor_does_an_exchange_quote(book: Book) -> None:
+def test_exchange_quote_from_evicted_key_is_rejected(book: Book) -> None:
     euro = book.unit(b"EUR")
     key = book.signing_key(book.alice, raw.SPEND)
     gives, receives = book.account(book.alice, euro), book.account(book.bob, euro)
@@ -159,7 +159,7 @@ def test_nor_does_an_exchange_quote(book: Book) -> None:
     assert book.codes(book.bob.key, taken) == [Code.BAD_QUOTE]
 
 
-def test_a_suspended_owner_gets_nothing_back_or_settled(book: Book) -> None:
+def test_suspended_account_cannot_refund_or_settle(book: Book) -> None:
     """Neither refunds nor netting can move money to the owner's other accounts."""
     first = book.customer()
     second = Person(first.principal, first.key, book.account(first))

@@ -20,7 +20,7 @@ def order(book: Book, record: bytes) -> list[Code]:
     return [book.codes(each.key, record)[0] for each in book.operators]
 
 
-def test_a_suspended_account_stands_still_until_an_order(book: Book) -> None:
+def test_suspended_account_is_blocked_until_operators_resume(book: Book) -> None:
     alice, bob = book.alice, book.bob
     hold = book.reserve(alice, bob, 100)
     pays, is_paid = (
@@ -43,7 +43,7 @@ def test_a_suspended_account_stands_still_until_an_order(book: Book) -> None:
     assert book.codes(alice.key, pays) == [Code.OK]
 
 
-def test_what_cannot_be_suspended(book: Book) -> None:
+def test_invalid_suspension_target_or_signer_is_rejected(book: Book) -> None:
     operator = book.operator.key
     closed = book.account(book.alice)
     book.ok(book.alice.key, raw.account(raw.CLOSE, account_id=closed))
@@ -59,7 +59,7 @@ def test_what_cannot_be_suspended(book: Book) -> None:
     assert book.codes(book.bob.key, suspend(SUSPEND, book.alice.account)) == [Code.SCOPE_DENIED]
 
 
-def test_references_are_short_and_printable(book: Book) -> None:
+def test_suspension_reference_must_be_short_and_printable(book: Book) -> None:
     account = book.alice.account
     for reference in (b"", b"\0x", b"tab\t", b"\x7f", b"\xc3\xa9"):
         assert order(book, suspend(SUSPEND, account, reference)) == [Code.BAD_FIELD] * 2
@@ -67,7 +67,7 @@ def test_references_are_short_and_printable(book: Book) -> None:
     assert book.codes(book.operator.key, suspend(SUSPEND, account, b"~" * 56)) == [Code.OK]
 
 
-def test_version_1_knows_no_such_record(engine: MakeEngine) -> None:
+def test_v1_rejects_suspend_record(engine: MakeEngine) -> None:
     book = Book(engine, genesis_for_tests())
     record = suspend(SUSPEND, book.alice.account)
     assert book.codes(book.operator.key, record) == [Code.UNKNOWN_KIND]
@@ -85,7 +85,9 @@ def expected(book: Book) -> Code:
     return Code.ACCOUNT_FROZEN if book.rules_version == 3 else Code.OK
 
 
-def test_an_owner_does_not_pay_himself(debtor: tuple[Book, Person, Person]) -> None:
+def test_suspended_account_cannot_pay_owner_by_capture_or_voucher(
+    debtor: tuple[Book, Person, Person],
+) -> None:
     book, first, second = debtor
     key = book.channel_key(first)
     mine, others = (book.reserve(first, payee, 100) for payee in (second, book.bob))
@@ -99,7 +101,9 @@ def test_an_owner_does_not_pay_himself(debtor: tuple[Book, Person, Person]) -> N
     assert book.available(first) == (800 if expected(book) else 699)
 
 
-def test_nor_by_what_comes_late(debtor: tuple[Book, Person, Person]) -> None:
+def test_suspended_account_cannot_pay_owner_by_late_capture(
+    debtor: tuple[Book, Person, Person],
+) -> None:
     """A late charge on debt cannot create a claim in the owner's favour either."""
     book, first, second = debtor
     shop = Shop.of(book, second)
@@ -109,7 +113,9 @@ def test_nor_by_what_comes_late(debtor: tuple[Book, Person, Person]) -> None:
     assert book.codes(first.key, shop.used(hold, 30, flags=raw.FINAL)) == [expected(book)]
 
 
-def test_nor_by_grants(debtor: tuple[Book, Person, Person]) -> None:
+def test_suspended_account_cannot_pay_owner_through_grants(
+    debtor: tuple[Book, Person, Person],
+) -> None:
     """Grants still pay existing shares to others, but take no new shares until resumed."""
     book, first, second = debtor
     friend = book.customer(100)
@@ -126,7 +132,9 @@ def test_nor_by_grants(debtor: tuple[Book, Person, Person]) -> None:
     assert book.available(friend) == 100 - kept
 
 
-def test_nor_by_netting(debtor: tuple[Book, Person, Person]) -> None:
+def test_suspended_account_cannot_redirect_netting_settlement(
+    debtor: tuple[Book, Person, Person],
+) -> None:
     """The owner cannot redirect settlement to another account."""
     book, first, second = debtor
     unit = book.deferred_unit()

@@ -33,7 +33,9 @@ def change_over(book: Book) -> None:
 
 
 @pytest.mark.parametrize("is_swept", [True, False])
-def test_a_hold_that_has_expired_stays_so(engine: MakeEngine, is_swept: bool) -> None:
+def test_hold_expired_under_v2_stays_expired_after_upgrade(
+    engine: MakeEngine, is_swept: bool
+) -> None:
     """This is true even if no record was applied between the expiry and the upgrade."""
     book = ledger(engine)
     shop = Shop.of(book, book.bob)
@@ -50,7 +52,7 @@ def test_a_hold_that_has_expired_stays_so(engine: MakeEngine, is_swept: bool) ->
     assert book.codes(book.bob.key, *last[2:]) == [Code.HOLD_EXPIRED, Code.OK]
 
 
-def test_what_limits_count_of_it_comes_back_when_it_was_to(engine: MakeEngine) -> None:
+def test_upgrade_does_not_delay_limit_release_of_expired_hold(engine: MakeEngine) -> None:
     book = ledger(engine)
     shop = Shop.of(book, book.bob)
     subject = book.alice.principal + bytes(16)
@@ -66,7 +68,9 @@ def test_what_limits_count_of_it_comes_back_when_it_was_to(engine: MakeEngine) -
 
 
 @pytest.mark.parametrize("until_s", [0, 10**9])
-def test_a_revoked_key_is_remembered_for_a_week_after_it(engine: MakeEngine, until_s: int) -> None:
+def test_revoked_key_is_retained_for_one_week_after_upgrade(
+    engine: MakeEngine, until_s: int
+) -> None:
     """This lets an owner who knows only the old key find the thief's replacement."""
     book = ledger(engine)
     until_ns = book.now_ns + until_s * SECOND_NS if until_s else 0
@@ -86,7 +90,7 @@ def test_a_revoked_key_is_remembered_for_a_week_after_it(engine: MakeEngine, unt
     assert book.engine.key(stolen) is None
 
 
-def test_both_agree_and_a_checkpoint_knows_when_it_was() -> None:
+def test_engines_agree_and_snapshot_preserves_upgrade_time() -> None:
     books = [ledger(make) for make in (SpecEngine, KernelEngine)]
     for book in books:
         shop = Shop.of(book, book.bob)

@@ -32,7 +32,7 @@ def change_over(book: Book, *approving: bytes, version: int = 2, block_version: 
         raise
 
 
-def test_two_of_three_change_the_ledger_over(book: Book) -> None:
+def test_two_of_three_operators_can_upgrade_rules(book: Book) -> None:
     first, second, _ = OPERATORS[:3]
     assert change_over(book, *approvals(book, first, second)) == Code.OK
     record = raw.key(raw.ADD, book.fresh_key(), book.operator.principal, scope=raw.AUDIT)
@@ -41,7 +41,7 @@ def test_two_of_three_change_the_ledger_over(book: Book) -> None:
     assert book.codes(book.operator.key, again) == [Code.RULES_STATE]
 
 
-def test_nobody_else_does(book: Book) -> None:
+def test_upgrade_without_valid_quorum_is_rejected(book: Book) -> None:
     first, second, third, stranger = OPERATORS
     wrong = {
         "too few": approvals(book, first),
@@ -65,14 +65,14 @@ def test_nobody_else_does(book: Book) -> None:
         book.ok(book.alice.key, raw.transfer(book.alice.account, book.bob.account, 1))
 
 
-def test_there_is_no_way_back(book: Book) -> None:
+def test_rules_downgrade_is_rejected(book: Book) -> None:
     assert change_over(book, *approvals(book, *OPERATORS[:3])) == Code.OK
     book.rules_version = 1
     with pytest.raises(ValueError, match="rules"):
         book.ok(book.alice.key, raw.transfer(book.alice.account, book.bob.account, 1))
 
 
-def test_both_agree_on_the_state_and_a_checkpoint_keeps_the_rules() -> None:
+def test_engines_agree_and_snapshot_preserves_rules_version() -> None:
     books = [Book(make, genesis_for_tests()) for make in (SpecEngine, KernelEngine)]
     for book in books:
         assert change_over(book, *approvals(book, OPERATORS[0])) == Code.OK
@@ -115,7 +115,7 @@ def leaves(book: Book, key: SigningKey) -> None:
     order(book, raw.key(raw.REVOKE, key.public_key, book.principal_of(key.public_key)))
 
 
-def test_who_has_left_does_not_count(second_version: Book) -> None:
+def test_former_operator_approval_does_not_count(second_version: Book) -> None:
     """A former operator's approval is valid against the genesis, but the old rules stay."""
     book, (first, gone, second) = second_version, OPERATORS[:3]
     leaves(book, gone)
@@ -128,7 +128,7 @@ def test_who_has_left_does_not_count(second_version: Book) -> None:
     assert book.codes(first.public_key, upgrade(3, again[1])) == [Code.RULES_STATE]
 
 
-def test_who_has_joined_counts_and_each_once(second_version: Book) -> None:
+def test_added_operator_approval_counts_once(second_version: Book) -> None:
     """Genesis keys admit the new block version, and the current operators activate its rules."""
     book, (first, lost, third) = second_version, OPERATORS[:3]
     new, other = SigningKey(b"n" * 32), SigningKey(b"o" * 32)
@@ -146,7 +146,7 @@ def test_who_has_joined_counts_and_each_once(second_version: Book) -> None:
     assert is_third(book)
 
 
-def test_a_checkpoint_keeps_what_nobody_has_agreed_to() -> None:
+def test_unapproved_upgrade_stays_inactive_after_snapshot_restore() -> None:
     genesis = genesis_for_tests(rules_version=2, operators=3, quorum=2)
     books = [Book(make, genesis) for make in (SpecEngine, KernelEngine)]
     for book in books:

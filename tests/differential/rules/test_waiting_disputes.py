@@ -100,7 +100,7 @@ class Story:
 
 
 @pytest.mark.parametrize("rules_version", [1, 2, 3])
-def test_both_engines_hold_back_the_same(rules_version: int) -> None:
+def test_engines_agree_on_amounts_deferred_by_random_disputes(rules_version: int) -> None:
     story = Story(3, rules_version)
     for step in range(STEPS):
         story.step()

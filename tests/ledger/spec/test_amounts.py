@@ -32,5 +32,5 @@ def test_subtract_is_exact_or_raises(first: Amount, second: Amount) -> None:
 @pytest.mark.parametrize(
     ("value", "fits"), [(-1, False), (0, True), (MAX_AMOUNT, True), (MAX_AMOUNT + 1, False)]
 )
-def test_bounds(value: int, fits: bool) -> None:
+def test_fits_accepts_only_u128_range(value: int, fits: bool) -> None:
     assert amounts.fits(value) is fits

@@ -52,7 +52,7 @@ def test_leaves_cover_results_and_effects() -> None:
     assert item.leaf.timestamp_ns == book.now_ns
 
 
-def test_a_block_of_another_ledger_says_so() -> None:
+def test_block_with_wrong_ledger_or_sequence_raises_block_error() -> None:
     genesis = genesis_for_tests()
     state = State.from_genesis(genesis)
     tick = raw.Envelope(genesis.nodes[0].ledger_key, b"i" * 16, 1 << 62, (raw.tick(),))
@@ -62,7 +62,7 @@ def test_a_block_of_another_ledger_says_so() -> None:
         apply_block(state, raw.Block(5, (tick,)).encode(genesis.ledger_id, 2))
 
 
-def test_holds_come_in_the_order_of_expiry_and_of_end_after_an_undone_end() -> None:
+def test_hold_heaps_stay_sorted_after_rollback() -> None:
     book = Book(SpecEngine)
     engine = book.engine
     assert isinstance(engine, SpecEngine)

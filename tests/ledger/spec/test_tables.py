@@ -52,7 +52,7 @@ def run(table: Table[int, Thing], steps: Steps) -> None:
 
 
 @given(STEPS, STEPS)
-def test_rollback_restores_everything_that_can_be_asked(
+def test_rollback_restores_rows_and_indexes(
     before: Steps,
     inside: Steps,
 ) -> None:
@@ -66,7 +66,7 @@ def test_rollback_restores_everything_that_can_be_asked(
 
 
 @given(STEPS)
-def test_look_ups_follow_from_the_rows(
+def test_index_lookups_match_rows(
     steps: Steps,
 ) -> None:
     _, table = new_table()
@@ -80,7 +80,7 @@ def test_look_ups_follow_from_the_rows(
 
 
 @given(STEPS, STEPS)
-def test_commit_keeps_everything(
+def test_commit_keeps_all_changes(
     before: Steps,
     inside: Steps,
 ) -> None:
@@ -95,7 +95,7 @@ def test_commit_keeps_everything(
     assert snapshot(table) == snapshot(plain)
 
 
-def test_rows_come_in_the_order_in_which_they_were_first_put() -> None:
+def test_rows_iterate_in_insertion_order() -> None:
     _, table = new_table()
     for key in (3, 1, 2):
         table.put(key, Thing(key, None, None))
@@ -103,14 +103,14 @@ def test_rows_come_in_the_order_in_which_they_were_first_put() -> None:
     assert [row.key for row in table] == [3, 1, 2]
 
 
-def test_two_rows_with_one_alias_are_a_broken_rule() -> None:
+def test_duplicate_alias_raises() -> None:
     _, table = new_table()
     table.put(1, Thing(1, None, 7))
     with pytest.raises(DuplicateRowError):
         table.put(2, Thing(2, None, 7))
 
 
-def test_transactions_do_not_nest_and_end_once() -> None:
+def test_nesting_or_ending_transaction_twice_raises() -> None:
     journal, _ = new_table()
     journal.begin()
     with pytest.raises(TransactionError):
