@@ -5,8 +5,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.client.cli.test_cli import Run, cluster, run
 from tests.client.fake_node import FakeCluster
-from tests.client.test_cli import Run, cluster, run
 
 from tallystick import Client, Receipt, Signer
 from tallystick.errors import ConfigurationError, ConnectionFailed

@@ -37,23 +37,23 @@ with Client.from_profile(sys.argv[1], read_deadline_s=5) as client:
 """
 
 # These cover what the core would do: seal, hash, and check keys and proofs.
-QUICK = ("test_money.py", "test_onboarding.py")
+QUICK = ("resources/test_payments.py", "test_onboarding.py")
 # The other tests that hash, sign or verify in-process.
 REST = (
-    "test_cards.py",
-    "test_channels.py",
-    "test_exchange.py",
-    "test_failures.py",
-    "test_grants.py",
-    "test_keys_and_profiles.py",
-    "test_observed_usage.py",
-    "test_one_hostile_node.py",
-    "test_operators.py",
-    "test_packing.py",
-    "test_proofs.py",
-    "test_quotes.py",
-    "test_recovery.py",
-    "test_stream.py",
+    "resources/test_cards.py",
+    "resources/test_channels.py",
+    "off_ledger/test_exchange_quotes.py",
+    "transport/test_failures.py",
+    "resources/test_grants.py",
+    "keys/test_keys_and_profiles.py",
+    "holding/test_observed_usage.py",
+    "transport/test_one_hostile_node.py",
+    "cli/test_operators.py",
+    "transport/test_batching.py",
+    "resources/test_proofs.py",
+    "off_ledger/test_quotes.py",
+    "resources/test_key_recovery.py",
+    "transport/test_bulk_submit_stream.py",
 )
 
 
@@ -80,9 +80,9 @@ def pass_without_core(*files: Path) -> None:
 
 @pytest.mark.thorough
 def test_payment_and_onboarding_tests_pass_without_native_core() -> None:
-    pass_without_core(*(Path(__file__).with_name(name) for name in QUICK))
+    pass_without_core(*(Path(__file__).parent / name for name in QUICK))
 
 
 @pytest.mark.thorough
 def test_remaining_sdk_tests_pass_without_native_core() -> None:
-    pass_without_core(*(Path(__file__).with_name(name) for name in REST))
+    pass_without_core(*(Path(__file__).parent / name for name in REST))

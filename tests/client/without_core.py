@@ -1,7 +1,7 @@
 """A pytest plugin that hides the native core from the SDK, as on a machine without cargo.
 
 The fake nodes use real node components that need the core, so it is restored after the SDK has
-checked: `python -m pytest -p tests.client.without_core tests/client/test_money.py`.
+checked: `python -m pytest -p tests.client.without_core tests/client/resources/test_payments.py`.
 """
 
 import sys

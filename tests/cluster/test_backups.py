@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from tests.cluster.nodes import Nodes, until
-from tests.node.test_backups import decided
+from tests.node.backups.test_backups import decided
 
 from tallystick import Client, Signer, SigningKey, cli
 from tallystick.keys.keyfile import new_key_file, write_key_file

@@ -15,7 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
-from tests.client.test_cli import Run, run
+from tests.client.cli.test_cli import Run, run
 
 from tallystick import HistoryFilter, Kind
 from tallystick.errors import ConfigurationError

@@ -4,8 +4,8 @@ import time
 from dataclasses import replace
 
 import pytest
-from tests.ledger.test_members_file import genesis_of
-from tests.node.test_certificate_updates import hash_of
+from tests.ledger.governance.test_members_file import genesis_of
+from tests.node.peers.test_certificate_updates import hash_of
 
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster import pki

@@ -470,7 +470,7 @@ WITHOUT_CASE: Final = {
     ("PAY_CLAIM PAY", Code.ZONE_HORIZON),
     ("PAY_CLAIM PAY", Code.LIMIT_EXCEEDED),
     ("PRINCIPAL", Code.CAP_EXCEEDED),
-    # Since version 3: test_quote_keys.py, test_channels.py and test_returns.py.
+    # Since version 3: test_quote_keys.py, test_channels.py and test_refund_limits.py.
     ("EXTEND", Code.BAD_QUOTE),
     # Holds under a mandate: test_mandated_holds.py.
     *(("EXTEND", code) for code in Code if "MANDATE" in code.name),
@@ -488,8 +488,8 @@ WITHOUT_CASE: Final = {
     ("UPGRADE", Code.RESERVED_NONZERO),
     ("UPGRADE", Code.BAD_FIELD),
     ("UPGRADE", Code.RULES_STATE),
-    ("KEY ROTATE", Code.KEY_STATE),  # test_key_ends.py
-    # METER keys with limits: test_returns.py.
+    ("KEY ROTATE", Code.KEY_STATE),  # test_key_chains.py
+    # METER keys with limits: test_refund_limits.py.
     *(
         (kind, code)
         for kind in ("REFUND", "DISPUTE_ANSWER", "REPRICE")
@@ -535,7 +535,7 @@ WITHOUT_CASE: Final = {
     ("DISPUTE", Code.CITATIONS_FULL),
     ("REPRICE", Code.CITATIONS_FULL),
     ("JOIN", Code.CAP_EXCEEDED),  # test_netting.py
-    # Since version 3: test_netting_bounds.py, test_channels.py and test_returns.py.
+    # Since version 3: test_netting_bounds.py, test_channels.py and test_refund_limits.py.
     *((kind, Code.NETTING_FULL) for kind in ("WINDOW_CLOSE", "SETTLE", "FAIL")),
     ("TOP_UP", Code.KEY_STATE),
     *(("PAY_CLAIM WAIVE", code) for code in (Code.LIMIT_EXCEEDED, Code.ZONE_HORIZON)),

@@ -20,8 +20,8 @@ from fractions import Fraction
 from typing import Any
 
 import pytest
-from tests.client.prices.test_guard import plant_new_counts
-from tests.client.prices.test_ledger import names_of
+from tests.client.prices.test_ledger_records import names_of
+from tests.client.prices.test_unknown_fields import plant_new_counts
 from tests.external import data
 
 from tallystick.prices import (

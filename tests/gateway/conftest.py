@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import OPERATOR, FakeCluster
-from tests.client.test_market import Shop, _small_card
+from tests.client.resources.test_market import Shop, _small_card
 from tests.gateway import fake_model
 from tests.gateway.fake_model import FakeModel
 

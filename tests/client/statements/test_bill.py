@@ -4,8 +4,8 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.client.test_cli import Run, cluster, run
-from tests.client.test_market_commands import at_once
+from tests.client.cli.test_cli import Run, cluster, run
+from tests.client.cli.test_market_commands import at_once
 
 __all__ = ["at_once", "cluster", "run"]  # fixtures
 

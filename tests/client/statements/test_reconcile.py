@@ -3,8 +3,8 @@
 import time
 
 import pytest
+from tests.client.cli.test_cli import cluster, market, run
 from tests.client.statements.hub import Hub
-from tests.client.test_cli import cluster, market, run
 
 from tallystick import Client, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file

@@ -1,0 +1,97 @@
+"""References can be texts, which map to stable numbers."""
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+from tests.client.cli.test_cli import cluster, market, run
+
+from tallystick import Client, InvalidArgument, ReferenceUsed, reference_number
+from tallystick_ledger.ids import HoldId
+from tallystick_ledger.proofs.cross_ledger import reference_of
+
+__all__ = ["cluster", "market", "run"]  # fixtures
+
+PI_3NX = 0xE45E1FF84D5C8CBB76D2DB13602C90E0
+
+
+def test_text_to_reference_number_mapping_is_stable():
+    assert reference_number("pi_3Nx") == reference_number(" pi_3Nx\n") == PI_3NX
+    assert reference_number("pi_3nx") != PI_3NX
+    assert reference_number("\u00e9") == reference_number("e\u0301")
+    assert [reference_number(each) for each in (7, "7", "007", "+7", "7.0", "0_7")] == [7] * 6
+    assert reference_number(str(2**128 - 1)) == 2**128 - 1
+    assert 2**127 <= reference_number("9" * 5_000) < 2**128
+
+
+@pytest.mark.parametrize("text", ["", " ", "-1"])
+def test_empty_and_negative_references_are_refused(text):
+    with pytest.raises(InvalidArgument, match="Invalid reference"):
+        reference_number(text)
+
+
+@pytest.mark.usefixtures("market")
+@pytest.mark.parametrize(
+    "command",
+    ["transfer till shop 1 USD", "issue till 1 USD", "burn till 1 USD", "reserve till shop 1 USD"],
+)
+def test_a_repeated_text_reference_names_the_earlier_record(run, command):
+    words = (*command.split(), "-k", "alice", "--unique", "--reference")
+    sequence = run(*words, "pi_3Nx", "--json").json["receipt"]["sequence"]
+    assert run(*words, "pi_other").exit_code == 0
+    again = run(*words, "pi_3Nx")
+    assert again.exit_code == 3
+    assert f"already used by record {sequence}," in again.err
+    found = run("history", "till", "--reference", "pi_3Nx", "--json").json
+    assert [each["sequence"] for each in found["records"] if each["code"] == "OK"] == [sequence]
+
+
+@pytest.mark.usefixtures("market")
+def test_a_relayers_transfer_is_found_by_the_id_of_its_hold(run):
+    hold = HoldId(bytes(range(16)))
+    for reference in (reference_of(hold), 7):
+        run("transfer", "till", "shop", "1 USD", "-k", "alice", "--reference", str(reference))
+    assert len(run("history", "till", "--reference", hold.hex(), "--json").json["records"]) == 1
+
+
+@pytest.mark.usefixtures("market")
+def test_a_number_too_large_for_a_reference_is_treated_as_text(run):
+    words = ("transfer", "till", "shop", "1 USD", "-k", "alice", "--unique", "--reference")
+    assert run(*words, str(2**128)).exit_code == 0
+    assert run(*words, str(reference_number(str(2**128)))).exit_code == 3
+
+
+@pytest.mark.usefixtures("market")
+def test_the_sdk_treats_a_text_and_its_number_alike():
+    with Client.from_profile(Path(), key="alice") as client:
+        client.payments.transfer("till", "shop", 1, reference="pi_3Nx", unique=True)
+        with pytest.raises(ReferenceUsed):
+            client.payments.transfer("till", "shop", 1, reference=PI_3NX, unique=True)
+
+
+@pytest.mark.usefixtures("market")
+@pytest.mark.parametrize(
+    "command",
+    ["transfer till shop 1 USD", "issue till 1 USD", "burn till 1 USD", "reserve till shop 1 USD"],
+)
+def test_the_idempotency_key_option_is_a_unique_reference(run, command):
+    words = (*command.split(), "-k", "alice")
+    assert run(*words, "--idempotency-key", "pi_3Nx").exit_code == 0
+    assert run(*words, "--idempotency-key", "pi_3Nx").exit_code == 3
+    assert run(*words, "--reference", "pi_3Nx", "--unique").exit_code == 3
+    assert run(*words, "--idempotency-key", "pi_other", "--reference", "7").exit_code == 2
+
+
+@pytest.mark.usefixtures("market")
+def test_an_idempotency_key_pays_once():
+    with Client.from_profile(Path(), key="alice") as client:
+        pay = partial(client.payments.transfer, "till", "shop", 1)
+        pay(idempotency_key="pi_3Nx")
+        for again in ({"idempotency_key": PI_3NX}, {"reference": "pi_3Nx", "unique": True}):
+            with pytest.raises(ReferenceUsed):
+                pay(**again)
+        for wrong in (0, "0", "", -1):
+            with pytest.raises(InvalidArgument):
+                pay(idempotency_key=wrong)
+        with pytest.raises(InvalidArgument, match="conflicts"):
+            pay(idempotency_key="pi_other", reference=7)

@@ -1,0 +1,45 @@
+"""The command list: each command is in one group, loads lazily, and has shell completion."""
+
+import pytest
+from tests.client.cli.test_cli import Run, run
+
+from tallystick.cli.command_table import entries, panels
+
+__all__ = ["run"]  # a fixture
+
+
+def test_each_command_is_in_one_panel() -> None:
+    names = [name for panel in panels().values() for name in panel]
+    assert sorted(names) == sorted(set(names)) == sorted(entries())
+    assert all(2 <= len(panel) <= 10 for panel in panels().values())
+    # Must fit after the name on an 80-column line.
+    assert all(entry.help.endswith(".") and len(entry.help) <= 62 for entry in entries().values())
+
+
+@pytest.mark.parametrize("option", ["-h", "--help"])
+def test_help_shows_the_panels(run: Run, option: str) -> None:
+    shown = run(option)
+    assert shown.exit_code == 0
+    titles = [line.split("─")[1].strip() for line in shown.out.splitlines() if line[:1] == "╭"]
+    assert titles == ["Options", *panels()]
+    assert "account to pay from" in run("transfer", option).out
+
+
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [("tallystick tran", ["transfer"]), ("tallystick cluster d", ["down"])],
+)
+def test_the_shell_completes_commands(
+    run: Run, monkeypatch: pytest.MonkeyPatch, typed: str, offered: list[str]
+) -> None:
+    monkeypatch.setenv("_TALLYSTICK_COMPLETE", "complete_bash")
+    monkeypatch.setenv("COMP_WORDS", typed)
+    monkeypatch.setenv("COMP_CWORD", str(typed.count(" ")))
+    assert run().out.split() == offered
+
+
+def test_the_old_name_of_a_command_works_but_is_not_listed(run: Run) -> None:
+    listed = {line.split()[1] for line in run("--help").out.splitlines() if line[:1] == "│"}
+    assert "proposal" in listed
+    assert "order" not in listed
+    assert run("order", "sign", "--help").exit_code == 0

@@ -1,0 +1,279 @@
+"""A client tracks membership changes, even if one node lies."""
+
+import hashlib
+import ssl
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import grpc
+import pytest
+from grpc import aio
+from tests.differential.builders.raw_proposals import LEARNER, authority
+from tests.ledger.governance.test_members_file import CERTIFICATE, OPERATORS, Ledger, Story, story
+
+from tallystick.environment import Environment
+from tallystick.errors import ConfigurationError
+from tallystick.reading.membership import MembershipTracker
+from tallystick.texts.members_files import authorities
+from tallystick.transport.nodes import NodePool
+from tallystick_cluster import pki
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import MembersFile, file_name
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.records import NodeRole
+from tallystick_proto.transport import wire
+from tallystick_proto.v1 import ledger_pb2 as pb
+
+__all__ = ["story"]
+
+AUTHORITY = pki.make_ca(now_ns=time.time_ns())
+DEAD = "127.0.0.1:1"
+
+
+@dataclass
+class Teller:
+    """A node that serves membership changes and addresses, true or false."""
+
+    raft_id: int
+    steps: tuple[SignedReceipt, ...] = ()
+    addresses: dict[int, str] = field(default_factory=dict)
+    certificates: tuple[bytes, ...] = (CERTIFICATE,)
+    asked: int = 0
+    signed_by: pki.CertificateAuthority = AUTHORITY
+    place: str = DEAD
+
+    async def answer(self, request: pb.GetMembersRequest, _: object) -> pb.GetMembersResponse:
+        self.asked += 1
+        return pb.GetMembersResponse(
+            steps=[each.encode() for each in self.steps[request.behind :][:3]],
+            step_count=len(self.steps),
+            addresses=self.addresses,
+            certificates=self.certificates,
+        )
+
+    async def start(self) -> aio.Server:
+        server = aio.server()
+        handler = grpc.unary_unary_rpc_method_handler(
+            self.answer,
+            pb.GetMembersRequest.FromString,
+            pb.GetMembersResponse.SerializeToString,
+        )
+        handlers = {"GetMembers": handler}
+        server.add_generic_rpc_handlers(
+            (grpc.method_handlers_generic_handler(wire.SERVICE, handlers),)
+        )
+        own = pki.issue_node_certificate(self.signed_by, self.raft_id, now_ns=time.time_ns())
+        credentials = grpc.ssl_server_credentials([(own.key_pem, own.certificate_pem)])
+        self.place = f"127.0.0.1:{server.add_secure_port('127.0.0.1:0', credentials)}"
+        await server.start()
+        return server
+
+
+@asynccontextmanager
+async def telling(*tellers: Teller) -> AsyncIterator[None]:
+    """Runs the nodes. A node without configured addresses reports the true ones."""
+    servers = [await teller.start() for teller in tellers]
+    for teller in tellers:
+        teller.addresses = teller.addresses or {
+            each.raft_id: f"peer:1 {each.place}" for each in tellers
+        }
+    try:
+        yield
+    finally:
+        for server in servers:
+            await server.stop(None)
+
+
+def client_of(
+    genesis: Genesis, *places: str, home: Path | None = None, chance: float = 0.0
+) -> tuple[NodePool, MembershipTracker]:
+    pool = NodePool(places, AUTHORITY.certificate_pem)
+    path = None if home is None else home / file_name(genesis.ledger_id)
+    return pool, MembershipTracker(genesis, pool, Environment(jitter=lambda: chance), path)
+
+
+async def test_refresh_discovers_the_current_membership(story: Story, tmp_path: Path) -> None:
+    ledger, file, *_ = story
+    tellers = [Teller(raft_id, file.steps) for raft_id in (3, 4, 5)]
+    removed = Teller(1, file.steps[:2])  # still running, but not trusted to confirm payments
+    async with telling(*tellers, removed):
+        places = tuple(teller.place for teller in tellers)
+        pool, members = client_of(
+            ledger.genesis, removed.place, places[0], home=tmp_path, chance=0.9
+        )
+        assert (await members.refresh()).newest.voters == {3, 4, 5}
+        assert pool.addresses == pool.witnesses == places
+        assert members.file.certificates == (CERTIFICATE,)
+        counts = [teller.asked for teller in tellers]
+        await members.refresh()
+        assert sum(teller.asked for teller in tellers) == sum(counts) + 1, "one is asked for news"
+        await pool.close()
+        # Every node in the profile has since left.
+        pool, members = client_of(ledger.genesis, DEAD, home=tmp_path)
+        assert pool.addresses == places
+        assert (await members.refresh()) == file.verify(ledger.genesis)
+        await pool.close()
+
+
+async def test_node_cannot_claim_the_addresses_of_other_nodes(story: Story) -> None:
+    """A lying node gives its own address for all nodes, so that it could confirm payments alone."""
+    ledger, file, *_ = story
+    liar = Teller(3, file.steps)
+    async with telling(liar):
+        liar.addresses = dict.fromkeys((3, 4, 5), f"peer:1 {liar.place}") | {9: "no address"}
+        pool, members = client_of(ledger.genesis, liar.place, DEAD)
+        assert (await members.refresh()).newest.voters == {3, 4, 5}
+        assert pool.witnesses == (liar.place, DEAD), "as configured"
+        assert members.file.addresses.keys() == {3}
+        await pool.close()
+
+
+async def test_one_node_cannot_hide_a_membership_change(story: Story) -> None:
+    ledger, file, *_ = story
+    liar, honest = Teller(3), Teller(4, file.steps)
+    async with telling(liar, honest):
+        pool, members = client_of(ledger.genesis, liar.place, honest.place, chance=0.0)
+        assert not (await members.refresh()).newest.number
+        pool, members = client_of(ledger.genesis, liar.place, honest.place, chance=0.9)
+        assert (await members.refresh()).newest.voters == {3, 4, 5}
+        await pool.close()
+
+
+async def test_one_node_cannot_make_clients_dial_many_addresses(story: Story) -> None:
+    """Otherwise one node could make all clients flood a third party."""
+    ledger, file, *_ = story
+    liar, visited = Teller(3, file.steps), Teller(4, file.steps)
+    async with telling(liar, visited):
+        liar.addresses = {3: f"peer:1 {liar.place}", 4: "peer:1" + f" {visited.place}" * 100}
+        pool, members = client_of(ledger.genesis, liar.place)
+        assert (await members.refresh()).newest.voters == {3, 4, 5}
+        assert not visited.asked
+        await pool.close()
+
+
+async def test_omitted_ca_change_is_learned_from_another_node(story: Story, tmp_path: Path) -> None:
+    """A lying node omits the TLS authority changes. They are still learned from another node."""
+    ledger, file, *_ = story
+    liar, honest = Teller(3, file.steps[1:-1]), Teller(4, file.steps)
+    async with telling(liar, honest):
+        liar.addresses = {3: f"peer:1 {liar.place}"}
+        pool, members = client_of(ledger.genesis, liar.place, home=tmp_path)
+        await members.refresh()
+        assert not members.history.authorities
+        await pool.close()
+        pool, members = client_of(ledger.genesis, honest.place, home=tmp_path)
+        assert (await members.refresh()) == file.verify(ledger.genesis)
+        await pool.close()
+
+
+async def test_known_membership_history_is_never_rolled_back(story: Story, tmp_path: Path) -> None:
+    """A removed node also cannot extend the history, whatever keys it still has."""
+    ledger, file, *_ = story
+    teller = Teller(3, file.steps)
+    async with telling(teller):
+        pool, members = client_of(ledger.genesis, teller.place, home=tmp_path)
+        known = await members.refresh()
+        fork = Ledger()
+        fork.invite(4)
+        forged = fork.step(LEARNER, 4, 1, by=(1, 2, 3))
+        kept = (tmp_path / file_name(ledger.genesis.ledger_id)).read_bytes()
+        for steps in ((), file.steps[:3], (*file.steps, forged), (forged,) * 20):
+            teller.steps = steps
+            assert await members.refresh() == known
+        assert (tmp_path / file_name(ledger.genesis.ledger_id)).read_bytes() == kept
+        await pool.close()
+
+
+async def test_node_cannot_add_an_unapproved_ca(story: Story) -> None:
+    ledger, file, *_ = story
+    teller = Teller(3, file.steps, certificates=(b"a stranger's", CERTIFICATE))
+    async with telling(teller):
+        pool, members = client_of(ledger.genesis, teller.place)
+        await members.refresh()
+        assert members.file.certificates == (CERTIFICATE,)
+        await pool.close()
+
+
+def test_invalid_cached_members_file_is_rejected(story: Story, tmp_path: Path) -> None:
+    ledger, file, *_ = story
+    path = tmp_path / file_name(ledger.genesis.ledger_id)
+    other = replace(file, steps=file.steps[2:])
+    for text in ("nonsense", other.encode(), MembersFile(Ledger(quorum=2).genesis).encode()):
+        path.write_text(text)
+        with pytest.raises(ConfigurationError, match="Invalid members file"):
+            client_of(ledger.genesis, DEAD, home=tmp_path)
+
+
+async def test_client_follows_a_ca_rotation(tmp_path: Path) -> None:
+    """Operators add a new authority, nodes get its certificates, and the old one is retired."""
+    ledger, later = Ledger(), pki.make_ca(now_ns=time.time_ns())
+    old, new = (
+        ssl.PEM_cert_to_DER_cert(each.certificate_pem.decode()) for each in (AUTHORITY, later)
+    )
+    steps = [
+        ledger.send(OPERATORS[0], authority(operation, hashlib.sha256(each).digest()))
+        for operation, each in ((1, old), (1, new), (2, old))
+    ]
+    first = Teller(1, tuple(steps[:2]), certificates=(old, new))
+    async with telling(first):
+        pool, members = client_of(ledger.genesis, first.place, home=tmp_path)
+        await members.refresh()
+        assert members.file.certificates == (old, new)
+        await pool.close()
+    changed = Teller(1, tuple(steps), certificates=(new,), signed_by=later)
+    async with telling(changed):
+        pool, members = client_of(ledger.genesis, changed.place, home=tmp_path)
+        assert (await members.refresh()).ended == {hashlib.sha256(old).digest()}
+        await pool.close()
+    async with telling(first):  # with a certificate from the retired authority
+        first.steps, first.asked = tuple(steps), 0
+        pool, members = client_of(ledger.genesis, first.place, home=tmp_path)
+        await members.refresh()
+        assert not first.asked
+        await pool.close()
+
+
+async def test_stale_process_does_not_overwrite_a_newer_members_file(
+    story: Story, tmp_path: Path
+) -> None:
+    ledger, file, *_ = story
+    teller, path = Teller(3, file.steps[:5]), tmp_path / file_name(ledger.genesis.ledger_id)
+    async with telling(teller):
+        pool, members = client_of(ledger.genesis, teller.place, home=tmp_path)
+        path.write_text(file.encode())
+        await members.refresh()
+        assert path.read_text() == file.encode()
+        await pool.close()
+
+
+def test_client_never_falls_back_to_system_cas() -> None:
+    """gRPC falls back to the system's CAs if given none, and this ledger has retired all its
+    own.
+    """
+    ledger, old = Ledger(), ssl.PEM_cert_to_DER_cert(AUTHORITY.certificate_pem.decode())
+    steps = [
+        ledger.send(OPERATORS[0], authority(operation, hashlib.sha256(old).digest()))
+        for operation in (1, 2)
+    ]
+    file = MembersFile(ledger.genesis, tuple(steps))
+    trusted = authorities(AUTHORITY.certificate_pem, file, file.verify(ledger.genesis))
+    assert trusted == AUTHORITY.certificate_pem
+
+
+async def test_a_change_that_is_proved_by_a_later_checkpoint_is_rejected() -> None:
+    """A backup could not use the proof, and the profile would keep it permanently."""
+    ledger = Ledger()
+    ledger.invite(4)
+    exact = ledger.step(NodeRole.LEARNER, 4, 1, (1, 2, 3))
+    ledger.invite(5)
+    path = merkle.inclusion_proof([each.leaf_hash() for each in ledger.leaves], exact.leaf_index)
+    late = replace(exact, log_path=tuple(path), checkpoint=ledger.checkpoint((1, 2, 3)))
+    for step, number in ((late, 0), (exact, 1)):
+        async with telling(node := Teller(1, (step,))):
+            pool, members = client_of(ledger.genesis, node.place)
+            assert (await members.refresh()).newest.number == number
+            await pool.close()
