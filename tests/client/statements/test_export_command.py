@@ -53,6 +53,7 @@ def job(kept: Projection, account: AccountId, period: Period, out: Path) -> _Exp
         names=SimpleNamespace(get=lambda _: {}),
         cards=SimpleNamespace(get=lambda _: [None]),
         grants=lambda _: [],
+        now_ns=lambda: 0,
     )
     opened: Any = SimpleNamespace(
         book=AddressBook(out / "book"), client=client, unit_format=lambda _: UnitFormat("USD", 2)
