@@ -121,7 +121,11 @@ class Ledger:
         """Runs a `tallystick` command in this process, and returns its output."""
         words = shlex.split(line)
         self.used |= {words[0], " ".join(words[:2])}
-        result = CliRunner().invoke(app, words, catch_exceptions=False)
+        try:
+            result = CliRunner().invoke(app, words, catch_exceptions=False)
+        except Exception:
+            self.check_nodes()
+            raise
         assert result.exit_code in exit_codes, f"tallystick {line}: {result.output}"
         return result.stdout
 
