@@ -36,7 +36,7 @@ from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.applying.membership_changes import changes_in_block
-from tallystick_node.applying.segment_writer import SegmentArchiver
+from tallystick_node.applying.segment_writer import SegmentSealer
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.consensus.replica import CommittedEntry
 from tallystick_node.environment import Environment
@@ -126,7 +126,7 @@ class Applier:
     is_next: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
-        self._sealer = SegmentArchiver(self.store, self.applied_index, self.machine)
+        self._sealer = SegmentSealer(self.store, self.applied_index, self.machine)
         self._saver = SnapshotWriter(
             self.kernel, self.store, self.history, self.checkpoint_every_bytes, self.machine
         )

@@ -96,7 +96,7 @@ class SegmentBuilder:
         _log.info("old log was sealed", first_index=segment.first, last_index=segment.last)
 
 
-class SegmentArchiver:
+class SegmentSealer:
     """Moves applied entries into segment files on a rate-limited background thread.
 
     Call `on_applied` on the applying thread, and everything else on the event loop.

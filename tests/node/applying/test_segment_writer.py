@@ -8,7 +8,7 @@ import pytest
 from tests.node.store_tools import append, break_payload, entry, new_store
 
 from tallystick_node.applying import segment_writer
-from tallystick_node.applying.segment_writer import SegmentArchiver, SegmentBuilder
+from tallystick_node.applying.segment_writer import SegmentBuilder, SegmentSealer
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.limits import BUSY_SEALING_SHARE, SEALING_SHARE
 from tallystick_node.storage import Store
@@ -30,7 +30,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 async def test_sealer_seals_only_applied_entries(store: Store) -> None:
-    running = SegmentArchiver(store, 17, THIS_MACHINE, segment_entries=5)
+    running = SegmentSealer(store, 17, THIS_MACHINE, segment_entries=5)
     await until(lambda: store.first_unsealed_index == 16)
     for index in range(18, 33):
         running.on_applied(index, 100)
@@ -45,7 +45,7 @@ async def test_sealer_seals_only_applied_entries(store: Store) -> None:
 async def test_sealer_reduces_cpu_share_under_heavy_load(
     store: Store,
 ) -> None:
-    running = SegmentArchiver(store, 0, THIS_MACHINE)
+    running = SegmentSealer(store, 0, THIS_MACHINE)
     running._is_busy = True  # no new work starts
     running._started_s, running._took_s = 100.0, 0.02  # for a MiB
     running.on_applied(1, 4 << 20)
@@ -69,7 +69,7 @@ def test_segment_ends_at_payload_size_threshold(store: Store) -> None:
 
 async def test_corrupt_entry_stops_sealing_but_not_node(store: Store) -> None:
     break_payload(store, 8, None)
-    running = SegmentArchiver(store, 40, THIS_MACHINE, segment_entries=5)
+    running = SegmentSealer(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.1)
     running.on_applied(41, 100)
     await running.stop()
@@ -80,7 +80,7 @@ async def test_corrupt_entry_stops_sealing_but_not_node(store: Store) -> None:
 async def test_sealer_waits_for_disk_space(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segment_writer, "DISK_CHECK_S", 0.05)
     monkeypatch.setattr(store.room, "has_room", lambda _: False)
-    running = SegmentArchiver(store, 40, THIS_MACHINE, segment_entries=5)
+    running = SegmentSealer(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.2)
     assert store.first_unsealed_index == 1
     monkeypatch.undo()

@@ -6,12 +6,12 @@ from unittest.mock import patch
 from tests.simulator.simulation import Simulation
 
 from tallystick_node.applying import apply
-from tallystick_node.applying.segment_writer import SegmentArchiver
+from tallystick_node.applying.segment_writer import SegmentSealer
 
 
 async def old_log_is_sealed(simulation: Simulation) -> None:
     """Nodes crash during sealing, and a lagging node catches up from segments."""
-    with patch.object(apply, "SegmentArchiver", partial(SegmentArchiver, segment_entries=6)):
+    with patch.object(apply, "SegmentSealer", partial(SegmentSealer, segment_entries=6)):
         for node in simulation.nodes.values():
             node.kill()
             node.start()
