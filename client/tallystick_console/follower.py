@@ -207,7 +207,7 @@ class Follower:
         yield
 
     def _compare(
-        self, account: AccountId, signer: Signer, deadline_s: float | None = None
+        self, account: AccountId, signer: Signer, deadline_s: int | None = None
     ) -> Iterator[None]:
         projection, started_at = self._projection(), time.monotonic()
         sync = Sync(self._client, projection, signer, self._before_rewind, deadline_s)

@@ -10,7 +10,7 @@ MAX_RUNNING_EACH: Final = 4  # so that one login cannot occupy all threads
 MAX_EXPORTS_EACH: Final = 2  # CSV files that one login is downloading
 PAGE_THREADS: Final = 16
 REPORT_THREADS: Final = 2  # each has an SQLite cache of up to 32 MB
-LEDGER_DEADLINE_S: Final = 3.0
+LEDGER_DEADLINE_S: Final = 3
 WRITE_DEADLINE_S: Final = 10.0
 # A repeated form gets the first response, which can contain a secret that is shown only once.
 REPLAY_S: Final = 30
@@ -22,7 +22,7 @@ FRESH_WAIT_S: Final = 0.15  # how long a page waits for that round
 STALE_AFTER_S: Final = 30.0
 MAX_CACHED_NAMES: Final = 100_000
 MAX_SEARCHED_RECORDS: Final = 2_000  # by one search of history for a page
-BACKLOG_DEADLINE_S: Final = 30.0  # for a page of history that no visitor waits for
+BACKLOG_DEADLINE_S: Final = 30  # for a page of history that no visitor waits for
 BACKLOG_RETRY_S: Final = 0.2
 
 # The operator's and the auditor's pages. Nodes log each read of an AUDIT key, and keep a million.

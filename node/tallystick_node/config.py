@@ -244,7 +244,7 @@ class NodeConfig(BaseSettings):
             raise ConfigError(misspelt)
         try:
             text = decode_text(path.read_bytes())
-            config = _config_class_for_file(parse_toml(text))(directory=directory)  # type: ignore[call-arg]
+            config = _config_class(parse_toml(text))(directory=directory)  # type: ignore[call-arg]
         except OSError as error:
             raise ConfigError(f"failed to read {path}: {error.strerror}") from error
         except ValidationError as error:
@@ -335,7 +335,7 @@ class NodeConfig(BaseSettings):
         return init_settings, env_settings, InitSettingsSource(settings_cls, cls._lines)
 
 
-def _config_class_for_file(lines: dict[str, Any]) -> type[NodeConfig]:
+def _config_class(lines: dict[str, Any]) -> type[NodeConfig]:
     """Returns a `NodeConfig` subclass that uses `lines` as the file's settings."""
 
     class FileConfig(NodeConfig):

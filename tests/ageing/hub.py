@@ -62,7 +62,7 @@ class Call:
 
 
 class Hub:
-    """`calls` are those of the latest burst. The first is disputed."""
+    """`calls` has the latest burst's calls. The first is disputed."""
 
     def __init__(self, ledger: Ledger) -> None:
         self.calls: list[Call] = []

@@ -129,7 +129,13 @@ async def test_a_stream_may_be_longer_than_the_budget(place):
 
 
 @pytest.mark.parametrize(("party", "status"), [("responses to {}", 429), ("from lab-a", 200)])
-async def test_only_a_providers_full_budget_causes_a_fallback(place, hub, memory, party, status):  # noqa: F811
+async def test_only_a_providers_full_budget_causes_a_fallback(
+    place,
+    hub,  # noqa: F811
+    memory,
+    party,
+    status,
+):
     party = party.format(ApiKeys(place.directory).get("ann").family)
     hub.labs["lab-a"].model.words = ("x" * 100_000,)
     async with Gateway(place.settings(max_abandoned=1)) as gateway:

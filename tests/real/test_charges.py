@@ -79,7 +79,7 @@ def test_two_prompts_in_one_request_are_both_charged(shop, llama, stream):
 
 
 def stop(shop, llama, api, body, event_count):
-    """Disconnects after so many events with output, or for 0 once the model has started."""
+    """Disconnects after `event_count` events with output, or for 0 once the model has started."""
     content = json.dumps(body).encode()
     url = urlsplit(shop.url)
     head = (

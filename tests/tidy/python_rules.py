@@ -186,9 +186,12 @@ def money_without_floats(source: Source) -> Iterator[Finding]:
     """No float literal, float(), true division, or inexact module where money is computed."""
     if not (source.is_python and matches(source.path, MONEY_PATHS)):
         return
+    # `type(value) is float` only recognizes one in foreign data.
+    tests = (x for x in source.nodes() if isinstance(x, ast.Compare) and type(x.ops[0]) is ast.Is)
+    recognized = {each.comparators[0] for each in tests}
     for node in source.nodes():
         message = _float_message(node)
-        if message:
+        if message and node not in recognized:
             yield Finding(source.path, getattr(node, "lineno", 1), message)
 
 

@@ -4,7 +4,6 @@ A mandate has no field for its predecessor, which the ledger prunes soon after i
 nanoseconds of the new expiry are taken from the old id. The payer signs them, and they stay.
 """
 
-import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -30,7 +29,7 @@ def renew_mandate(
     client: Client, old: Sequence[MandateRow], terms: Terms, lifetime_ns: int, owner: Signer
 ) -> Created[MandateId]:
     """Ends mandates and gives a new one, so that the payee never has both or neither."""
-    draft, now_ns = client.draft(owner), time.time_ns()
+    draft, now_ns = client.draft(owner), client.now_ns()
     for row in old:
         if not row.is_over(now_ns):
             draft.add(MandateEnd(row.mandate))

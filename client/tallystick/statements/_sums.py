@@ -159,7 +159,8 @@ def remove_from(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
     db.execute("DELETE FROM charge WHERE account = ? AND sequence >= ?", (account, first))
     for table in _KEYS:
         since = 0 if table == "total" else month_ns
-        db.execute(f"DELETE FROM {table} WHERE account = ? AND start_ns >= ?", (account, since))  # noqa: S608
+        delete = f"DELETE FROM {table} WHERE account = ? AND start_ns >= ?"  # noqa: S608
+        db.execute(delete, (account, since))
     key = "side, kind, first_value, shift"
     db.execute(
         f"INSERT INTO total SELECT account, 0, {key}, min(sequence), {SUMS} "  # noqa: S608

@@ -44,7 +44,7 @@ class Sync:
     projection: Projection
     signer: Signer | None = None
     before_rewind: Callable[[Projection, Followed, int], None] | None = None
-    deadline_s: float | None = None
+    deadline_s: int | None = None
 
     def catch_up(self, accounts: Sequence[AccountId]) -> Iterator[None]:
         if unknown := [each for each in accounts if self.projection.followed(each) is None]:

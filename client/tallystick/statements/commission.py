@@ -28,7 +28,7 @@ KINDS: Final = (Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUT
 _RETURNS: Final = (Cause.REFUND, Cause.DISPUTE, Cause.REPRICE)
 # Each correction costs a read of the record that it cites, so a step has only so many.
 _MAX_LOOKUPS: Final = 20
-_LOOKUP_DEADLINE_S: Final = 30.0
+_LOOKUP_DEADLINE_S: Final = 30
 
 
 def rounded(millionths: int) -> int:

@@ -184,7 +184,7 @@ def _listen_address(listen: str, before: str, after: str) -> str:
 
 def _restart(layout: ClusterLayout, raft_id: int) -> None:
     try:
-        from tallystick_cluster.membership import sync_after_move  # noqa: PLC0415 - of another extra
+        from tallystick_cluster.membership import sync_after_move  # noqa: PLC0415 - an extra
     except ModuleNotFoundError as error:
         raise not_installed("A cluster on this machine", error, "cluster") from error
     sync_after_move(layout, raft_id)

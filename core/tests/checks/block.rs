@@ -263,7 +263,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_rejected_without_panic(bytes in proptest::collection::vec(any::<u8>(), 0..1_000)) {
+    fn random_bytes_are_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..1_000)) {
         prop_assert!(check(&bytes).is_err());
     }
 }

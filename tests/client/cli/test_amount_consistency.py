@@ -179,7 +179,13 @@ CASES = {
         "mandate give till bob AMOUNT --each 'AMOUNT' -k alice",
         column("mandates", "MANDATE", "cap_each"),
     ),
+    "mandate renew --cap": Case(
+        "mandate renew MANDATE --cap 'AMOUNT' -k alice", column("mandates", "MANDATE", "cap")
+    ),
     "grant make": Case("grant make till bob AMOUNT -k alice", column("grants", "GRANT", "amount")),
+    "grant renew --amount": Case(
+        "grant renew GRANT --amount 'AMOUNT' -k alice", column("grants", "GRANT", "amount")
+    ),
     "grant make --cap": Case(
         "grant make till bob AMOUNT --cap 'AMOUNT' -k alice", column("grants", "GRANT", "cap")
     ),

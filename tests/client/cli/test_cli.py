@@ -112,9 +112,7 @@ def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) ->
         load("cluster")
 
 
-def test_missing_internal_module_is_not_reported_as_a_missing_extra(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_missing_internal_module_is_not_reported_as_a_missing_extra(monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "tallystick.cli.commands.key", None)
     with pytest.raises(ModuleNotFoundError):
         load("key")
@@ -497,9 +495,7 @@ def test_unreadable_account_error_includes_advice(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("market")
-def test_foreign_account_unit_comes_from_address_book_or_arguments(
-    run: Run, tmp_path: Path
-) -> None:
+def test_foreign_account_unit_comes_from_address_book_or_arguments(run, tmp_path) -> None:
     opened = run("account", "open", "--unit", "USD", "--name", "bobs", "-k", "bob", "--json")
     account = opened.json["account"]
     book = tmp_path / FILE_NAME

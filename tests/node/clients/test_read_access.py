@@ -309,9 +309,7 @@ async def test_unauthorized_sequence_number_looks_like_missing_envelope(world: W
     assert answers[0] == answers[1] == answers[2]
 
 
-async def test_envelope_lookup_under_another_principal_is_always_denied(
-    world: World,
-) -> None:
+async def test_envelope_lookup_under_another_principal_is_always_denied(world: World) -> None:
     """The response must not be NEVER, which would imply that paying again is safe."""
     key, principals = world.bob.owner.key, (world.alice.principal, NOBODY)
     refusals = set()
@@ -334,9 +332,7 @@ async def test_owner_lookup_distinguishes_not_yet_from_never(world: World) -> No
     assert taken.presence == NOT_YET
 
 
-async def test_node_with_partial_log_does_not_report_never(
-    world: World,
-) -> None:
+async def test_node_with_partial_log_does_not_report_never(world: World) -> None:
     whole = world.node.store.segments.row
     lacks_old_log(world.node.store)
     try:

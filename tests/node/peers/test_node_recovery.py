@@ -383,9 +383,9 @@ async def test_drafted_recovery_is_reused_while_valid(node: Node) -> None:
     first, _ = await draft_statement(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
     assert first == recovery_of(node)
     standings[1] = replace(standings[1], number=1, digest=first.digest)  # node 1 has accepted it
-    again = await draft_statement(lost, (1, 3), ask, NOW_NS + 1, first)  # type: ignore[arg-type]
+    again = await draft_statement(lost, (1, 3), ask, NOW_NS + 1, first)
     assert again == (first, 1)
-    late, _ = await draft_statement(lost, (1, 3), ask, NOW_NS + VALID_NS, first)  # type: ignore[arg-type]
+    late, _ = await draft_statement(lost, (1, 3), ask, NOW_NS + VALID_NS, first)
     assert late.number == 2
     assert await announce_recovery(SignedRecovery(first), (1, 3), ask) == standings[3]
     standings[1] = replace(standings[1], restorations="one")
@@ -403,7 +403,7 @@ async def test_superseded_recovery_draft_is_recreated(node: Node) -> None:
         return replace(answer, incarnation=fingerprint(INCARNATIONS[peer])).encode()
 
     lost = replace(OWNER, ledger_id=node.ledger_id, raft_id=2, incarnation=NEW)
-    drawn_up, _ = await draft_statement(lost, (1, 3), ask, NOW_NS, overtaken)  # type: ignore[arg-type]
+    drawn_up, _ = await draft_statement(lost, (1, 3), ask, NOW_NS, overtaken)
     await announce_recovery(
         SignedRecovery(drawn_up).signed_by(FIRST).signed_by(SECOND), (1, 3), ask
     )

@@ -170,7 +170,7 @@ def _follow_history(
             writer.table([record]).print_lines()
 
 
-def _parse_enum(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member of the enum given
+def _parse_enum(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member of `kinds`
     try:
         return kinds[name.upper().replace("-", "_")]
     except KeyError:
