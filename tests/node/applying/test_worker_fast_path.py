@@ -340,3 +340,14 @@ async def test_fast_path_verification_uses_more_threads(registers_keys: bool, th
     await verifier.check_fast_path([b"message"], 0)
     verifier.close()
     admission.verify.assert_called_once_with(bytes(32), threads)
+
+
+async def test_write_quota_is_charged_before_a_block_can_evict_its_signer(store, monkeypatch):
+    applying, charged = Applying(store, monkeypatch, 1), []
+    applier = applying.applier
+    before = applier.kernel.status().next_sequence
+    monkeypatch.setattr(apply, "_CHARGED_NS", 2**64)
+    applier.charge = lambda _: charged.append(applier.kernel.status().next_sequence)
+    applier.put(applying.entries)
+    await applier.stop()
+    assert charged == [before]
