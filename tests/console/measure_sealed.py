@@ -71,9 +71,11 @@ def compare_pages(hub: Hub, calls: int) -> None:
 
 
 def booked(hub: Hub) -> int:
+    """Counts the calls in the console's cache, which also has both sides of the commission."""
+    query = "SELECT count(*) FROM charge WHERE account IN (?, ?, ?) AND side = 'credit'"
     address = f"file:{hub.server.directory / follower.FILE_NAME}?mode=ro"
     with suppress(sqlite3.OperationalError), closing(sqlite3.connect(address, uri=True)) as cache:
-        return cache.execute("SELECT count(*) FROM charge").fetchone()[0]
+        return cache.execute(query, hub.accounts).fetchone()[0]
     return 0
 
 
@@ -89,6 +91,7 @@ async def rebuild(hub: Hub, calls: int) -> None:
     more = hub.server.calls - calls
     while booked(hub) < calls + more:  # noqa: ASYNC110 - another process books them
         await asyncio.sleep(1)
+    assert booked(hub) == calls + more
     (console,) = (x for x in hub.server.family if "tallystick_console" in x.cmdline())
     print(
         f"Rebuilt {booked(hub):,} charges in {time.monotonic() - began:.0f} s, with "
