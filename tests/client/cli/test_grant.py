@@ -1,7 +1,12 @@
 """`tallystick grant`, `list` and `relation`."""
 
+import time
+from types import SimpleNamespace
+
 import pytest
 from tests.client.cli.test_cli import Run, cluster, market, run
+
+from tallystick.cli.commands import grant as commands
 
 __all__ = ["cluster", "market", "run"]
 
@@ -43,3 +48,12 @@ def test_third_party_can_state_and_end_a_relation(run: Run) -> None:
     assert run(*state).exit_code == 3
     assert run("relation", "end", "bob", "alice", "-k", "registrar").exit_code == 0
     assert run("relation", "state", "alice", "bob", "-k", "alice").exit_code == 3
+
+
+@pytest.mark.usefixtures("market")
+def test_grant_is_not_renewed_once_an_earlier_renewal_may_be_pruned(run: Run, monkeypatch) -> None:
+    made = run("grant", "make", "till", "bob", "1", "USD", "--days", "1", "-k", "alice", "--json")
+    later_ns = time.time_ns() + 3 * 86_400 * 10**9  # this ledger keeps idempotency keys for a day
+    monkeypatch.setattr(commands, "time", SimpleNamespace(time_ns=lambda: later_ns))
+    ran = run("grant", "renew", made.json["grant"], "-k", "alice")
+    assert (ran.exit_code, "too long ago" in " ".join(ran.err.split())) == (2, True)

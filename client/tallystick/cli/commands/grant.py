@@ -198,11 +198,13 @@ def renew(
     grant_id = GrantId(parse_id("grant", grant))
     with options.session(sends=True, owner=partial(_is_sponsor, grant_id)) as opened:
         now_ns = time.time_ns()
-        # Not a pruned one: the idempotency key of an earlier renewal may be gone too.
         old = _sponsor_grants(opened, None, [grant_id], now_ns - CORRECTION_WINDOW_NS)[0].terms
-        if old.status is GrantStatus.CLAWED_BACK:
+        # Only an idempotency key prevents a second renewal of an expired grant, and it is pruned.
+        client = opened.client
+        window_ns = client.status().reference_window_ns or client.genesis.reference_window_ns
+        if old.status is GrantStatus.CLAWED_BACK or old.expires_at_ns + window_ns <= now_ns:
             raise InvalidArgument(
-                f"The grant {grant_id.hex()} was ended or renewed.",
+                f"The grant {grant_id.hex()} was ended or renewed, or expired too long ago.",
                 advice="See `tallystick grant list`, or use `tallystick grant make`.",
             )
         total = opened.amount([amount], old.pool_account).steps if amount else old.amount
