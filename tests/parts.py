@@ -11,9 +11,12 @@ from zlib import crc32
 COUNT: Final = 3
 EVERY_PART: Final = (
     "tests/ageing/",
+    "tests/cluster/test_corrections.py",
+    "tests/cluster/test_hub_guide.py",
     "tests/console/",
     "tests/gateway/",
     "tests/hostile/",
+    "tests/node/clients/",
     "tests/top_up/",
 )
 # Chosen so that the parts take about equally long, including the suites that `.ci/run` adds to
