@@ -122,7 +122,9 @@ def test_readers_and_followers_do_not_stop_a_node_with_damaged_segments(sealed: 
     nodes.settled()
     assert sealed.metric(leader, "segments_repaired_total") == len(sealed.segments(leader))
 
-    nodes.stop(3)
+    nodes.stop()  # otherwise they would respond from their caches of verified chunks
+    nodes.start(1, 2, env=NEVER)
+    leader = nodes.leader(1, 2)
     sealed.flip(1, 2)
     with client_of(nodes, leader) as client, pytest.raises(ConnectionFailed, match="another node"):
         client.get_envelope(sealed.payment, signer=shop.signer, deadline_s=3)
