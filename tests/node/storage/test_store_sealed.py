@@ -160,7 +160,10 @@ rows = store._database.log
 """
 # Each crash point, and the first unsealed index after it.
 CRASHES = {
-    "in the middle of the file": ("store.segments.begin().add(store.entries(10, 11)[0])", 10),
+    "in the middle of the file": (
+        "store.segments.start_segment().add(store.entries(10, 11)[0])",
+        10,
+    ),
     "before the file has its name": ("Path.rename = die; write_next(store, 24)", 10),
     "before the batch": ("store._database.write = die; seal(store, 24)", 10),
     "before the batch is durable": ("store._database.sync = die; seal(store, 24)", 25),
