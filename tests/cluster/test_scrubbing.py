@@ -126,12 +126,13 @@ def test_readers_and_followers_do_not_stop_a_node_with_damaged_segments(sealed: 
     nodes.start(1, 2, env=NEVER)
     leader = nodes.leader(1, 2)
     sealed.flip(1, 2)
+    uncached = sealed.payment + 4  # replaying the refund may read the first payment's segment
     with client_of(nodes, leader) as client, pytest.raises(ConnectionFailed, match="another node"):
-        client.get_envelope(sealed.payment, signer=shop.signer, deadline_s=3)
+        client.get_envelope(uncached, signer=shop.signer, deadline_s=3)
     nodes.start(3)
     until(lambda: nodes.status(3), "node 3 is back")
     with client_of(nodes, 1, 2, 3) as client:
-        assert client.get_envelope(sealed.payment, signer=shop.signer)
+        assert client.get_envelope(uncached, signer=shop.signer)
     nodes.stop()
 
 
