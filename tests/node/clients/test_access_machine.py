@@ -140,7 +140,7 @@ class Past:
     def find(self, sequence: int) -> FoundEnvelope | None:
         return self._found if sequence == SEQUENCE else None
 
-    def principal_of(self, *_: object) -> bytes:
+    def find_principal(self, *_: object) -> bytes:
         return self._id[0]
 
     def find_by_id(self, principal: bytes, envelope_id: bytes) -> FoundEnvelope | None:
