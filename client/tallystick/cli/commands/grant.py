@@ -200,8 +200,7 @@ def renew(
         now_ns = time.time_ns()
         old = _sponsor_grants(opened, None, [grant_id], now_ns - CORRECTION_WINDOW_NS)[0].terms
         # Only an idempotency key prevents a second renewal of an expired grant, and it is pruned.
-        client = opened.client
-        window_ns = client.status().reference_window_ns or client.genesis.reference_window_ns
+        window_ns = opened.client.status().reference_window_ns
         if old.status is GrantStatus.CLAWED_BACK or old.expires_at_ns + window_ns <= now_ns:
             raise InvalidArgument(
                 f"The grant {grant_id.hex()} was ended or renewed, or expired too long ago.",
