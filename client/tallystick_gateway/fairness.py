@@ -156,7 +156,7 @@ class Share:
         return await _timed(work, self._charge)
 
     async def wait(self, size_bytes: int) -> None:
-        """Waits until so many bytes may be processed."""
+        """Waits until the budget allows processing `size_bytes`."""
         self._bytes_since_output += size_bytes
         is_padding = self._bytes_since_output > limits.STREAM_SLICE_BYTES
         if size_bytes >= limits.BULK_BYTES or is_padding or self._was_slow:

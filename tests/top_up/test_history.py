@@ -29,7 +29,7 @@ async def flood(shop: Shop, account: bytes, count: int) -> None:
 
 
 class Pages:
-    """Lets searches read only so many more pages."""
+    """Limits the number of pages that searches may still read."""
 
     def __init__(self, monkeypatch) -> None:
         self.left, read = 0, FloatHistory._read_page

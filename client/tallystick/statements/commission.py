@@ -26,7 +26,7 @@ FEE_METER: Final = "amount_routed"
 MILLION: Final = 1_000_000
 KINDS: Final = (Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUTE_ANSWER)
 _RETURNS: Final = (Cause.REFUND, Cause.DISPUTE, Cause.REPRICE)
-# Each correction costs a read of the record that it cites, so a step has only so many.
+# Each correction costs a read of the record that it cites, so each step limits their number.
 _MAX_LOOKUPS: Final = 20
 _LOOKUP_DEADLINE_S: Final = 30
 
