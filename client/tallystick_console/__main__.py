@@ -30,8 +30,8 @@ from tallystick_console.web.text import compile_templates
 from tallystick_gateway import background
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
-from tallystick_gateway.logins import CONSOLE_PATH, Logins
-from tallystick_gateway.server import LOG_FORMAT
+from tallystick_gateway.customers.logins import CONSOLE_PATH, Logins
+from tallystick_gateway.runtime.server import LOG_FORMAT
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import TopUps

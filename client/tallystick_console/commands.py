@@ -11,7 +11,7 @@ from tallystick.cli.support.options import JsonOption, KeyOption, ProfileOption
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.report_period import ZoneOption
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
-from tallystick_gateway.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
+from tallystick_gateway.customers.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.lost_calls import read_lost_calls
 
@@ -100,6 +100,6 @@ def audit(
 
     Requires an AUDIT key, and no gateway.
     """
-    from tallystick_console.audit import run  # noqa: PLC0415 - slow, and `link` does not need it
+    from tallystick_console.auditor.server import run  # noqa: PLC0415 - slow, and `link` does not need it
 
     run(profile, key, directory, listen, url, zone, typer.echo)

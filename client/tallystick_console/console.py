@@ -15,13 +15,13 @@ from tallystick.statements import reports
 from tallystick.statements.commission import FEE_MODEL, fee_rate
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick_console import limits
-from tallystick_console.balances import Balances
-from tallystick_console.follower import Follower
+from tallystick_console.reports.balances import Balances
+from tallystick_console.reports.projection_sync import Follower
 from tallystick_console.web.site import Viewer
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.logins import Login, Role
-from tallystick_gateway.providers import Member, Members
+from tallystick_gateway.customers.logins import Login, Role
+from tallystick_gateway.hub.providers import Member, Members
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.schema import CUSTOMERS, PROVIDERS, STATE

@@ -19,7 +19,7 @@ from tallystick_gateway.errors import (
     CreditPending,
     DatabaseUnavailable,
 )
-from tallystick_gateway.fairness import RateLimit
+from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.settings import Settings, Stripe
 from tallystick_gateway.top_up import TopUps
 from tallystick_gateway.top_up.refunds import STRIPE_SOURCE

@@ -27,7 +27,7 @@ Imports run downwards through this list:
 from tallystick.texts import escaping as _escaping
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.server import Gateway, run
+from tallystick_gateway.runtime.server import Gateway, run
 from tallystick_gateway.settings import Route, Settings
 from tallystick_gateway.setup import issue_api_key, issue_mandated_key, open_gateway
 

@@ -40,10 +40,10 @@ from tallystick.texts.settings_files import Section
 from tallystick.texts.text_files import locked, read_json, read_text, write_text
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.directory import is_in_use
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import FILE_NAME, Name
 from tallystick_gateway.store.database import URL_VARIABLE, Change, Database, select_sealed
+from tallystick_gateway.store.directory import is_in_use
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, STATE
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

@@ -38,11 +38,13 @@ from fastapi import HTTPException
 from litellm.integrations.custom_logger import CustomLogger
 
 from tallystick.environment import MACHINE
-from tallystick_gateway import refusals, replicas
+from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
+from tallystick_gateway.apis.json_codec import as_object
 from tallystick_gateway.billing.holds import Charge
+from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.errors import (
     ApiError,
     DatabaseUnavailable,
@@ -50,16 +52,15 @@ from tallystick_gateway.errors import (
     invalid_request,
     log_failure,
 )
-from tallystick_gateway.json_codec import as_object
-from tallystick_gateway.paid_call import PaidCall
 from tallystick_gateway.routing.plan import Caller
-from tallystick_gateway.server import open_service
+from tallystick_gateway.runtime import replicas
+from tallystick_gateway.runtime.server import open_service
 from tallystick_gateway.settings import Settings
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from tallystick_gateway.service import Service
+    from tallystick_gateway.calls.service import Service
 
 DIRECTORY_VARIABLE: Final = "TALLYSTICK_GATEWAY"
 _CHAT: Final = "acompletion"  # LiteLLM's name for /v1/chat/completions

@@ -29,13 +29,13 @@ from tallystick.environment import MACHINE
 from tallystick.texts.address_book import AccountEntry
 from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
-from tallystick_gateway.administration import joined_signers, mandated_payer
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.directory import lock_directory
+from tallystick_gateway.customers.administration import joined_signers, mandated_payer
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.joining import publish_fee_card
+from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.settings import FILE_NAME, Console, Route, Settings, as_toml
+from tallystick_gateway.store.directory import lock_directory
 from tallystick_gateway.store.key_scan import KnownMandates
 
 METER_KEY: Final = "meter.key"

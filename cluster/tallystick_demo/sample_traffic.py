@@ -38,9 +38,9 @@ from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, Used
 from tallystick_gateway.billing.holds import Charge, Holds
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.routing.catalog import Catalog, Upstream
-from tallystick_gateway.server import own_provider
+from tallystick_gateway.runtime.server import own_provider
 
 _CALLS: Final = 2_000
 _DAYS: Final = 30

@@ -20,10 +20,10 @@ from tests.ageing.traffic import NOTICE_S
 from tests.console.browsing import steps
 
 from tallystick_cluster.layout import free_addresses
-from tallystick_console.follower import FILE_NAME as CONSOLE_CACHE
+from tallystick_console.reports.projection_sync import FILE_NAME as CONSOLE_CACHE
 from tallystick_gateway import Route
 from tallystick_gateway.cli.shared import DIRECTORY
-from tallystick_gateway.joining import register_prices
+from tallystick_gateway.hub.joining import register_prices
 
 ZONE = "Europe/Berlin"
 LOG = Path("hub.log")

@@ -12,10 +12,10 @@ from tests.ageing.past import Past
 from tests.ageing.reads import proved
 from tests.console.browsing import Visitor, table, text
 
-from tallystick_console import audit
+from tallystick_console.auditor import server as audit
 from tallystick_console.pages import ALL_PAGES
 from tallystick_console.web import login_pages
-from tallystick_gateway.logins import Login, Logins, Role
+from tallystick_gateway.customers.logins import Login, Logins, Role
 from tallystick_gateway.store.database import Database
 
 PAGES = [x for x in (*ALL_PAGES, *audit.PAGES, *login_pages.PAGES) if x.method == "GET"]

@@ -33,12 +33,12 @@ from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_cluster.layout import free_addresses
-from tallystick_console import follower
+from tallystick_console.reports import projection_sync as follower
 from tallystick_gateway import ApiKeys, Payer, open_gateway
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
-from tallystick_gateway.joining import join_hub
-from tallystick_gateway.logins import Login, Logins, Role
-from tallystick_gateway.providers import Members
+from tallystick_gateway.customers.logins import Login, Logins, Role
+from tallystick_gateway.hub.joining import join_hub
+from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.schema import API_KEYS

@@ -22,7 +22,7 @@ import uvloop
 from tests.console.measure import Hub
 from tests.gateway.measure import Market, start_model_server
 
-from tallystick_console import follower
+from tallystick_console.reports import projection_sync as follower
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
 CUSTOMERS, ROUNDS = 500, 5

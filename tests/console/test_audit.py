@@ -16,8 +16,8 @@ from tests.gateway.processes import TALLYSTICK
 from tallystick.cli.support.options import session
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_console import audit
-from tallystick_console.audit_reports import Follower, read_reads
+from tallystick_console.auditor import server as audit
+from tallystick_console.auditor.reports import Follower, read_reads
 
 __all__ = ["run"]
 

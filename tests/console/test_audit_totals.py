@@ -12,7 +12,7 @@ from tallystick.statements.grant_report import report_of
 from tallystick.statements.posting import Side
 from tallystick.statements.statement import Columns
 from tallystick.texts.timestamps import parse_zone
-from tallystick_console.audit_totals import Totals
+from tallystick_console.auditor.totals import Totals
 from tallystick_ledger.ids import NO_ID
 
 

@@ -13,10 +13,11 @@ from tallystick_cluster.commands.cluster import make_cluster
 from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_console.operator_nodes import read_nodes
+from tallystick_console.reports.operator_nodes import read_nodes
 from tallystick_console.web.text import templates
-from tallystick_gateway import ApiKeys, live_status
-from tallystick_gateway.logins import Login, Logins, Role
+from tallystick_gateway import ApiKeys
+from tallystick_gateway.customers.logins import Login, Logins, Role
+from tallystick_gateway.monitoring import live_status
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

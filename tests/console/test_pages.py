@@ -23,12 +23,12 @@ from tests.console.conftest import eventually
 from tallystick import ConfigurationError, SignedReceipt, read_key_file
 from tallystick_console import limits
 from tallystick_console.errors import PageError
-from tallystick_console.follower import FILE_NAME
 from tallystick_console.pages import ALL_PAGES, calls, invoice
+from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_console.web import login_pages
 from tallystick_console.web.site import Period
 from tallystick_gateway import Restrictions, Route
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.providers import Members
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 HOSTILE = '=1+1<img src=x onerror="alert(1)">'

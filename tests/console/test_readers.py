@@ -20,10 +20,10 @@ from tallystick.statements import reports
 from tallystick.statements.reports import EntryKind, Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.address_book import AccountEntry, load_book
-from tallystick_console import call_details
-from tallystick_console.follower import FILE_NAME, Agreement, Follower
+from tallystick_console.reports import call_details
+from tallystick_console.reports.projection_sync import FILE_NAME, Agreement, Follower
 from tallystick_gateway import limits
-from tallystick_gateway.billing.call_history import CallHistory, views
+from tallystick_gateway.customers.call_history import CallHistory, views
 from tallystick_gateway.errors import ApiError
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -110,7 +110,7 @@ def test_repeated_and_retried_lists_do_not_search_the_same_records_again(shop, m
     assert shop.run(read(5)) == ({(numbers[0],)}, 4 + 4)
     newer = shop.call(rare, provider="lab-a")
     assert shop.run(read(1)) == ({(newer, numbers[0])}, 2)
-    monkeypatch.setattr("tallystick_gateway.billing.call_history._MAX_PAGES", 3)
+    monkeypatch.setattr("tallystick_gateway.customers.call_history._MAX_PAGES", 3)
     with pytest.raises(ApiError, match="Retry to continue"):
         shop.run(read(1, size=10))
     assert shop.run(read(1, size=10)) == ({(newer, numbers[0])}, 5 - 3)

@@ -4,7 +4,7 @@ import threading
 
 from tallystick import ConnectionFailed
 from tallystick_console import limits
-from tallystick_console.refreshed import Refreshed
+from tallystick_console.reports.refreshed import Refreshed
 
 
 def test_a_slow_read_is_pending_and_is_not_repeated(monkeypatch):

@@ -16,8 +16,8 @@ from tests.gateway.processes import TALLYSTICK
 from tallystick.cli.support.options import session
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_console.audit_reports import Follower
-from tallystick_console.follower import FILE_NAME
+from tallystick_console.auditor.reports import Follower
+from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_node.admin.key_backup import back_up_keys
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]

@@ -16,7 +16,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.testing import running
 from tallystick_gateway import ApiKeys, Settings
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.providers import Members
 from tallystick_ledger.state_rows import QuoteRow
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]

@@ -14,7 +14,7 @@ from tests.gateway import fake_model
 
 from tallystick import AsyncClient
 from tallystick_gateway import ApiKeys, Gateway, Settings
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import TopUps

@@ -12,8 +12,8 @@ from tests.gateway.fake_model import PROMPT_TOKENS, FakeModel
 from tallystick import AsyncClient, Client, PrincipalId, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick_gateway import ApiKeys, Payer, Restrictions, Route
-from tallystick_gateway.joining import join_hub
-from tallystick_gateway.providers import Members, ProviderFile
+from tallystick_gateway.hub.joining import join_hub
+from tallystick_gateway.hub.providers import Members, ProviderFile
 
 
 @dataclass

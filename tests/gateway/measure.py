@@ -33,8 +33,8 @@ from tallystick import Client, Signer, SigningKey
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Payer, Route, issue_api_key, open_gateway
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
-from tallystick_gateway.joining import join_hub
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.joining import join_hub
+from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
 CALLERS, CUSTOMERS, CACHED_KEYS = 16, 50, 10_000

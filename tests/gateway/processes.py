@@ -15,7 +15,7 @@ from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import Route, issue_api_key, open_gateway
-from tallystick_gateway.joining import publish_fee_card
+from tallystick_gateway.hub.joining import publish_fee_card
 
 TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
 SHOP, ACME = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)

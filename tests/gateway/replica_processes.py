@@ -14,8 +14,8 @@ from tests.gateway.processes import TALLYSTICK
 
 from tallystick import AccountId, AsyncClient, Signer
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway.directory import journal_path
 from tallystick_gateway.metrics import PREFIX
+from tallystick_gateway.store.directory import journal_path
 
 TIMEOUT_S = 120  # for anything that must happen eventually
 SECRET = "the-secret-of-the-tests-0123456789"

@@ -17,7 +17,7 @@ from tallystick import Meter
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import CHAT
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.estimates import Estimator, new_tracker
+from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 AT_END = {"running_usage": False}
 

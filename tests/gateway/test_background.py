@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack, closing
 import pytest
 
 from tallystick_gateway import ApiKeys, background, limits
+from tallystick_gateway.customers.shared_state import SharedState
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.shared_state import SharedState
 
 
 @pytest.fixture(autouse=True)

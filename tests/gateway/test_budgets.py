@@ -13,12 +13,13 @@ from tests.gateway.conftest import HELLO, MODEL
 from tests.gateway.test_leaving import until
 from tests.gateway.test_routing import chat, hub, served_by  # noqa: F401 - a fixture
 
-from tallystick_gateway import ApiKeys, Gateway, limits, service
+from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.apis.chunk_assembly import Assembly
 from tallystick_gateway.apis.request_allowlist import Builder
+from tallystick_gateway.calls import service
 from tallystick_gateway.errors import UpstreamError
-from tallystick_gateway.fairness import ParseBudget, Share
-from tallystick_gateway.memory import Allocation, MemoryBudget, size_of, size_when_parsed
+from tallystick_gateway.isolation.fairness import ParseBudget, Share
+from tallystick_gateway.isolation.memory import Allocation, MemoryBudget, size_of, size_when_parsed
 
 MB = 1 << 20
 ARRAYS = {"choices": [], "x": [[]] * 50_000}

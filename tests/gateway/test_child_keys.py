@@ -10,7 +10,7 @@ from tests.gateway.test_hub import eventually
 
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
-from tallystick_gateway.administration import copy_key, revoke_key
+from tallystick_gateway.customers.administration import copy_key, revoke_key
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 
 _OWNER = PrincipalId(b"p" * 16)

@@ -25,11 +25,11 @@ from tallystick import (
 from tallystick.environment import MACHINE
 from tallystick.statements.commission import Totals, follow
 from tallystick_gateway import ApiKeys, Gateway, Settings, limits, open_gateway
-from tallystick_gateway.billing.commission import collect
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
-from tallystick_gateway.joining import leave_hub
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.commission import collect
+from tallystick_gateway.hub.joining import leave_hub
+from tallystick_gateway.hub.providers import Members
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 TOKEN = "t" * 32

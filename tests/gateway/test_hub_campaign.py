@@ -37,7 +37,7 @@ from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, start_node, wait_ready
 from tallystick_gateway import Route, issue_api_key, open_gateway
 from tallystick_gateway.cli.shared import administer
-from tallystick_gateway.joining import join_hub
+from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 

@@ -9,7 +9,7 @@ from tests.gateway.test_leaving import until
 
 from tallystick import Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
-from tallystick_gateway.fairness import ParseBudget
+from tallystick_gateway.isolation.fairness import ParseBudget
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 

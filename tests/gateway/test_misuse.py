@@ -18,7 +18,7 @@ from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource, Scope, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, limits
-from tallystick_gateway.server import allow_files
+from tallystick_gateway.runtime.server import allow_files
 from tallystick_ledger.records import Reserve
 
 HELLO = [{"role": "user", "content": "Hello!"}]

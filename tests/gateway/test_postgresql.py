@@ -12,8 +12,8 @@ from sqlalchemy import func, select
 from tests.gateway import postgresql
 
 from tallystick_gateway import ApiKeys, limits
+from tallystick_gateway.customers.shared_state import SharedState
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.shared_state import SharedState
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE
 

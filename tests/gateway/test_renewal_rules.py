@@ -11,11 +11,11 @@ from tallystick.statements._expiries import DAY_NS, Expiry, mandate_expiry
 from tallystick.statements._restores import Restore, combine
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
-from tallystick_gateway.billing.commission_progress import Progress
-from tallystick_gateway.expiry_scan import Kind
-from tallystick_gateway.mandates import find_renewal, find_repeat
-from tallystick_gateway.providers import Members, ProviderFile
-from tallystick_gateway.watchdog import MAX_LISTED, Findings
+from tallystick_gateway.calls.mandates import find_renewal, find_repeat
+from tallystick_gateway.hub.commission_progress import Progress
+from tallystick_gateway.hub.providers import Members, ProviderFile
+from tallystick_gateway.monitoring.expiry_scan import Kind
+from tallystick_gateway.monitoring.watchdog import MAX_LISTED, Findings
 from tallystick_ledger.governance.restore import Restoration
 
 CONTROLS = "\n\r\x1b\x85\x9b\u2028\u202e\u2066"

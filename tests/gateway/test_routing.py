@@ -17,9 +17,9 @@ from tests.gateway.test_x402 import agent  # noqa: F401 - a fixture
 from tallystick import AccessDenied, AsyncClient, NameKind, Quote, Reserve
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
+from tallystick_gateway.customers.shared_state import SharedState
 from tallystick_gateway.errors import NotFound
-from tallystick_gateway.providers import Members
-from tallystick_gateway.shared_state import SharedState
+from tallystick_gateway.hub.providers import Members
 
 thorough = pytest.mark.thorough
 LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]

@@ -9,7 +9,7 @@ from tests.gateway.test_leaving import until
 from tests.gateway.test_routing import hub, settings  # noqa: F401 - a fixture
 
 from tallystick_gateway import Gateway, limits
-from tallystick_gateway.http.relay import Relay
+from tallystick_gateway.calls.relay import Relay
 
 CHAT = "chat/completions"
 ROUTE = {"running_usage": False, "prices": PRICES | {"cache_read": "1000"}, "max_output": 9_000}

@@ -4,9 +4,9 @@ import pytest
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.chunk_assembly import Assembly
+from tallystick_gateway.apis.json_codec import Verbatim, dumps, parse_response
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
-from tallystick_gateway.json_codec import Verbatim, dumps, parse_response
 
 STREAM = b'data: {"a":\ndata: 1}\n\n: comment\n\nid: 1\nevent: x\ndata:2\n\n\ndata:\n\ndata: cut\n'
 

@@ -13,9 +13,9 @@ from tokenizers import Tokenizer, Truncation, models
 from tallystick import ConfigurationError
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import APIS, CHAT
-from tallystick_gateway.estimates import size_prompt
 from tallystick_gateway.settings import Route
-from tallystick_gateway.tokenizer import Tokenizer as RouteTokenizer
+from tallystick_gateway.upstreams.estimates import size_prompt
+from tallystick_gateway.upstreams.tokenizer import Tokenizer as RouteTokenizer
 from tallystick_ledger.records import Reserve
 
 ROUTE = Route(upstream="http://127.0.0.1:1/v1", max_output=10, image_tokens=50)

@@ -4,7 +4,7 @@ import pytest
 
 from tallystick import Usage, parse_usage
 from tallystick.prices._server_usage import read_usage
-from tallystick_gateway.billing.usage_tracker import UsageTracker
+from tallystick_gateway.apis.usage_tracker import UsageTracker
 
 
 def usage(prompt, output, **more):

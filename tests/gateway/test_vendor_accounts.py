@@ -11,7 +11,7 @@ from tests.gateway.test_charges import CHAT, PROMPTS
 
 from tallystick_gateway import Gateway, Route
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.http.relay import Relay
+from tallystick_gateway.calls.relay import Relay
 
 NO_CREDIT = {"type": "invalid_request_error", "message": "Your credit balance is too low."}
 ROUTE = Route(upstream="http://127.0.0.1/v1", max_output=9)

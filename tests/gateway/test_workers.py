@@ -29,8 +29,10 @@ from typer.testing import CliRunner
 from x402 import x402Client
 
 from tallystick import AsyncClient, Client, ConfigurationError, Signer, X402Scheme
-from tallystick_gateway import ApiKeys, Restrictions, Settings, commands, replicas
-from tallystick_gateway.administration import copy_key
+from tallystick_gateway import ApiKeys, Restrictions, Settings
+from tallystick_gateway.cli import commands
+from tallystick_gateway.customers.administration import copy_key
+from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store.database import SQLITE_FILE, URL_VARIABLE, Database
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_FILE, SECRET_VARIABLE

@@ -10,8 +10,8 @@ from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano
 
 from tallystick import Client, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Route, issue_api_key, open_gateway
-from tallystick_gateway.joining import join_hub
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.joining import join_hub
+from tallystick_gateway.hub.providers import Members
 
 pytestmark = pytest.mark.real
 

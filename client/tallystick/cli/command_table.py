@@ -44,7 +44,7 @@ def _sdk_entry(place: str, help_text: str) -> Entry:
 OWN: Final[Panels] = {
     "Start here": {
         "gateway": Entry(
-            "tallystick_gateway.commands:app",
+            "tallystick_gateway.cli.commands:app",
             "Sell access to a model server, billed per token.",
             "gateway",
         ),

@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from tallystick_console import operator_page
 from tallystick_console.pages import (
     account,
     call,
@@ -11,6 +10,7 @@ from tallystick_console.pages import (
     invoice,
     keys,
     lost_calls,
+    operator_page,
     prices,
     revenue,
     top_up,

@@ -12,11 +12,11 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import Console
-from tallystick_console.summaries import chart_of, selection_of, summarize
+from tallystick_console.pages.summaries import chart_of, selection_of, summarize
 from tallystick_console.web.site import Pages, Viewer, Visit
 from tallystick_console.web.text import translatable
 from tallystick_gateway.billing.payer import Payer, read_limits
-from tallystick_gateway.logins import Role
+from tallystick_gateway.customers.logins import Role
 
 PAGES: Final = Pages[Console]()
 

@@ -26,15 +26,15 @@ from tallystick.statements import reports
 from tallystick.statements.commission import MILLION
 from tallystick.statements.reports import Charge, EntryKind, Selection
 from tallystick_console import limits
-from tallystick_console.call_details import CallReader, Details
 from tallystick_console.console import Console
 from tallystick_console.errors import PageError
 from tallystick_console.pages.calls import ROLES, lines_of
 from tallystick_console.pages.forms import amount_field
-from tallystick_console.summaries import selection_of
+from tallystick_console.pages.summaries import selection_of
+from tallystick_console.reports.call_details import CallReader, Details
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.logins import Role
+from tallystick_gateway.customers.logins import Role
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
 
 PAGES: Final = Pages[Console]()

@@ -19,10 +19,10 @@ from tallystick_console import limits
 from tallystick_console.console import Console, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import account_of
-from tallystick_console.summaries import Row, Summary, selection_of, summarize
+from tallystick_console.pages.summaries import Row, Summary, selection_of, summarize
 from tallystick_console.web.site import Pages, Period, Viewer, Visit
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.logins import Role
+from tallystick_gateway.customers.logins import Role
 
 PAGES: Final = Pages[Console]()
 ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)

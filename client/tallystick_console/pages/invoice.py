@@ -25,9 +25,9 @@ from tallystick_console import limits
 from tallystick_console.console import Console
 from tallystick_console.errors import PageError
 from tallystick_console.pages.calls import check_exportable
-from tallystick_console.summaries import selection_of
+from tallystick_console.pages.summaries import selection_of
 from tallystick_console.web.site import Pages, Period, Viewer, Visit
-from tallystick_gateway.logins import Role
+from tallystick_gateway.customers.logins import Role
 
 PAGES: Final = Pages[Console]()
 

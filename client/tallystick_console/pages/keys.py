@@ -9,13 +9,13 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console.console import Console
 from tallystick_console.errors import PageError
-from tallystick_console.summaries import selection_of, summarize
+from tallystick_console.pages.summaries import selection_of, summarize
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
-from tallystick_gateway.administration import Administration
+from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.logins import Role
 from tallystick_gateway.errors import NameTaken, NotFound
-from tallystick_gateway.logins import Role
 
 PAGES: Final = Pages[Console]()
 

@@ -12,12 +12,7 @@ from tallystick import Meter, Usage
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
 from tallystick_gateway.apis import request_allowlist
-from tallystick_gateway.apis.request_allowlist import Builder, Rule, Schema
-from tallystick_gateway.apis.sse import KEEP_ALIVE
-from tallystick_gateway.billing.usage_tracker import UsageTracker
-from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
-from tallystick_gateway.fairness import Share
-from tallystick_gateway.json_codec import (
+from tallystick_gateway.apis.json_codec import (
     Json,
     Verbatim,
     as_object,
@@ -25,6 +20,11 @@ from tallystick_gateway.json_codec import (
     objects_in,
     parse_response,
 )
+from tallystick_gateway.apis.request_allowlist import Builder, Rule, Schema
+from tallystick_gateway.apis.sse import KEEP_ALIVE
+from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
+from tallystick_gateway.isolation.fairness import Share
 from tallystick_gateway.settings import Route
 
 # Servers know the output cap and the number of choices under these names.

@@ -16,6 +16,7 @@ from tallystick_gateway.apis.base import (
     without_cost,
 )
 from tallystick_gateway.apis.chunk_assembly import Assembly
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.apis.request_allowlist import (
     Builder,
     Schema,
@@ -27,9 +28,8 @@ from tallystick_gateway.apis.request_allowlist import (
 )
 from tallystick_gateway.apis.sse import DONE, data_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.billing.usage_tracker import UsageTracker
+from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object, objects_in
 
 _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
 _REASONING: Final = ("reasoning", "reasoning_content", "reasoning_details", "thinking_blocks")

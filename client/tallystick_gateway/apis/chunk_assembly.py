@@ -11,8 +11,8 @@ Servers stream in many ways, and these rules cover them:
 from typing import Any, Final
 
 from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.errors import malformed_response
-from tallystick_gateway.json_codec import Json, as_object, objects_in
 
 _APPENDED: Final = frozenset(
     """

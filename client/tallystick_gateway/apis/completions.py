@@ -6,9 +6,9 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.chat import ChatReader, ChoicesApi
+from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.apis.request_allowlist import Schema
-from tallystick_gateway.billing.usage_tracker import UsageTracker
-from tallystick_gateway.json_codec import Json
+from tallystick_gateway.apis.usage_tracker import UsageTracker
 
 
 class Completions(ChoicesApi):

@@ -10,17 +10,17 @@ from typing import ClassVar, Final
 from tallystick_gateway import limits
 from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import Api, Reader, Request, Summary
-from tallystick_gateway.apis.request_allowlist import Schema, text
-from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.billing.usage_tracker import UsageTracker
-from tallystick_gateway.errors import UpstreamError, malformed_response
-from tallystick_gateway.json_codec import (
+from tallystick_gateway.apis.json_codec import (
     Json,
     Verbatim,
     as_object,
     dumps,
     utf8_size,
 )
+from tallystick_gateway.apis.request_allowlist import Schema, text
+from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.errors import UpstreamError, malformed_response
 
 _DATA: Final = re.compile(rb'"data"\s*:\s*(?=\[)')
 

@@ -17,6 +17,7 @@ from tallystick_gateway.apis.base import (
     without_cost,
 )
 from tallystick_gateway.apis.chunk_assembly import StreamedText
+from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.apis.request_allowlist import (
     Builder,
     Schema,
@@ -28,9 +29,8 @@ from tallystick_gateway.apis.request_allowlist import (
 )
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
-from tallystick_gateway.billing.usage_tracker import UsageTracker
+from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, MemoryBusy, UpstreamError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object
 from tallystick_gateway.settings import Route
 
 _VERSION: Final = "2023-06-01"

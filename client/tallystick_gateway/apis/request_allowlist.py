@@ -9,8 +9,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
+from tallystick_gateway.apis.json_codec import Json, dumps, utf8_size
 from tallystick_gateway.errors import ApiError, invalid_request
-from tallystick_gateway.json_codec import Json, dumps, utf8_size
 from tallystick_gateway.settings import Route
 
 DROP: Final = object()  # returned by a rule to drop its field or item

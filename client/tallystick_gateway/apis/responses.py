@@ -18,12 +18,12 @@ from tallystick_gateway.apis.base import (
     shortened,
 )
 from tallystick_gateway.apis.chat import CUSTOM_TOOL, FILE, FUNCTION
+from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.apis.request_allowlist import Builder, Schema, extra, label, option, text
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.billing.usage_tracker import UsageTracker
+from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object
 
 _SEND_ALL: Final = (
     "This gateway does not store responses. Send the whole conversation, with store: false."

@@ -3,8 +3,8 @@
 from typing import Final
 
 from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.errors import malformed_response
-from tallystick_gateway.json_codec import Json, dumps
 
 DONE: Final = b"[DONE]"
 KEEP_ALIVE: Final = b": keep-alive\n\n"

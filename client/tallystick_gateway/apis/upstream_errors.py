@@ -9,8 +9,8 @@ import re
 from typing import Final
 
 from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.errors import UpstreamError
-from tallystick_gateway.json_codec import Json, as_object
 from tallystick_gateway.settings import Route
 
 CONTEXT_LENGTH: Final = "context_length_exceeded"

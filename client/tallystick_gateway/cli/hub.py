@@ -11,11 +11,11 @@ from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.texts.address_book import AccountEntry, require_name
 from tallystick.texts.text_files import write_text
-from tallystick_gateway import joining
-from tallystick_gateway.administration import NewCustomer
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, administer
-from tallystick_gateway.providers import Members, ProviderFile
+from tallystick_gateway.customers.administration import NewCustomer
+from tallystick_gateway.hub import joining
+from tallystick_gateway.hub.providers import Members, ProviderFile
 from tallystick_gateway.settings import Settings
 
 app = typer.Typer()

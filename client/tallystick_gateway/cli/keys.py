@@ -25,10 +25,11 @@ from tallystick.cli.support.output import Report, Table
 from tallystick.texts.address_book import load_book
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.hexadecimal import digits_of
-from tallystick_gateway import administration, setup
+from tallystick_gateway import setup
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, NS_PER_S, Directory, keys_in
+from tallystick_gateway.customers import administration
 from tallystick_gateway.settings import Settings
 
 app = typer.Typer()

@@ -10,8 +10,8 @@ import typer
 from tallystick import AsyncClient, ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import validate_settings
 from tallystick.texts.timestamps import parse_instant
-from tallystick_gateway.administration import Administration
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
+from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 

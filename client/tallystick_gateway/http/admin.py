@@ -21,8 +21,16 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick_gateway import refusals
-from tallystick_gateway.administration import Administration, copy_key, describe_key, set_discount
 from tallystick_gateway.api_keys import Restrictions, hash_of
+from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.calls.service import Service
+from tallystick_gateway.customers.administration import (
+    Administration,
+    copy_key,
+    describe_key,
+    set_discount,
+)
+from tallystick_gateway.customers.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
 from tallystick_gateway.errors import (
     ApiError,
     ConfigurationError,
@@ -36,10 +44,7 @@ from tallystick_gateway.errors import (
     invalid_request,
 )
 from tallystick_gateway.http.exchange import Exchange
-from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request
-from tallystick_gateway.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
-from tallystick_gateway.providers import Id, Members, ProviderFile
-from tallystick_gateway.service import Service
+from tallystick_gateway.hub.providers import Id, Members, ProviderFile
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.encryption import from_environment
 from tallystick_gateway.top_up import TopUps, new_batch_id

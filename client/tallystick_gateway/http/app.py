@@ -19,7 +19,12 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.api_keys import PREFIX
 from tallystick_gateway.apis import APIS, CHAT, MESSAGES
 from tallystick_gateway.apis.base import Api, Request
-from tallystick_gateway.billing.call_history import CallHistory
+from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.calls.relay import Relay
+from tallystick_gateway.calls.responder import Responder
+from tallystick_gateway.calls.service import PaymentRequired, Service
+from tallystick_gateway.calls.x402 import ANONYMOUS, claimed_principal
+from tallystick_gateway.customers.call_history import CallHistory
 from tallystick_gateway.errors import (
     ApiError,
     DatabaseUnavailable,
@@ -28,21 +33,16 @@ from tallystick_gateway.errors import (
     log_bug,
     log_failure,
 )
-from tallystick_gateway.estimates import count_tokens_body
-from tallystick_gateway.fairness import CallSlots, RateLimit
 from tallystick_gateway.http import customer, status
 from tallystick_gateway.http.admin import AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy, is_for_console
 from tallystick_gateway.http.exchange import Disconnected, Exchange
-from tallystick_gateway.http.relay import Relay
-from tallystick_gateway.http.responder import Responder
-from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request
-from tallystick_gateway.memory import Allocation, size_of
+from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
+from tallystick_gateway.isolation.memory import Allocation, size_of
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
-from tallystick_gateway.service import PaymentRequired, Service
-from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams
-from tallystick_gateway.x402 import ANONYMOUS, claimed_principal
+from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Upstreams
+from tallystick_gateway.upstreams.estimates import count_tokens_body
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _COUNT_TOKENS: Final = "/v1/messages/count_tokens"

@@ -14,10 +14,10 @@ from starlette.types import Scope, Send
 from yarl import URL
 
 from tallystick_gateway import limits
+from tallystick_gateway.customers.logins import CONSOLE_PATH
 from tallystick_gateway.errors import ApiError
-from tallystick_gateway.fairness import CallSlots
 from tallystick_gateway.http.exchange import Disconnected, Exchange
-from tallystick_gateway.logins import CONSOLE_PATH
+from tallystick_gateway.isolation.fairness import CallSlots
 from tallystick_gateway.settings import Console
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

@@ -9,13 +9,13 @@ from starlette.datastructures import Headers, QueryParams
 from starlette.types import Receive, Scope
 
 from tallystick_gateway import limits, refusals
+from tallystick_gateway.calls.responder import Responder
 from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.http.connection_limits import CONNECTION
-from tallystick_gateway.http.responder import Responder
-from tallystick_gateway.memory import Allocation
+from tallystick_gateway.isolation.memory import Allocation
 
 if TYPE_CHECKING:
-    from tallystick_gateway.http.relay import Relay
+    from tallystick_gateway.calls.relay import Relay
 
 
 class Disconnected(Exception):  # noqa: N818 - not an error of the gateway

@@ -8,11 +8,11 @@ from tallystick import AsyncClient, Meter
 from tallystick.errors import TallystickError
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import model_not_found
-from tallystick_gateway.json_codec import Json
+from tallystick_gateway.apis.json_codec import Json
+from tallystick_gateway.calls.service import Service
 from tallystick_gateway.routing.catalog import Upstream
 from tallystick_gateway.routing.plan import Caller
-from tallystick_gateway.service import Service
-from tallystick_gateway.upstream import Upstreams
+from tallystick_gateway.upstreams.client import Upstreams
 
 _MAIN: Final = (Meter.INPUT, Meter.OUTPUT)
 _MODEL: Final = {

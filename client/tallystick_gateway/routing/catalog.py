@@ -13,7 +13,7 @@ from tallystick import AccountId, AsyncClient, ConnectionFailed, TallystickError
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.billing.pricing import Quotes, RateCards, RoutePrices
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.providers import Member
+from tallystick_gateway.hub.providers import Member
 from tallystick_gateway.routing.health import Health
 from tallystick_gateway.settings import Route, Settings
 

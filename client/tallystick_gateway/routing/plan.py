@@ -18,9 +18,9 @@ from tallystick import PrincipalId, X402Payment
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.apis.base import Api, Request, generated_text
+from tallystick_gateway.apis.json_codec import Json, objects_in
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ApiError, drop_frames
-from tallystick_gateway.json_codec import Json, objects_in
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.preferences import FIELD, read_preferences
 from tallystick_gateway.settings import Route

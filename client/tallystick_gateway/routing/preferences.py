@@ -12,8 +12,8 @@ from typing import Final
 
 from tallystick import InvalidArgument
 from tallystick.prices.meters import Group
+from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.apis.request_allowlist import expected, unsupported
-from tallystick_gateway.json_codec import Json
 
 FIELD: Final = "provider"
 PROVIDER_HEADER: Final = "x-tallystick-provider"

@@ -46,6 +46,7 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.timestamps import format_instant
+from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.errors import (
     CodeExpired,
     CodeUsed,
@@ -57,7 +58,6 @@ from tallystick_gateway.errors import (
     FloatExhausted,
     NotFound,
 )
-from tallystick_gateway.json_codec import Json
 from tallystick_gateway.settings import PaymentLink, Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import CUSTOMERS

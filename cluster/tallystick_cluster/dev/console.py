@@ -23,7 +23,14 @@ from tallystick_cluster.dev.directory import SHOP, UNIT, USD, DevMarket
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_gateway import Settings
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.logins import CONSOLE_PATH, Login, Logins, Role, origin_of, staff_login
+from tallystick_gateway.customers.logins import (
+    CONSOLE_PATH,
+    Login,
+    Logins,
+    Role,
+    origin_of,
+    staff_login,
+)
 from tallystick_gateway.settings import FILE_NAME, Console, TopUp
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import new_batch_id, open_float

@@ -21,8 +21,8 @@ from tallystick_cluster.dev.directory import CUSTOMER, SHOP, UNIT, DevMarket
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, demo_model
-from tallystick_gateway.joining import join_hub, register_prices
-from tallystick_gateway.providers import Members
+from tallystick_gateway.hub.joining import join_hub, register_prices
+from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.setup import issue_api_key, note_account, open_gateway, register_names
 from tallystick_gateway.store.database import URL_VARIABLE, Database

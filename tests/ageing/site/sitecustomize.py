@@ -43,8 +43,8 @@ def override(limits, **values):
 override(node_limits, SEGMENT_ENTRIES=64, SEGMENT_CHUNK_BYTES=8_192, HISTORY_CHUNK_RECORDS=64)
 if "tallystick_node" not in sys.orig_argv:
     from tallystick_console import limits as console_limits
-    from tallystick_gateway import console_process
     from tallystick_gateway import limits as gateway_limits
+    from tallystick_gateway.runtime import console_process
 
     asyncio.sleep = sleep
     override(console_limits, AUDIT_EVERY_S=3.0, FOLLOW_EVERY_S=20.0)

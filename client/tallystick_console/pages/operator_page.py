@@ -1,0 +1,51 @@
+"""The operator's page. It waits for no node, so it also works while the ledger is down."""
+
+from functools import cache, partial
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick import Client
+from tallystick_console import limits
+from tallystick_console.console import Console
+from tallystick_console.reports.operator_nodes import Nodes, read_gauges, read_nodes
+from tallystick_console.reports.refreshed import Refreshed
+from tallystick_console.web.site import Pages, Visit
+from tallystick_console.web.text import translatable
+from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.monitoring.live_status import (
+    read_problems,
+    read_uncharged,
+    read_upstreams,
+    read_workers,
+)
+
+PAGES: Final = Pages[Console]()
+
+
+@PAGES.get("/health", Role.OPERATOR, menu=translatable("Health"))
+def health(console: Console, visit: Visit) -> Response:
+    reading, database = _nodes(console.ledger).get(), console.database
+    addresses = console.settings.console.node_metrics if console.settings.console else ()
+    upstreams = sorted(read_upstreams(database), key=lambda x: x.is_up and not x.is_unhealthy)
+    page = visit.render(
+        "operator",
+        reading=reading,
+        gauges=_gauges(addresses).get().value if addresses else {},
+        problems=read_problems(database) or [],
+        upstreams=upstreams,
+        workers=read_workers(database),
+        uncharged=read_uncharged(database),
+        providers={account.hex(): each.name for account, each in console.providers().items()},
+    )
+    return reading.reload(page)
+
+
+@cache
+def _nodes(client: Client) -> Refreshed[Nodes]:
+    return Refreshed(partial(read_nodes, client), limits.NODES_EVERY_S)
+
+
+@cache
+def _gauges(addresses: tuple[str, ...]) -> Refreshed[dict[str, dict[str, int]]]:
+    return Refreshed(partial(read_gauges, addresses), limits.NODES_EVERY_S)

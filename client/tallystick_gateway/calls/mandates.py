@@ -1,0 +1,176 @@
+"""Moves an API key to the mandate with which its customer has renewed the key's own.
+
+A mandate is a budget, and cancelling it is how a customer stops a key. So a key moves only to an
+explicit renewal or, once its mandate has expired, to one that repeats its terms.
+"""
+
+import asyncio
+import logging
+import time
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from operator import attrgetter
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from tallystick import AccountId, AsyncClient, MandateId, MandateRow, TallystickError, TimestampNs
+from tallystick.statements._renewals import replaces
+from tallystick_gateway import limits
+from tallystick_gateway.billing.holds import Hold, Holds
+from tallystick_gateway.billing.payer import Payee, Payer
+from tallystick_gateway.billing.pricing import Pricing
+from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.store.key_scan import KnownMandates, mandate_uses
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+_RENEWABLE: Final = {"MANDATE_ENDED", "MANDATE_NOT_FOUND", "EXPIRY_INVALID"}
+# The pause after listing a provider's mandates, which bounds what refused calls can cost.
+_PAUSE_S: Final = 0.1
+_PAUSE_PER_ROW_S: Final = 0.0002
+
+
+def find_renewal(mandate: MandateId, given: Sequence[MandateRow]) -> MandateRow | None:
+    """Returns the last of the mandates with which `mandate renew` has replaced one."""
+    found = None
+    for each in sorted(given, key=lambda row: row.created_at_ns):
+        if replaces(each, found.mandate if found else mandate):
+            found = each
+    return found
+
+
+def find_repeat(
+    old: MandateRow, given: Sequence[MandateRow], uses: Mapping[MandateId, bool], now_ns: int
+) -> list[MandateRow]:
+    """Returns the later mandates that repeat the terms of one, and that are meant for no other key.
+
+    `uses` has the mandates of the account's other API keys, and whether those are unrevoked.
+    """
+    terms = attrgetter("cap", "cap_each", "card")
+    alike = [x for x in given if terms(x) == terms(old) and x.mandate != old.mandate]
+    if old.ended_at_ns or any(uses.get(each.mandate) for each in alike):
+        return []
+    later = [x for x in alike if x.created_at_ns > old.created_at_ns and not x.is_over(now_ns)]
+    later = [x for x in later if x.mandate not in uses]
+    taken = [find_renewal(each, given) for each in uses] if later else []
+    return sorted((x for x in later if x not in taken), key=lambda row: row.created_at_ns)
+
+
+class _Received:
+    """A provider's mandates by paying account, by which the ledger cannot search."""
+
+    def __init__(self) -> None:
+        self._ids: dict[AccountId, list[MandateId]] = {}
+        self._listed_at = self._next_at = float("-inf")
+        self._listing: asyncio.Task[None] | None = None
+
+    async def read(
+        self, client: AsyncClient, payee: Payee, account: AccountId, since: float
+    ) -> list[MandateRow]:
+        """Returns at least the mandates that existed at the monotonic time `since`."""
+        while self._listed_at < since:
+            await asyncio.sleep(self._next_at - time.monotonic())
+            if self._listing is None or (self._listing.done() and self._listed_at < since):
+                self._listing = asyncio.create_task(self._list(client, payee))
+            await asyncio.shield(self._listing)  # a caller's deadline must not undo the work
+        rows = await client.rows.get(MandateRow, self._ids.get(account, []), signer=payee.signer)
+        return [*filter(None, rows)]
+
+    async def _list(self, client: AsyncClient, payee: Payee) -> None:
+        started_at, pause_s, ids = time.monotonic(), _PAUSE_S, defaultdict(list)
+        try:
+            async for row in client.rows(MandateRow, signer=payee.signer):
+                pause_s += _PAUSE_PER_ROW_S
+                if row.payee == payee.signer.principal:
+                    ids[row.payer_account].append(row.mandate)
+        finally:
+            self._next_at = time.monotonic() + pause_s
+        self._ids, self._listed_at = ids, started_at
+
+
+class Mandates:
+    def __init__(self, state: SharedState, holds: Holds) -> None:
+        self._state = state
+        self._holds = holds
+        self._known = KnownMandates(state.keys.database)
+        self._received: defaultdict[AccountId, _Received] = defaultdict(_Received)
+        self._searches: WeakKeyDictionary[BaseException, asyncio.Task[Payer]] = WeakKeyDictionary()
+
+    async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
+        """Like `Holds.reserve`, but tries a refused mandate's successor."""
+        try:
+            return await self._holds.reserve(payer, payee, pricing, amount)
+        except TallystickError as error:
+            if payer.signer or error.code not in _RENEWABLE:
+                raise
+            if error not in self._searches:  # a cached refusal is raised again and again
+                self._searches[error] = asyncio.create_task(self._renewed(payer, payee))
+            mandate = (await asyncio.shield(self._searches[error])).mandate_to(payee)
+            if mandate is None or mandate == payer.mandate_to(payee):
+                raise
+        return await self._holds.reserve(payer.under(mandate, payee), payee, pricing, amount)
+
+    async def _renewed(self, payer: Payer, payee: Payee) -> Payer:
+        with suppress(TimeoutError, TallystickError):  # then the refusal stands
+            async with asyncio.timeout(limits.RESERVE_DEADLINE_S):
+                payer, _ = await self.update(payer, payee, time.monotonic())
+        return payer
+
+    async def update(
+        self, payer: Payer, payee: Payee, since: float
+    ) -> tuple[Payer, MandateRow | None]:
+        """Moves a key whose mandate has ended to its successor, if there is one.
+
+        Returns the payer, and the last known state of the successor or else of the mandate. Those
+        given after the monotonic time `since` may be missed.
+        """
+        run, known, client = self._state.run, self._known, self._holds.client
+        if (first := payer.mandate_to(payee)) is None:
+            return payer, None
+        given = await self._received[payee.account].read(client, payee, payer.account, since)
+        mandate = await run(partial(known.latest, first))
+        (row,) = await client.rows.get(MandateRow, [mandate], signer=payee.signer)
+
+        current, latest = await run(partial(self._decide, payer, payee, mandate, row, given))
+        if current != first:
+            move = partial(_move, payee, first, current)
+            await run(partial(self._state.keys.replace_payer, payer, move))
+            _LOG.info("The mandate %s has replaced %s.", current.hex(), first.hex())
+        return payer.under(current, payee), latest
+
+    def _decide(
+        self,
+        payer: Payer,
+        payee: Payee,
+        mandate: MandateId,
+        row: MandateRow | None,
+        given: list[MandateRow],
+    ) -> tuple[MandateId, MandateRow | None]:
+        known, now_ns = self._known, time.time_ns()
+        old, new = known.sync(mandate, row), find_renewal(mandate, given)
+        if old and not row:
+            if not old.is_over(now_ns):  # it was cancelled and pruned, or lost in a restore
+                known.sync(mandate, old := replace(old, ended_at_ns=TimestampNs(now_ns)))
+            for each in (x for x in given if replaces(old, x.mandate)):  # only after a restore
+                new = new or find_renewal(each.mandate, given) or each
+        if new:
+            known.note_successor(mandate, new)
+        elif old and find_repeat(old, given, {}, now_ns):
+            uses, own = (
+                mandate_uses(self._state.keys.database, payer, payee),
+                payer.mandate_to(payee),
+            )
+            others = {each: is_used for each, is_used in uses.items() if each not in {own, mandate}}
+            new = next(iter(known.unknown(find_repeat(old, given, others, now_ns))), None)
+            hold_ns = int((limits.HOLD_LIFE_S + limits.CLOCK_MARGIN_S) * 10**9)
+            if new and old.is_over(now_ns + hold_ns):
+                known.note_successor(mandate, new, is_inferred=True)
+            elif new:  # it will extend the time, but not the amount
+                new = replace(old, expires_at_ns=max(old.expires_at_ns, new.expires_at_ns))
+        return known.latest(mandate), new or old  # another worker may have been faster
+
+
+def _move(payee: Payee, old: MandateId, new: MandateId, payer: Payer) -> Payer:
+    return payer.under(new, payee) if payer.mandate_to(payee) == old else payer

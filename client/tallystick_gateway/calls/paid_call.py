@@ -1,0 +1,118 @@
+"""A model call and the hold that pays for it. Both the HTTP server and the LiteLLM hook charge
+calls through this module.
+"""
+
+import logging
+from typing import Final
+
+from tallystick import Meter, TallystickError, Usage
+from tallystick_gateway import limits
+from tallystick_gateway.apis.base import Request
+from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.holds import Charge, Hold
+from tallystick_gateway.billing.no_hold import NoHold
+from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.upstreams.estimates import Estimator
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+
+
+class PaidCall:
+    """A model call whose funds are on hold. `settle` must be called exactly once.
+
+    `tracker` has the usage so far, and `estimator` completes what the server has not counted.
+    """
+
+    def __init__(
+        self,
+        request: Request,
+        hold: Hold | NoHold,
+        tracker: UsageTracker,
+        estimator: Estimator,
+        metrics: Metrics,
+        held_prompt_tokens: int,
+    ) -> None:
+        self.request = request
+        self.hold = hold
+        self.tracker = tracker
+        self.estimator = estimator
+        self._metrics = metrics
+        self._held_prompt = held_prompt_tokens
+        self._held_output = request.output_bound
+        self._recorded_usages = self._recorded_output = -1
+
+    @property
+    def is_within_hold(self) -> bool:
+        """Whether the token counts so far are within those that the hold was sized for. Fast enough
+        to check on every chunk.
+        """
+        tracker = self.tracker
+        return tracker.output_tokens <= self._held_output and (
+            tracker.prompt is None or tracker.prompt_tokens <= self._held_prompt
+        )
+
+    async def grow_hold(self) -> bool:
+        """Increases the hold to cover the usage so far, plus extra headroom if the customer can
+        afford it.
+
+        Until the server has counted the prompt, the part of the hold that is for the prompt is not
+        spent on output.
+
+        Returns:
+            Whether the usage so far is covered.
+        """
+        tracker, usage = self.tracker, self.tracker.used(self._held_prompt).usage
+        headroom = max(limits.HOLD_HEADROOM_TOKENS, self._held_output - tracker.output_tokens)
+        try:
+            while not await self.hold.cover(usage + Usage({Meter.OUTPUT: headroom})):
+                if not headroom:
+                    return False
+                headroom //= 4
+        except TallystickError:  # a rate card with a gap; `settle` reports it
+            return False
+        self._held_prompt = usage.input_length
+        self._held_output = tracker.output_tokens + headroom
+        return True
+
+    def record(self) -> None:
+        """Writes the usage so far to the journal. Call this method before sending output to the
+        client.
+
+        Raises:
+            JournalFull: It was not written.
+        """
+        tracker = self.tracker
+        more = tracker.output_tokens - self._recorded_output
+        if tracker.usages == self._recorded_usages and more >= 0:
+            self.hold.record_more(more)
+        else:
+            self.hold.record(tracker.used())
+            self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
+
+    async def settle(self, used: Used | None) -> Charge:
+        """Charges for the call's usage, and releases the rest of its hold. If the usage is None,
+        the call is free.
+        """
+        model = self.request.model
+        charge = await self.hold.settle(used, model)
+        if used is not None:
+            self._metrics.charged(model, used, charge.loss)
+        if charge.loss:
+            hold = self.hold.id.hex()
+            _LOG.warning("A call to %s cost more than its hold %s, which cannot grow.", model, hold)
+        if self.tracker.unknown_fields:
+            self._metrics.unknown_fields(model, sorted(self.tracker.unknown_fields))
+        return charge
+
+    def paid_share(self, used: Used, charge: Charge) -> float:
+        """Returns the fraction of the output that a charge pays for, after the prompt's cost is
+        deducted.
+        """
+        if not charge.loss:
+            return 1.0
+        total = charge.amount + charge.loss
+        prompt = self.hold.cost(self.tracker.prompt_only(used.usage.input_length).usage)
+        if not self.request.api.generates:
+            return charge.amount / total
+        return max(0, charge.amount - prompt) / max(1, total - prompt)

@@ -1,0 +1,182 @@
+"""`tallystick gateway`: creates and runs a gateway. The other subcommands are in `cli/`."""
+
+import logging
+from typing import Annotated
+
+import typer
+
+from tallystick import InvalidArgument
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption, Options
+from tallystick.cli.support.output import Report
+from tallystick.profile import find_profile
+from tallystick.texts.settings_files import Address, Section, validate_settings
+from tallystick_gateway import setup
+from tallystick_gateway.cli import database, hub, keys, shared
+from tallystick_gateway.cli.shared import DIRECTORY, Directory
+from tallystick_gateway.hub import joining
+from tallystick_gateway.monitoring.live_status import read_problems
+from tallystick_gateway.runtime import replicas
+from tallystick_gateway.runtime.server import LOG_FORMAT
+from tallystick_gateway.runtime.server import run as run_gateway
+from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
+
+app = typer.Typer(
+    no_args_is_help=True, help="Sell model servers through OpenAI's and Anthropic's APIs."
+)
+
+_ConsoleUrl = Annotated[
+    str | None, typer.Option(help="The console's public address, such as https://ai.example.com.")
+]
+_TimeZone = Annotated[
+    str | None, typer.Option(help="The time zone of the console's days. Default: UTC.")
+]
+
+
+class _Options(Section):
+    listen: Address | None
+    metrics: Address | None
+    name: Name = "default"
+
+
+@app.command()
+def init(
+    options: Options,
+    upstream: Annotated[
+        str, typer.Option(help="The model server's base URL, such as http://HOST:PORT/v1.")
+    ] = "",
+    model: shared.Model = "",
+    directory: Directory = DIRECTORY,
+    unit: shared.Unit = "USD",
+    price_list: shared.PriceList = None,
+    price: shared.Price = "",
+    max_output: shared.MaxOutput = 4096,
+    listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
+    metrics: Annotated[str | None, typer.Option(help="The address for Prometheus.")] = None,
+    name: Annotated[str, typer.Option(help="Your name as a provider, in responses.")] = "default",
+    commission: Annotated[
+        str | None,
+        typer.Option(help="What other providers pay you, in percent. A hub needs no --upstream."),
+    ] = None,
+    standalone: Annotated[
+        bool,
+        typer.Option(
+            "--standalone",
+            help="Copy the profile, without its keys, into the gateway's directory, so that a "
+            "service or container needs no other files.",
+        ),
+    ] = False,
+    console: Annotated[bool, typer.Option("--console", help="Serve the web console.")] = False,
+    console_url: _ConsoleUrl = None,
+    time_zone: _TimeZone = None,
+) -> None:
+    """Create a gateway with its own account. Requires the provider's OWNER key (-k)."""
+    routes = {}
+    if upstream:
+        routes = shared.routes_of(upstream, model, price, price_list, unit, max_output)
+    elif commission is None or model or price or price_list:
+        raise InvalidArgument(
+            "Missing --upstream. For a hub without its own model server, pass --commission and "
+            "omit --model, --price and --prices."
+        )
+    commission_rate(commission or "0")
+    validate_settings(_Options, {"listen": listen, "metrics": metrics, "name": name}, "The options")
+    given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}
+    pages = validate_settings(Console, given, "The options") if console or given else None
+    with options.session(sends=True) as opened:
+        if standalone and not (directory / FILE_NAME).exists():  # `open_gateway` reports that
+            file = find_profile(options.profile)
+            if file is not None and file.parent.resolve() == directory.resolve():
+                raise InvalidArgument(
+                    f"--standalone would overwrite the profile in {directory}.",
+                    advice="Choose another --dir.",
+                )
+            replicas.copy_profile(options.profile, directory, opened.book.units)
+        settings = setup.open_gateway(
+            opened.client,
+            directory,
+            unit=unit,
+            owner=opened.client.signer,
+            routes=routes,
+            profile=directory if standalone else opened.directory,
+            listen=listen,
+            metrics=metrics,
+            name=name,
+            commission=commission,
+            console=pages,
+        )
+        setup.note_account(opened.book, settings)
+    options.report(
+        {"dir": str(directory), "account": settings.account},
+        f"Created {directory / FILE_NAME}. Next: an API key, then `tallystick gateway run`.",
+    )
+
+
+@app.command()
+def names(options: Options, directory: Directory = DIRECTORY) -> None:
+    """Register the names of the gateway's priced models on the ledger, and publish the card for its
+    commission. Requires the provider's OWNER key (-k).
+    """
+    settings = Settings.load(directory)
+    with options.session(sends=True) as opened:
+        setup.register_names(opened.client, settings, opened.client.signer)
+        commission, owner = settings.commission or "0", opened.client.signer
+        joining.publish_fee_card(opened.client, settings.unit, commission, owner=owner)
+    texts = [text for _, text in settings.quoted_names]
+    options.report({"names": texts}, f"Registered: {', '.join(texts) or 'nothing'}.")
+
+
+@app.command()
+def run(
+    directory: Directory = DIRECTORY,
+    release: Annotated[
+        bool,
+        typer.Option(
+            "--release",
+            help="Start with a lost journal or a copied directory: release unknown holds.",
+        ),
+    ] = False,
+    workers: Annotated[int, typer.Option(min=1, max=256, help="Processes that serve calls.")] = 1,
+    listen: Annotated[str | None, typer.Option(help="Overrides the address for clients.")] = None,
+    metrics: Annotated[
+        str | None, typer.Option(help="Overrides the address for Prometheus.")
+    ] = None,
+) -> None:
+    """Run the gateway until Ctrl-C or SIGTERM. With TALLYSTICK_GATEWAY_DATABASE, an empty directory
+    becomes a replica.
+    """
+    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
+    given = validate_settings(_Options, {"listen": listen, "metrics": metrics}, "The options")
+    replicas.prepare(directory)
+    changes = given.model_dump(exclude_unset=True, exclude_none=True)
+    settings = Settings.load(directory).model_copy(update=changes)
+    run_gateway(settings, releases_strangers=release, ready=_print_ready, workers=workers)
+
+
+@app.command()
+def status(
+    directory: Directory = DIRECTORY,
+    check: Annotated[
+        bool, typer.Option("--check", help="Exit with code 1 if something needs a person.")
+    ] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Show what is due for renewal, stuck top-ups, removed providers and restores."""
+    problems = read_problems(shared.keys_in(directory).database)
+    if problems is None:
+        problems = ["No gateway has reported recently. Start it with `tallystick gateway run`."]
+    summary, facts = (
+        f"Found {counted(len(problems), 'problem')}.",
+        [("problem", x) for x in problems],
+    )
+    Report({"problems": problems}, summary, facts).print(as_json=as_json)
+    if check and problems:
+        raise typer.Exit(1)
+
+
+def _print_ready(url: str) -> None:
+    typer.echo(f"Serving at {url}. Ctrl-C stops it.")
+
+
+for _group in (keys.app, hub.app, database.app):
+    app.registered_commands += _group.registered_commands

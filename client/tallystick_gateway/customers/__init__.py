@@ -1,0 +1,1 @@
+"""Customers, their API keys and logins, and their history of calls."""

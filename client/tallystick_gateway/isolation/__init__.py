@@ -1,0 +1,1 @@
+"""Keeps one caller or provider from using up a worker's connections, memory or processor time."""

@@ -1,0 +1,1 @@
+"""What a running gateway reports about itself, and what needs a person."""

@@ -1,0 +1,163 @@
+"""Reports what needs a person: as gauges, in the log, and for `gateway status` and the console.
+
+The first worker of each replica runs the checks. Memory and labels do not grow with the API keys.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Final
+
+from tallystick import TallystickError
+from tallystick.statements._expiries import DAY_NS, Expiry
+from tallystick.statements._restores import restore_since
+from tallystick.texts.timestamps import format_instant
+from tallystick_gateway.calls.service import Service
+from tallystick_gateway.monitoring import expiry_scan, live_status
+from tallystick_gateway.monitoring.expiry_scan import Found, Kind
+from tallystick_gateway.top_up.payments import backlog
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
+START_AFTER_S: Final = 2.0  # so that the first calls need not wait for the checks
+_REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
+_PENDING_S: Final = 300  # as in deploy/prometheus/alerts.yml
+
+
+class Findings:
+    """The results of one check, by kind. `due` has each sentence by its subject."""
+
+    def __init__(self) -> None:
+        self.due: dict[Kind | None, dict[str, str]] = {kind: {} for kind in (None, *Kind)}
+        self.ends_s = dict.fromkeys(Kind, inf)
+        self.ratios = dict.fromkeys(Kind, inf)
+
+    def add(self, kind: Kind, expiry: Expiry, now_ns: int) -> None:
+        if expiry.ends_ns:
+            self.ends_s[kind] = min(self.ends_s[kind], expiry.ends_ns / 1e9)
+        if expiry.total:
+            self.ratios[kind] = min(self.ratios[kind], expiry.left / expiry.total)
+        if len(self.due[kind]) < MAX_LISTED and (problem := expiry.problem(now_ns)):
+            self.due[kind][expiry.subject] = problem
+
+    def note(self, subject: str, rest: str) -> None:
+        self.due[None][subject] = f"{subject} {rest}"
+
+
+_Check = Callable[[Findings], Awaitable[None]]
+
+
+class Watchdog:
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._database = service.state.keys.database
+        self._checks: dict[str, _Check] = {
+            "top-ups": self._top_ups,
+            "removed providers": self._removals,
+            "restores": self._restores,
+            "the gateway's expiries": partial(self._scan, expiry_scan.of_gateway),
+            "the customers' expiries": partial(self._scan, expiry_scan.of_customers),
+        }
+        # Of each check, the last complete run and the current one.
+        self._findings = {name: [Findings()] for name in self._checks}
+        self._failures: dict[str, str] = {}
+        self._logged_ns: dict[str, int] = {}
+        self._has_news = asyncio.Event()
+        metrics = service.metrics
+        metrics.checks_failing.set_function(lambda: len(self._failures))
+        for kind in Kind:
+            metrics.renewals_due.labels(kind).set_function(partial(self._count, kind))
+            metrics.seconds_left.labels(kind).set_function(partial(self._seconds_left, kind))
+            metrics.amount_left.labels(kind).set_function(partial(self._ratio, kind))
+
+    async def run(self) -> None:
+        await asyncio.sleep(START_AFTER_S)
+        async with asyncio.TaskGroup() as tasks:
+            for name in self._checks:
+                tasks.create_task(self._repeat(name))
+            while await self._has_news.wait():
+                self._has_news.clear()
+                await self._report()
+
+    async def _repeat(self, name: str) -> None:
+        while True:
+            started_at, found, rest_s = time.monotonic(), Findings(), 0.0
+            self._findings[name] = [self._findings[name][0], found]
+            try:
+                await self._checks[name](found)
+            except TallystickError as error:
+                self._failures[name] = f"Cannot check {name}: {error.details}"
+            else:
+                self._findings[name] = [found]
+                self._failures.pop(name, None)
+                rest_s = _REST_FACTOR * (time.monotonic() - started_at)
+            self._has_news.set()
+            await asyncio.sleep(max(expiry_scan.EVERY_S, rest_s))
+
+    async def _report(self) -> None:
+        """Publishes the problems, and logs each of them once a day."""
+        now_ns, problems = time.time_ns(), dict(self._failures)
+        for kind in (None, *Kind):
+            problems |= self._due(kind)
+        logged = {
+            x: at for x, at in self._logged_ns.items() if x in problems and now_ns < at + DAY_NS
+        }
+        for subject in (each for each in problems if each not in logged):
+            _LOG.warning("%s", problems[subject])
+        self._logged_ns = dict.fromkeys(problems, now_ns) | logged
+        publish = partial(live_status.write_problems, self._database, [*problems.values()])
+        with suppress(TallystickError):  # the poll reports an outage
+            await self._service.state.run(publish)
+
+    def _all(self) -> Iterator[Findings]:
+        return (each for runs in self._findings.values() for each in runs)
+
+    def _due(self, kind: Kind | None) -> dict[str, str]:
+        # Copied, because scrapes come from another thread.
+        return {x: text for each in self._all() for x, text in each.due[kind].copy().items()}
+
+    def _count(self, kind: Kind) -> int:
+        return min(MAX_LISTED, len(self._due(kind)))
+
+    def _seconds_left(self, kind: Kind) -> float:
+        return max(0, min(each.ends_s[kind] for each in self._all()) - time.time_ns() / 1e9)
+
+    def _ratio(self, kind: Kind) -> float:
+        return max(0, min(each.ratios[kind] for each in self._all()))
+
+    async def _scan(self, scan: Callable[[Service], Found], found: Findings) -> None:
+        async for kind, expiry in scan(self._service):
+            found.add(kind, expiry, time.time_ns())
+
+    async def _top_ups(self, found: Findings) -> None:
+        metrics, advice = self._service.metrics, "`tallystick top-up list` shows why."
+        waiting = await self._service.state.run(partial(backlog, self._database))
+        failed = waiting.failed_count + waiting.held_count
+        metrics.top_ups_pending.set(waiting.pending_count)
+        metrics.top_up_wait.set(waiting.oldest_pending_s)
+        metrics.top_ups_failed.set(failed)
+        if waiting.oldest_pending_s > _PENDING_S:
+            found.note("Pending top-ups:", f"{waiting.pending_count:,}. {advice}")
+        if failed:
+            found.note("Top-ups that failed or are held for review:", f"{failed:,}. {advice}")
+
+    async def _removals(self, found: Findings) -> None:
+        removals = await self._service.state.run(partial(live_status.read_removals, self._database))
+        selling = {x.name for x in self._service.catalog.providers.values() if x.is_selling}
+        for name in removals.keys() - selling:
+            found.note(f"The provider {name}", f"was removed: it {removals[name]}.")
+        self._service.metrics.providers_removed.set(len(found.due[None]))
+
+    async def _restores(self, found: Findings) -> None:
+        if restore := await restore_since(self._service.holds.client, 0):
+            self._service.metrics.restored_at.set(restore.epoch / 1e9)
+            if time.time_ns() < restore.epoch + 4 * DAY_NS:  # a decision is valid for three days
+                command = "console lost-calls" if self._service.settings.console else "reconcile"
+                subject = (
+                    f"The ledger was restored as decided on {format_instant(restore.epoch)} UTC."
+                )
+                found.note(subject, f"`tallystick {command}` lists the calls that it lost.")

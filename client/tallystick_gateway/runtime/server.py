@@ -1,0 +1,372 @@
+"""Runs a gateway from its settings.
+
+    run(Settings.load("gateway"))                      # until SIGTERM or Ctrl-C
+
+    async with Gateway(settings) as gateway:           # inside a program, such as a test
+        print(gateway.url)                             # http://127.0.0.1:8080/v1
+
+Startup validates settings, keys, names and prices, and settles what an earlier process left open,
+before the port opens. Shutdown lets calls finish for `stop_after_s`, then cuts off the rest, and
+charges all of them.
+"""
+
+import asyncio
+import logging
+import os
+import resource
+import signal
+import socket
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
+from functools import partial
+from types import TracebackType
+from typing import Final, Self
+
+import uvicorn
+import uvloop
+
+from tallystick import AsyncClient, ConnectionFailed, TallystickError, UnitId, read_key_file
+from tallystick.texts.settings_files import listen
+from tallystick_gateway import background, limits, metrics
+from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.funds_wait_queue import WaitQueue
+from tallystick_gateway.billing.hold_journal import Journal
+from tallystick_gateway.billing.holds import Holds
+from tallystick_gateway.billing.payer import Payee
+from tallystick_gateway.billing.pricing import Quotes, RateCards
+from tallystick_gateway.calls.service import Service
+from tallystick_gateway.calls.x402 import X402
+from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.http.app import Application
+from tallystick_gateway.http.connection_limits import Connection, IdleConnections
+from tallystick_gateway.hub.monitor import Housekeeping
+from tallystick_gateway.monitoring.live_status import Publisher
+from tallystick_gateway.routing.catalog import Catalog, Provider
+from tallystick_gateway.runtime import replicas
+from tallystick_gateway.runtime.console_process import open_console
+from tallystick_gateway.runtime.recovery import recover
+from tallystick_gateway.runtime.reload import Reloader
+from tallystick_gateway.runtime.workers import (
+    LISTEN_ADVICE,
+    Supervisor,
+    Worker,
+    receive_orders,
+    report,
+)
+from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.directory import journal_path, lock_directory
+from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE
+from tallystick_gateway.top_up import TopUps
+from tallystick_gateway.upstreams.client import Upstreams
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+# From this rules version on, a refusal by a limit says whether holds are the cause.
+_LIMITS_REPORT_HOLDS: Final = 3
+LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
+_ALONE: Final = Worker()
+
+
+class Gateway:
+    """A gateway that runs for the duration of an `async with` statement.
+
+    Attributes:
+        settings: What it was created with.
+        url: The base URL for clients, up to `/v1`; empty before the block.
+    """
+
+    def __init__(
+        self, settings: Settings, *, releases_strangers: bool = False, worker: Worker = _ALONE
+    ) -> None:
+        """Creates a gateway that has not started.
+
+        Args:
+            settings: Its settings.
+            releases_strangers: Start although the directory is a copy or has lost its journal, and
+                release the open holds on its account that the journal does not list.
+            worker: Its place among a supervisor's workers. Internal.
+        """
+        self.settings = settings
+        self.url = ""
+        self._releases_strangers = releases_strangers
+        self._worker = worker
+        self._stack = AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        """Starts the gateway.
+
+        Raises:
+            ConfigurationError: Its directory is incomplete, invalid, or used by another process.
+            TallystickError: The ledger does not answer, or refuses the keys.
+        """
+        async with AsyncExitStack() as stack:
+            upstreams = Upstreams()
+            stack.push_async_callback(upstreams.close)
+            settings, worker, releases = self.settings, self._worker, self._releases_strangers
+            console = None
+            if settings.console is not None and worker.socket is None:
+                console = await stack.enter_async_context(open_console(settings))
+            service = await open_service(stack, settings, upstreams, worker, releases=releases)
+            application = Application(
+                service, upstreams, console.path if console else worker.console
+            )
+            stack.push_async_callback(application.close)
+            idle = IdleConnections(_idle_capacity(self.settings))
+            background.start(stack, idle.expire)
+            server = _Server(self.settings, application, idle)
+            self.url = server.start(worker.socket)
+            stack.push_async_callback(server.stop)
+            if console is not None:
+                console.start(self.url)
+            if worker.socket is not None:
+                scraped = metrics.serving("127.0.0.1:0", service.metrics.registry)
+                report(metrics_port=stack.enter_context(scraped) if settings.metrics else 0)
+            self._stack = stack.pop_all()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Stops the gateway, and charges for the calls that it has served."""
+        await self._stack.aclose()
+
+
+async def open_service(
+    stack: AsyncExitStack,
+    settings: Settings,
+    upstreams: Upstreams | None = None,
+    worker: Worker = _ALONE,
+    *,
+    releases: bool = False,
+) -> Service:
+    """Starts the gateway's components other than the HTTP server, and settles the holds that an
+    earlier process left open.
+
+    `stack` closes it, after the pending charges. `upstreams` is asked for token counts; None if
+    another program calls the model servers. `releases` is `Gateway`'s `releases_strangers`.
+
+    Raises:
+        ConfigurationError, TallystickError: See `Gateway`.
+    """
+    directory = settings.directory
+    if worker.socket is None:
+        stack.callback(os.close, lock_directory(directory, was_moved=releases))
+    database = await asyncio.to_thread(Database, directory, settings.database)
+    stack.callback(database.close)
+    client = await stack.enter_async_context(
+        AsyncClient.from_profile(
+            settings.profile,
+            key=settings.file(settings.key),
+            read_deadline_s=limits.RESERVE_DEADLINE_S,
+        )
+    )
+    own, unit = await own_provider(client, settings)
+    await asyncio.to_thread(database.bind, own.payee.account.hex())
+    if os.environ.get(SECRET_VARIABLE) and (directory / SECRET_FILE).exists():
+        _LOG.warning("The file `secret` is still in use. Run `tallystick gateway rotate-secret`.")
+    keys = await asyncio.to_thread(ApiKeys, directory, database=database)
+    state = SharedState(keys, is_shared=database.is_remote or worker.count > 1)
+    stack.callback(state.close)
+    await state.poll()
+    reports_holds = (await client.status()).rules_version >= _LIMITS_REPORT_HOLDS
+    queue = WaitQueue(limits_report_holds=reports_holds, is_shared=state.is_shared)
+    journal = Journal(journal_path(directory, worker.index))
+    holds = Holds(client, journal, queue)
+    x402 = X402(client.ledger_id, unit) if settings.x402 else None
+    service = Service(settings, state, Catalog(client, own, unit), holds, upstreams, x402)
+    syncs = database.is_remote and worker.index == 0
+    reloader = Reloader(service, worker.file_settings, syncs_replicas=syncs)
+    await reloader.start()
+    publisher = settings.console and upstreams and Publisher(service, upstreams, worker.index)
+    if publisher:
+        stack.push_async_callback(publisher.close)  # after the last charges
+    stack.push_async_callback(holds.close)
+    await recover(service, is_first=worker.is_first, releases=releases)
+    _add_gauges(service, queue)
+    if settings.metrics is not None and worker.socket is None:
+        stack.enter_context(metrics.serving(settings.metrics, service.metrics.registry))
+    publishes = worker.index == 0 and not replicas.is_replica(directory)
+    housekeeping = Housekeeping(service, collects=worker.index == 0, publishes=publishes)
+    await housekeeping.start()
+    jobs = (
+        reloader.run,
+        service.monitor.run,
+        housekeeping.run,
+        *([publisher.run] if publisher else []),
+    )
+    for job in (*jobs, state.poll_forever, state.write_conversations):
+        background.start(stack, job)
+    if settings.top_up and upstreams and settings.console is None and worker.index == 0:
+        background.start(stack, partial(_retry_top_ups, service))  # else the console does
+    return service
+
+
+def _add_gauges(service: Service, queue: WaitQueue) -> None:
+    gauge, holds, state = service.metrics.gauge, service.holds, service.state
+    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
+    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
+    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
+    gauge(
+        "database_away",
+        "1 while the database is unreachable or read-only",
+        lambda: state.is_unreachable or state.is_read_only,
+    )
+    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
+    gauge("journal_full", "1 while the journal cannot be written", lambda: holds.journal.is_full)
+
+
+async def _retry_top_ups(service: Service) -> None:
+    database = service.state.keys.database
+    await TopUps(service.holds.client, database, service.settings).retry_forever()
+
+
+async def own_provider(client: AsyncClient, settings: Settings) -> tuple[Provider, UnitId]:
+    row = await client.accounts.get(settings.account)
+    if row is None or row.owner != client.principal:
+        raise ConfigurationError(
+            f"The key {settings.key} does not belong to the owner of {settings.account}.",
+            advice="Run `tallystick gateway init`, which creates an account and a key for it.",
+        )
+    cards = RateCards(client, client.principal, row.unit)
+    own = Provider(settings.name, Payee(row.account, client.signer), cards)
+    if settings.price_key and (settings.quoted_names or settings.file(settings.price_key).exists()):
+        signer = read_key_file(settings.file(settings.price_key)).signer(client.principal)
+        own.quotes = Quotes(client, signer, row.unit, settings.unit)
+    return own, row.unit
+
+
+def run(
+    settings: Settings,
+    *,
+    releases_strangers: bool = False,
+    ready: Callable[[str], None] | None = None,
+    workers: int = 1,
+) -> None:
+    """Runs a gateway from the main thread until SIGTERM or SIGINT, first waiting for the ledger and
+    PostgreSQL to become reachable.
+
+    Calls `ready` with the base URL once clients can connect. With several `workers`, each is a
+    process of its own. For `releases_strangers`, see `Gateway`.
+
+    Raises:
+        ConfigurationError, TallystickError: It cannot start; see `Gateway`.
+    """
+    if workers > 1:
+        supervisor = Supervisor(settings, workers, releases_strangers=releases_strangers)
+        asyncio.run(_until_signal(partial(supervisor.run, ready)))
+    else:
+        _run_here(partial(Gateway, settings, releases_strangers=releases_strangers), ready)
+
+
+def run_worker() -> None:
+    """Runs this process as one of a supervisor's workers."""
+    settings, worker, releases = receive_orders()
+    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
+    try:
+        _run_here(partial(Gateway, settings, releases_strangers=releases, worker=worker), None)
+    except TallystickError as error:
+        report(error=error.message, advice=error.advice)
+        raise SystemExit(1) from None
+
+
+def _run_here(create: Callable[[], Gateway], ready: Callable[[str], None] | None) -> None:
+    async def serve(stop: asyncio.Event) -> None:
+        async with AsyncExitStack() as stack:
+            while not stop.is_set():
+                try:
+                    gateway = await stack.enter_async_context(create())
+                except (ConnectionFailed, DatabaseUnavailable) as error:
+                    # What was served before must be charged first.
+                    what = "ledger" if isinstance(error, ConnectionFailed) else "database"
+                    _LOG.warning("The gateway waits for the %s: %s", what, error)
+                    with suppress(TimeoutError):
+                        await asyncio.wait_for(stop.wait(), limits.PROBE_EVERY_S)
+                    continue
+                if ready is not None:
+                    ready(gateway.url)
+                await stop.wait()
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.run(_until_signal(serve))
+
+
+async def _until_signal(serve: Callable[[asyncio.Event], Awaitable[None]]) -> None:
+    stop = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    await serve(stop)
+
+
+def allow_files(count: int) -> int:
+    """Raises this process's limit of open files to `count` if it can; returns the limit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY:
+        return count
+    wanted = count if hard == resource.RLIM_INFINITY else min(count, hard)
+    if soft < wanted:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    return max(soft, wanted)
+
+
+def _idle_capacity(settings: Settings) -> int:
+    """Returns how many idle connections the open file limit allows, after reserving two file
+    descriptors per call.
+    """
+    forwarded = limits.MAX_CONSOLE_REQUESTS if settings.console else 0
+    for_calls = 2 * (settings.max_calls + forwarded) + limits.OWN_FILES
+    allowed = allow_files(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
+    return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
+
+
+class _Server(uvicorn.Server):
+    """The web server, without signal handlers of its own."""
+
+    def __init__(self, settings: Settings, app: Application, idle: IdleConnections) -> None:
+        config = uvicorn.Config(
+            app,
+            access_log=False,
+            http=partial(Connection, idle),  # type: ignore[arg-type]
+            interface="asgi3",
+            lifespan="off",
+            log_config=None,
+            log_level="error",  # anybody can cause its warnings
+            proxy_headers=False,
+            server_header=False,
+            timeout_graceful_shutdown=int(settings.stop_after_s) + limits.STOP_MARGIN_S,
+            timeout_keep_alive=int(limits.IDLE_TIMEOUT_S),
+            ws="none",
+        )
+        super().__init__(config)
+        self._address = settings.listen
+        self._stop_after_s = settings.stop_after_s
+        self._application = app
+        self._serving: asyncio.Task[None] | None = None
+
+    @contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        yield
+
+    def start(self, inherited: int | None) -> str:
+        """Opens the port unless its socket is `inherited`, and returns the base URL.
+
+        Raises:
+            ConfigurationError: The address is in use, or not this machine's.
+        """
+        if inherited is None:
+            listening, url = listen(self._address, "The gateway", LISTEN_ADVICE)
+        else:
+            listening, url = socket.socket(fileno=inherited), ""
+        self._serving = asyncio.get_running_loop().create_task(self.serve([listening]))
+        return f"{url}/v1"
+
+    async def stop(self) -> None:
+        """Stops accepting calls, and gives running calls a grace period to finish."""
+        self.should_exit = True
+        if self._serving is not None:
+            await asyncio.wait([self._serving], timeout=self._stop_after_s)
+            self._application.abort_calls()
+            await self._serving

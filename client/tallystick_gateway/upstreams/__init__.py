@@ -1,0 +1,1 @@
+"""Calls model servers, and estimates the token counts that they do not report."""

@@ -1,0 +1,91 @@
+"""Reads a model server's response within the budgets of its caller and its provider.
+
+Every response is untrusted: a joined provider writes its own, and a customer can ask any server for
+a large one. Memory is allocated before anything is parsed.
+"""
+
+from collections.abc import Callable
+
+import aiohttp
+
+from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json, parse_response
+from tallystick_gateway.apis.sse import EventParser
+from tallystick_gateway.errors import MemoryBusy, UpstreamError
+from tallystick_gateway.isolation.fairness import Share
+from tallystick_gateway.isolation.memory import Allocation, size_of, size_when_parsed
+
+
+class UpstreamBody:
+    """The body of one response. Its methods raise `UpstreamError` if it exceeds a budget.
+
+    What was read or parsed counts as in use until `close`, or until `split` measures it.
+    """
+
+    def __init__(self, response: aiohttp.ClientResponse, share: Share) -> None:
+        self.response = response
+        self._share = share
+        self._allocation = Allocation(share.memory, share.weights)
+        self._parser = EventParser()
+        self._header_bytes = 2 * sum(len(name) + len(x) for name, x in response.raw_headers)
+        self._read_bytes = self._measured_bytes = self._new_bytes = 0
+
+    def close(self) -> None:
+        self.response.close()  # if its end has arrived, the connection returns to the pool
+        self._allocation.close()
+        self._parser = EventParser()
+
+    def release_provider(self) -> None:
+        """Frees the provider's budget, which a slow client must not use up."""
+        self._allocation.transfer(self._share.callers_weight)
+
+    async def read(self) -> bytes:
+        """Returns the next slice of a stream, which is empty at its end."""
+        return await self._received(await self.response.content.read(limits.STREAM_SLICE_BYTES))
+
+    async def read_all(self, start: bytes = b"", limit: int = limits.MAX_RESPONSE_BYTES) -> bytes:
+        """Returns the rest of the body, appended to `start`."""
+        whole = bytearray(start)
+        while data := await self._received(await self.response.content.readany()):
+            whole += data
+            if len(whole) > limit:
+                raise _too_large(limit)
+        return bytes(whole)
+
+    def split(self, data: bytes, retained: Callable[[], object]) -> list[bytes]:
+        """Returns the events that a slice completes.
+
+        `retained` returns all that the caller keeps of earlier events. It is measured whenever it
+        can have grown by a quarter, so measuring takes linear time in all.
+        """
+        if self._new_bytes > limits.SMALL_BUFFER_BYTES + self._measured_bytes // 4:
+            self._measured_bytes = size_of([retained(), vars(self._parser)])
+            self._new_bytes = 0
+        return self._parser.feed(data)
+
+    def parse(self, data: bytes) -> Json:
+        self._add(size_when_parsed(data, self._share.memory.max_bytes_each))
+        return parse_response(data)
+
+    async def _received(self, data: bytes) -> bytes:
+        self._read_bytes += len(data)
+        self._add(len(data))
+        await self._share.wait(len(data))
+        return data
+
+    def _add(self, size_bytes: int) -> None:
+        self._new_bytes += size_bytes
+        unread = self.response.content.total_bytes - self._read_bytes
+        size = self._header_bytes + unread + self._measured_bytes
+        size += max(0, self._new_bytes - limits.SMALL_BUFFER_BYTES)  # in a stream, mostly freed
+        if self._allocation.resize(size):
+            return
+        if size > self._share.memory.max_bytes_each:
+            raise _too_large(self._share.memory.max_bytes_each)
+        more = size - self._allocation.size_bytes
+        raise MemoryBusy(is_callers=not self._share.memory.allows(self._share.callers_weight, more))
+
+
+def _too_large(max_bytes: int) -> UpstreamError:
+    message = f"The model server's response needs more than {max_bytes:,} bytes of memory."
+    return UpstreamError(502, "bad_upstream", message)

@@ -1,0 +1,299 @@
+"""Sends requests to model servers, and checks whether they are up.
+
+Nothing of a request or a response is logged, and neither is the text of an aiohttp error: it can
+contain the request's headers, and with them the provider's API key.
+"""
+
+import asyncio
+import logging
+import os
+import re
+import urllib.request
+from collections.abc import Iterable, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from functools import cache
+from types import SimpleNamespace
+from typing import Final
+from urllib.parse import urlsplit
+
+import aiohttp
+
+from tallystick_gateway import limits
+from tallystick_gateway.apis.base import Request
+from tallystick_gateway.apis.json_codec import Json, as_object, dumps, objects_in
+from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
+from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.isolation.fairness import ParseBudget, Share
+from tallystick_gateway.isolation.memory import MemoryBudget
+from tallystick_gateway.settings import Route
+from tallystick_gateway.upstreams.body import UpstreamBody
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
+_LOOPBACK: Final = frozenset({"127.0.0.1", "localhost", "::1"})
+_MODEL_CHARACTERS: Final = 256
+_CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
+_RUNNING_USAGE: Final = "continuous_usage_stats"
+_NUMBER: Final = re.compile(r"\b[0-9]{3,9}\b")
+_UNKNOWN_FIELD: Final = re.compile(
+    "unsupported|not supported|unknown|unrecognized|unexpected|not permitted|extra", re.IGNORECASE
+)
+_ABOUT_CAP: Final = re.compile(
+    r"max_\w*tokens|(completion|output) tokens|(in|for) the (completion|output)", re.IGNORECASE
+)
+
+
+@dataclass(slots=True)
+class Attempt:
+    """Tracks whether a request has been written to a model server's connection."""
+
+    was_sent: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ServerStatus:
+    """A model server's health. `is_up` is true if it responded, unless the response was an error
+    from a proxy or from a server still starting.
+
+    `context_lengths` is by the server's name for each model, where it reports them.
+    """
+
+    is_up: bool
+    context_lengths: Mapping[str, int] = field(default_factory=dict)
+
+
+class Upstreams:
+    def __init__(self) -> None:
+        tracing = aiohttp.TraceConfig()
+        tracing.on_request_headers_sent.append(_on_sent)
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S),
+            timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
+            auto_decompress=False,  # no compression is requested, so nothing can blow up
+            cookie_jar=aiohttp.DummyCookieJar(),  # a cookie would pass between customers
+            trace_configs=[tracing],
+            read_bufsize=limits.STREAM_SLICE_BYTES,
+        )
+        self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), ParseBudget()  # outside calls
+        self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
+        self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
+
+    async def close(self) -> None:
+        for _, check in self._checks.values():
+            check.cancel()
+        await self._session.close()
+
+    async def call(self, request: Request, attempt: Attempt) -> aiohttp.ClientResponse:
+        """Sends a request to the model server, and returns its successful (status 200) response.
+
+        If the server refuses something that the gateway added, the request is corrected and sent
+        again: the cap's name, a cap that does not fit into the context, or running usage.
+
+        Raises:
+            UpstreamError: The server refused the request.
+            aiohttp.ClientError, OSError: It is unreachable.
+        """
+        body = self.body(request, request.cap, stream=request.streams_upstream)
+        detected, is_certain = "", False
+        while True:
+            response = await self.post(request, request.api.path, body, attempt)
+            if response.status == 200:
+                if is_certain:
+                    self._cap_names[request.route.upstream, body["model"]] = detected
+                return response
+            attempt.was_sent = False  # a refused request costs nothing
+            error = await self.error_of(request, response)
+            name = next((x for x in (*_CAP_NAMES, request.api.cap_field) if x in body), "")
+            if error.status not in {400, 422} or response.status >= 500:
+                raise error
+            stream_options = body.get("stream_options", {})
+            if _RUNNING_USAGE in stream_options and _RUNNING_USAGE in error.message:
+                del stream_options[_RUNNING_USAGE]
+            elif not detected and _refuses_name(request, error, name):
+                (detected,) = {*_CAP_NAMES} - {name}
+                body[detected] = body.pop(name)
+                # Only a plain answer may change what other customers' calls send.
+                is_certain = error.code == "unsupported_parameter" or detected in error.message
+            elif not request.is_cap_added or body.get(name) != request.cap:
+                raise error
+            elif _cap_exceeds_context(request, error):
+                del body[name]  # then a server uses the rest of its context, which is less
+            elif lower := _accepted_cap(request, error):
+                body[name] = lower
+            else:
+                raise error
+
+    def body(self, request: Request, cap: int, *, stream: bool) -> Json:
+        """Returns the request body for the model server, with the output token limit in the field
+        that this server accepts.
+        """
+        route, body = request.route, request.api.upstream_body(request, cap, stream=stream)
+        if request.api.path == "chat/completions":
+            name = route.cap_field or self._cap_names.get((route.upstream, body["model"]))
+            if name:
+                body[name] = body.pop(request.api.cap_field)
+        return body
+
+    async def post(
+        self, request: Request, path: str, body: Json, attempt: Attempt | None = None
+    ) -> aiohttp.ClientResponse:
+        """Posts JSON to the model server. The path is relative to `/v1`, or to the parent of `/v1`
+        if it starts with a slash.
+        """
+        route = request.route
+        url = f"{route.upstream}/{path}"
+        if path.startswith("/"):
+            url = route.upstream.removesuffix("/v1") + path
+        headers = {
+            "Content-Type": "application/json",
+            "Accept": "text/event-stream" if body.get("stream") else "application/json",
+            **_base_headers(route),
+            **request.headers,
+        }
+        if request.id:  # only the call itself is paid, so other requests must be told apart
+            headers["X-Request-Id"] = request.id if attempt else f"{request.id}-probe"
+        if route.secret and "anthropic-version" in headers:
+            headers["x-api-key"] = route.secret
+        return await self._session.post(
+            url,
+            data=dumps(body),
+            headers=headers,
+            allow_redirects=False,
+            proxy=_proxy_for(route.upstream),
+            trace_request_ctx={"attempt": attempt},
+        )
+
+    def body_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamBody:
+        return UpstreamBody(response, request.share or Share(*self._budgets, ""))
+
+    async def error_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamError:
+        """Reads and logs an error response, and returns the client's error."""
+        body: Json = {}
+        source = self.body_of(request, response)
+        with closing(source), suppress(UpstreamError, *NETWORK_ERRORS):
+            data = (await source.read_all(limit=limits.MAX_ERROR_BYTES)).strip()
+            body = source.parse(data.removeprefix(b"[").removesuffix(b"]"))  # Gemini's is a list
+        retry_after = response.headers.get("Retry-After", "")
+        error = upstream_error(request.route, request.model, body, response.status, retry_after)
+        reason = f"{error.code}. {error.message}" if error.is_denial else error.code
+        _LOG.warning("%s answered %d: %s", request.route.upstream, response.status, reason)
+        return error
+
+    def unreachable(self, route: Route, error: BaseException) -> UpstreamError:
+        """Logs a network error, and returns the client's error."""
+        self._checks.pop(route.upstream, None)
+        number = getattr(error, "errno", None)
+        reason = os.strerror(number) if type(number) is int and number > 1 else type(error).__name__
+        _LOG.warning("The request to %s failed: %s", route.upstream, reason)
+        return UpstreamError(502, "upstream_unavailable", "The model server is unreachable.")
+
+    async def check(self, routes: Iterable[Route]) -> dict[str, ServerStatus]:
+        """Returns the status of the servers of the given models, by address. Results are cached
+        briefly.
+        """
+        now, checks = asyncio.get_running_loop().time(), {}
+        for address, route in {route.upstream: route for route in routes}.items():
+            started, check = self._checks.get(address, (0.0, None))
+            if check is None or (check.done() and now > started + limits.UPSTREAM_CHECK_CACHE_S):
+                share = Share(*self._budgets, "")
+                check = asyncio.create_task(share.run(self._check(route, share)))
+                self._checks[address] = now, check
+            checks[address] = check
+        return {address: await asyncio.shield(check) for address, check in checks.items()}
+
+    async def _check(self, route: Route, share: Share) -> ServerStatus:
+        status = ServerStatus(is_up=False)
+        with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
+            async with (
+                asyncio.timeout(limits.UPSTREAM_CHECK_S),
+                self._session.get(
+                    f"{route.upstream}/models",
+                    headers=_base_headers(route),
+                    allow_redirects=False,
+                    proxy=_proxy_for(route.upstream),
+                ) as response,
+            ):
+                status = ServerStatus(response.status not in {502, 503, 504})
+                if response.status == 200:
+                    with closing(UpstreamBody(response, share)) as source:
+                        listing = source.parse(await source.read_all(limit=limits.MAX_EVENT_BYTES))
+                    status = ServerStatus(is_up=True, context_lengths=_context_lengths(listing))
+        return status
+
+
+async def _on_sent(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
+    if attempt := (context.trace_request_ctx or {}).get("attempt"):
+        attempt.was_sent = True
+
+
+def _base_headers(route: Route) -> dict[str, str]:
+    credentials = {"Authorization": f"Bearer {route.secret}"} if route.secret else {}
+    return {"Accept-Encoding": "identity", **credentials}
+
+
+@cache
+def _proxy_for(address: str) -> str | None:
+    """Returns the proxy that the environment sets for a URL. Replaces aiohttp's `trust_env`, which
+    repeats the lookup on every request.
+    """
+    parts = urlsplit(address)
+    if parts.hostname in _LOOPBACK or urllib.request.proxy_bypass(parts.netloc):
+        return None
+    proxy = urllib.request.getproxies().get(parts.scheme)
+    return proxy and (proxy if "://" in proxy else f"http://{proxy}")
+
+
+def _refuses_name(request: Request, error: UpstreamError, name: str) -> bool:
+    """Whether an error says that the model server does not recognize the field name used for the
+    output token limit.
+    """
+    if request.api.path != "chat/completions" or request.route.cap_field or not name:
+        return False
+    is_named = error.param == name or name in error.message
+    is_unknown = _UNKNOWN_FIELD.search(f"{error.code} {error.message}")
+    return (
+        is_named
+        and error.code != CONTEXT_LENGTH
+        and bool(is_unknown or " instead" in error.message)
+    )
+
+
+def _cap_exceeds_context(request: Request, error: UpstreamError) -> bool:
+    """Whether an error suggests that the request exceeds the context window only because of its
+    output token limit.
+    """
+    is_prompt_alone = "available context" in error.message  # llama.cpp does not count the cap
+    if error.code != CONTEXT_LENGTH or is_prompt_alone or request.api.path == "messages":
+        return False
+    context = min(_numbers(error), default=request.cap + 1_000)
+    return bool(_ABOUT_CAP.search(error.message)) or request.prompt_bound() + request.cap > context
+
+
+def _accepted_cap(request: Request, error: UpstreamError) -> int:
+    """Returns the maximum output token limit stated in a model server's "limit too high" error, or
+    0 if it states none.
+    """
+    if error.code == CONTEXT_LENGTH or not _ABOUT_CAP.search(f"{error.param} {error.message}"):
+        return 0
+    return max((number for number in _numbers(error) if number < request.cap), default=0)
+
+
+def _numbers(error: UpstreamError) -> list[int]:
+    return [int(each) for each in _NUMBER.findall(re.sub(r",(?=[0-9]{3})", "", error.message))]
+
+
+def _context_lengths(listing: Json) -> dict[str, int]:
+    """Returns each model's context length from a model list in the format of vLLM, SGLang,
+    OpenRouter, Groq or llama.cpp.
+    """
+    found = {}
+    models = objects_in(listing.get("data"))[: limits.MAX_LISTED_MODELS]
+    for model in models:
+        names = ("max_model_len", "context_length", "context_window")
+        lengths = (*map(model.get, names), as_object(model.get("meta")).get("n_ctx"))
+        if length := next((each for each in lengths if type(each) is int and each > 0), None):
+            found[str(model.get("id"))[:_MODEL_CHARACTERS]] = length
+            if len(models) == 1:
+                found[""] = length  # such a server often accepts any name
+    return found
