@@ -87,7 +87,7 @@ class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no t
         if _place(module):
             return module
         is_thorough = self.config.option.markexpr == "thorough"
-        if is_thorough and module.startswith("tests/gateway/"):
+        if is_thorough and module.startswith("tests/gateway/") and "/top_up/" not in module:
             return "gateways"
         if not module.startswith("tests/cluster/"):
             return "nodes are used"

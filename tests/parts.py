@@ -17,7 +17,6 @@ EVERY_PART: Final = (
     "tests/gateway/",
     "tests/hostile/",
     "tests/node/clients/",
-    "tests/top_up/",
 )
 # Chosen so that the parts take about equally long, including the suites that `.ci/run` adds to
 # each. The clusters in `tests/cluster` share two workers, so their sum counts.

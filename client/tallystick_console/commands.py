@@ -100,6 +100,6 @@ def audit(
 
     Requires an AUDIT key, and no gateway.
     """
-    from tallystick_console.auditor.server import run  # noqa: PLC0415 - slow, and `link` does not need it
+    from tallystick_console.auditor.server import run  # noqa: PLC0415 - an extra
 
     run(profile, key, directory, listen, url, zone, typer.echo)

@@ -13,7 +13,7 @@ import pytest
 from tests.console.browsing import Visitor
 from tests.gateway import postgresql
 from tests.gateway.conftest import HELLO
-from tests.gateway.hub import Hub
+from tests.gateway.fake_hub import Hub
 from tests.gateway.processes import SHOP, hub_ledger, whose
 
 from tallystick import AsyncClient, Client, Scope, Signer, SigningKey

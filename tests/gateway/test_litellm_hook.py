@@ -11,9 +11,9 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
+from tests.gateway.calls.test_disconnects import until
+from tests.gateway.calls.test_reserve import leave_only
 from tests.gateway.conftest import INPUT, OUTPUT, Place
-from tests.gateway.test_leaving import until
-from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource
 from tallystick_gateway import ApiKeys, Restrictions, limits

@@ -1,0 +1,241 @@
+"""The gateway runs the console's process, forwards requests to it, and publishes its own status."""
+
+import asyncio
+import os
+import sys
+import tempfile
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import aiohttp
+import psutil
+import pytest
+from tests.gateway import fake_console
+from tests.gateway.calls.test_disconnects import until
+from tests.gateway.conftest import INPUT, OUTPUT, Reply
+from tests.gateway.fake_model import PROMPT_TOKENS
+from tests.gateway.hub.test_hub import eventually
+from tests.gateway.routing.test_routing import hub
+from yarl import URL
+
+from tallystick import ConfigurationError
+from tallystick_gateway import ApiKeys, Gateway, limits
+from tallystick_gateway.http import console_proxy
+from tallystick_gateway.http.connection_limits import IdleConnections
+from tallystick_gateway.http.console_proxy import client_address, network_of
+from tallystick_gateway.http.exchange import Exchange
+from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.monitoring import live_status
+from tallystick_gateway.runtime import console_process
+from tallystick_gateway.runtime.workers import Supervisor
+
+__all__ = ["hub"]  # a fixture
+thorough = pytest.mark.thorough
+
+
+@pytest.fixture(autouse=True)
+def _fake_console(monkeypatch):
+    monkeypatch.setattr(console_process, "_COMMAND", (sys.executable, "-P", fake_console.__file__))
+    monkeypatch.setattr(limits, "STATUS_EVERY_S", 0.05)
+
+
+@asynccontextmanager
+async def browser(url):
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
+
+        def open_page(path, body=None, **headers):
+            address = URL(url.removesuffix("/v1") + path, encoded=True)
+            method = "GET" if body is None else "POST"
+            return session.request(
+                method, address, data=body, headers=headers, allow_redirects=False
+            )
+
+        async def send(*arguments, **headers):
+            async with open_page(*arguments, **headers) as got:
+                return Reply(got.status, got.headers, await got.text())
+
+        send.open = open_page
+        yield send
+
+
+@thorough
+async def test_requests_and_responses_are_forwarded_unchanged(place, monkeypatch):
+    long = place.directory / ("x" * 110)
+    long.mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(long))
+    async with Gateway(place.settings(console={})) as gateway, browser(gateway.url) as send:
+        passed = {"host": "ai.example.com", "origin": "https://a.example", "stripe-signature": "t"}
+        path = "/console/a%2Fb/../%E4%B8%AD?q=%26+%7e"
+        reply = await send(path, b"\xff\0", **passed, **{"x-tallystick-client": "192.0.2.1"})
+        seen = reply.json
+        assert (seen["path"], seen["body"]) == (path, "ff00")
+        assert passed.items() <= dict(seen["headers"]).items()
+        assert [x for name, x in seen["headers"] if name == "x-tallystick-client"] == ["127.0.0.1"]
+        assert reply.headers.getall("set-cookie") == ["a=1", "b=2"]
+        assert "access-control-allow-origin" not in reply.headers
+        assert "cookie" not in dict((await send("/console")).json["headers"])
+
+        assert gateway.url == f"http://{seen['listen']}/v1"
+        assert seen["nice"] == min(19, os.nice(0) + 5)
+        folder = Path(seen["socket"]).parent
+        assert folder.stat().st_mode & 0o777 == 0o700
+        assert (await send("/")).headers["location"] == "/console/"
+        statuses = [(await send(x)).status for x in ("/console/redirect", "/consoles")]
+        assert statuses == [303, 404]
+        assert (await send("/console/", bytes(limits.MAX_CONSOLE_BODY_BYTES + 1))).status == 413
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await send("/console/broken")
+    assert not psutil.pid_exists(seen["pid"])
+    assert not folder.exists()
+
+
+@thorough
+async def test_download_occupies_a_console_slot_until_the_client_disconnects(place, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_CONSOLE_REQUESTS", 1)
+    monkeypatch.setattr(console_proxy, "BODY_TIMEOUT_S", 0.5)
+    settings, served, add = place.settings(console={}, max_calls=1), set(), IdleConnections.add
+
+    def add_idle(idle, connection, *, has_served):
+        served.add(has_served)
+        add(idle, connection, has_served=has_served)
+
+    monkeypatch.setattr(IdleConnections, "add", add_idle)
+    async with Gateway(settings) as gateway, browser(gateway.url) as send:
+        reader, writer = await asyncio.open_connection("127.0.0.1", URL(gateway.url).port)
+        writer.write(b"POST /console/ HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n")
+        assert (await send("/console/")).status == 200  # a request without its body has no slot
+        assert b" 408 " in await reader.readline()
+        writer.close()
+        assert served == {False}
+        async with send.open("/console/endless") as download:
+            assert await download.content.readline() == b"first\n"
+            assert (await send("/console/")).status == 429
+            assert (await place.chat(gateway)).status == 200
+
+        async def is_free():
+            return (await send("/console/")).status == 200
+
+        async with asyncio.timeout(limits.CONSOLE_TIMEOUT_S / 2):
+            await eventually(is_free)
+
+
+@thorough
+async def test_workers_share_one_console_which_is_restarted(place, monkeypatch):
+    monkeypatch.setattr(limits, "CONSOLE_RESTART_S", 0.2)
+    supervisor = Supervisor(place.settings(console={}), 2, releases_strangers=False)
+    stop, urls, database = asyncio.Event(), [], ApiKeys(place.directory).database
+    running = asyncio.create_task(supervisor.run(urls.append, stop))
+    try:
+        await until(lambda: urls or running.done())
+        async with browser(urls[0]) as send:
+            first = (await send("/console/")).json
+            assert urls == [f"http://{first['listen']}/v1"]
+            down = await send("/console/exit", b"")
+            assert (down.status, down.headers["content-type"][:10]) == (503, "text/plain")
+
+            async def is_back():
+                return (await send("/console/")).status == 200
+
+            await eventually(is_back)
+            second = (await send("/console/")).json["pid"]
+        await until(lambda: len(live_status.read_workers(database)) == 2)
+    finally:
+        stop.set()
+        await running
+    assert not any(map(psutil.pid_exists, (first["pid"], second)))
+    assert live_status.read_workers(database) == []
+
+
+@thorough
+async def test_a_missing_package_or_secret_prevents_the_start(place, monkeypatch):
+    link = {"id": "plink_1", "url": "https://pay.example/1", "label": "1"}
+    stripe = {"currency": "usd", "links": [link], "secret_variable": "ABSENT_SECRET"}
+    settings = place.settings(console={}, top_up={"account": "0" * 32, "stripe": stripe})
+    with pytest.raises(ConfigurationError, match="ABSENT_SECRET is empty"):
+        await Gateway(settings).__aenter__()
+    monkeypatch.setattr(console_process, "_PACKAGES", ("json", "absent_package"))
+    with pytest.raises(ConfigurationError, match=r"needs absent_package.*the console extra"):
+        await Gateway(place.settings(console={})).__aenter__()
+
+
+@pytest.mark.parametrize(
+    ("peer", "forwarded", "expected"),
+    [
+        ("127.0.0.1", ["1.1.1.1", "2.2.2.2, 3.3.3.3"], "3.3.3.3"),
+        ("::ffff:172.18.0.2", ["2001:DB8::1"], "2001:db8::1"),
+        ("::ffff:4.4.4.4", ["1.1.1.1"], "4.4.4.4"),
+        ("10.0.0.1", ["1.1.1.1, unknown"], "10.0.0.1"),
+    ],
+)
+def test_only_a_private_peer_is_trusted_as_a_proxy(peer, forwarded, expected):
+    scope = {"client": (peer, 1), "headers": [(b"x-forwarded-for", x.encode()) for x in forwarded]}
+    assert client_address(Exchange(scope, None, None)) == expected
+
+
+def test_an_ipv6_network_counts_as_one_client():
+    addresses = "2001:db8::1", "2001:db8::f:0:0:2", "2001:db8:0:1::1", "1.1.1.1", "1.1.1.2", ""
+    first, second, *others = map(network_of, addresses)
+    assert (first, len({first, *others})) == (second, 5)
+
+
+@thorough
+async def test_offers_health_and_attempts_are_published(place):
+    keys, account = ApiKeys(place.directory), place.market.payee_account.hex()
+    database = keys.database
+    keys.set_discount("ann", 5_000)
+    settings = place.settings({"context_length": 900, "region": "eu"}, console={}, name="shop")
+    async with Gateway(settings) as gateway:
+        await place.chat(gateway, stream=True)
+        served = {"shop": {"served": 1, "refused": 0, "failed": 0}}
+        await until(lambda: live_status.read_attempts(database) == served)
+        await until(lambda: any(x.latency_s for x in live_status.read_upstreams(database)))
+        (server,), (worker,) = (
+            live_status.read_upstreams(database),
+            live_status.read_workers(database),
+        )
+    assert (server.account, server.url, server.models) == (account, place.model.url, ("m-small",))
+    assert (server.is_up, server.is_unhealthy, worker.is_ledger_unreachable) == (True, False, False)
+    prices = {"input": INPUT * 10**6, "output": OUTPUT * 10**6}
+    offer = live_status.Offer("m-small", "shop", account, "eu", 900, 100, prices)
+    assert live_status.read_offers(database) == [offer]
+
+
+@thorough
+async def test_published_offers_update_when_providers_change(place, hub):
+    database = ApiKeys(place.directory).database
+
+    def sellers():
+        return [each.provider for each in live_status.read_offers(database)]
+
+    async with Gateway(place.settings(console={})):
+        await until(lambda: sellers() == ["lab-a", "lab-b", "default"])
+        Members(database).remove("lab-a")
+        await hub.join("lab-c", (9, 9))
+        await until(lambda: sellers() == ["lab-b", "default", "lab-c"])
+
+
+def test_only_the_latest_uncharged_calls_are_kept(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_UNCHARGED", 2)
+    database = ApiKeys(tmp_path).database
+    for index in range(3):
+        monkeypatch.setattr(limits, "UNCHARGED_LIFE_S", 100 * (index + 1))
+        call = index, "hold", "account", None, None, "reason"
+        live_status._write_uncharged(database, {f"{live_status._UNCHARGED}{index}": call})
+    assert [each.time for each in live_status.read_uncharged(database)] == [2, 1]
+
+
+@thorough
+async def test_uncharged_call_record_persists_after_shutdown(place):
+    place.model.tokens, place.model.stops_at = 5, 2
+    async with Gateway(place.settings(console={})) as gateway:
+        call = asyncio.create_task(place.chat(gateway, stream=True))
+        await until(lambda: place.model.sent)
+        client, payee = place.market.client, place.market.payee
+        (hold,) = await client.holds.list_open(place.market.payee_account, signer=payee)
+        await client.holds.release(hold.hold, signer=payee)
+        place.model.goes_on.set()
+        await call
+    (lost,) = live_status.read_uncharged(ApiKeys(place.directory).database)
+    assert (lost.hold, lost.account) == (hold.hold.hex(), place.market.payee_account.hex())
+    assert (lost.model, lost.amount) == ("m-small", PROMPT_TOKENS * INPUT + 5 * OUTPUT)
+    assert lost.reason
