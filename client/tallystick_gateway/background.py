@@ -32,6 +32,20 @@ async def supervise(job: Callable[[], Awaitable[object]]) -> None:
         await asyncio.sleep(limits.RESTART_TASK_S)
 
 
+async def repeat(job: Callable[[], Awaitable[object]], every_s: float, after_s: float = 0) -> None:
+    """Runs a job after `after_s`, and again `every_s` after each run, until it is cancelled.
+
+    A run that fails is logged. A run that returns a float lengthens the next pause to that.
+    """
+    await asyncio.sleep(after_s)
+    while True:
+        (result,) = await asyncio.gather(job(), return_exceptions=True)
+        if isinstance(result, BaseException):
+            _report(job, result)
+            result = limits.RESTART_TASK_S
+        await asyncio.sleep(max(every_s, result) if type(result) is float else every_s)
+
+
 def supervise_blocking(job: Callable[[], object]) -> None:
     """Like `supervise`, as the target of a thread."""
     while True:

@@ -54,7 +54,7 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.routing.plan import Caller
 from tallystick_gateway.runtime import replicas
-from tallystick_gateway.runtime.server import open_service
+from tallystick_gateway.runtime.components import open_service
 from tallystick_gateway.settings import Settings
 
 if TYPE_CHECKING:

@@ -40,7 +40,7 @@ from tallystick_gateway.billing.holds import Charge, Holds
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.routing.catalog import Catalog, Upstream
-from tallystick_gateway.runtime.server import own_provider
+from tallystick_gateway.runtime.components import own_provider
 
 _CALLS: Final = 2_000
 _DAYS: Final = 30
