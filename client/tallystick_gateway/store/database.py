@@ -18,6 +18,7 @@ from sqlalchemy import URL, Connection, Engine, Select, Table, create_engine, se
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
+from tallystick.environment import MACHINE
 from tallystick.texts.text_files import locked, read_text, read_toml
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
@@ -49,7 +50,12 @@ class Database:
     """A gateway's database. `is_remote` if gateways on other machines may share it."""
 
     def __init__(
-        self, directory: Path, url: str | None = None, *, file: Path | None = None
+        self,
+        directory: Path,
+        url: str | None = None,
+        *,
+        file: Path | None = None,
+        now_ns: Callable[[], int] = MACHINE.now_ns,
     ) -> None:
         """Connects, and migrates the schema if necessary.
 
@@ -63,6 +69,7 @@ class Database:
         """
         url = None if file else os.environ.get(URL_VARIABLE) or url or _configured_url(directory)
         self.directory = directory
+        self.now_ns = now_ns
         self.is_remote = bool(url)
         self._ciphers: dict[bytes, Cipher] = {}
         path = file or directory / SQLITE_FILE
@@ -85,6 +92,9 @@ class Database:
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
                 connection.exec_driver_sql("BEGIN IMMEDIATE")
             schema.migrate(connection)
+
+    def now_s(self) -> int:
+        return self.now_ns() // 10**9
 
     def close(self) -> None:
         self._finalizer()

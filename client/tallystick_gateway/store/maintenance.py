@@ -21,6 +21,7 @@ from tallystick_gateway.store.schema import (
     DOCUMENTS,
     PROVIDERS,
     STATE,
+    UNCHARGED_CALLS,
     refuse_foreign_tables,
 )
 
@@ -57,7 +58,7 @@ def back_up(database: Database, path: Path) -> None:
 
 
 def restore(database: Database, path: Path) -> None:
-    """Copies a backup, or a `gateway.db`, into a database without API keys, providers or top-ups.
+    """Copies a backup, or a `gateway.db`, into an empty database.
 
     Raises:
         ConfigurationError: The file is missing or empty, or the database is in use.
@@ -76,10 +77,11 @@ def _restore(database: Database, copy: Database) -> None:
     with database.change(is_bulk=True) as change, copy.connect() as source:
         target = change.connection
         refuse_foreign_tables(target, is_new=False)  # release 0.4.0 adopted them
-        tables = API_KEYS, PROVIDERS, *_TOP_UPS
+        tables = API_KEYS, PROVIDERS, *_TOP_UPS, UNCHARGED_CALLS
         if any(target.execute(select(each).limit(1)).first() for each in tables):
             raise ConfigurationError(
-                "The gateway's database is not empty: it has API keys, providers or top-ups.",
+                "The gateway's database is not empty: it has API keys, providers, top-ups or "
+                "uncharged calls.",
                 advice=f"Restore into a new database, or move {SQLITE_FILE} away first.",
             )
         _copy(source, target)
@@ -117,7 +119,7 @@ def rotate_secret(database: Database) -> int:
 
 def _copy(source: Connection, target: Connection) -> None:
     target.execute(STATE.update().values(dict(source.execute(select(STATE)).mappings().one())))
-    for table in (CUSTOMERS, *_ENCRYPTED, *_TOP_UPS):
+    for table in (CUSTOMERS, *_ENCRYPTED, *_TOP_UPS, UNCHARGED_CALLS):
         target.execute(table.delete())
         for rows in source.execute(select(table)).mappings().partitions(_BATCH):
             target.execute(table.insert(), [dict(row) for row in rows])

@@ -61,7 +61,13 @@ CREATE TABLE code_batches (
 CREATE TABLE codes (hash TEXT NOT NULL PRIMARY KEY, batch TEXT NOT NULL);
 CREATE INDEX ix_codes_batch ON codes (batch)
 """
-SCRIPTS: Final = (_VERSION_1, _VERSION_2)
+_VERSION_3: Final = """
+CREATE TABLE uncharged_calls (
+    hold TEXT NOT NULL PRIMARY KEY, time BIGINT NOT NULL, account TEXT NOT NULL, amount TEXT,
+    model TEXT, reason TEXT NOT NULL);
+CREATE INDEX ix_uncharged_calls_time ON uncharged_calls (time)
+"""
+SCRIPTS: Final = (_VERSION_1, _VERSION_2, _VERSION_3)
 
 
 def run(script: str, connection: Connection) -> None:

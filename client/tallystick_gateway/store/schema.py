@@ -155,12 +155,24 @@ CODES: Final = Table(
     Column("hash", Text, primary_key=True),
     Column("batch", Text, nullable=False, index=True),
 )
+UNCHARGED_CALLS: Final = Table(
+    "uncharged_calls",
+    METADATA,
+    Column("hold", Text, primary_key=True),
+    Column("time", BigInteger, nullable=False, index=True),
+    Column("account", Text, nullable=False),
+    Column("amount", Text),
+    Column("model", Text),
+    Column("reason", Text, nullable=False),
+)
 
 
 # A database of version N has had the first N of these.
 MIGRATIONS: Final[list[Callable[[Connection], None]]] = [
     partial(migrations.run, script) for script in migrations.SCRIPTS
 ]
+# Version 3 only adds tables. It is recorded as 2, because release 0.4.0 refuses a higher number.
+_VERSION_OF_0_4: Final = 2
 
 
 def version_of(connection: Connection) -> int:
@@ -172,6 +184,8 @@ def version_of(connection: Connection) -> int:
     if not inspect(connection).has_table(STATE.name):
         return 0
     version: int = connection.execute(select(STATE.c.schema_version)).scalar_one()
+    if version == _VERSION_OF_0_4 and inspect(connection).has_table(UNCHARGED_CALLS.name):
+        return version + 1
     if version > len(MIGRATIONS):
         raise ConfigurationError(
             f"The gateway's database has schema version {version}, but this release supports only "
@@ -201,4 +215,5 @@ def migrate(connection: Connection) -> None:
         refuse_foreign_tables(connection, is_new=True)
     for step in MIGRATIONS[version:]:
         step(connection)
-    connection.execute(STATE.update().values(schema_version=len(MIGRATIONS)))
+    recorded = _VERSION_OF_0_4 if len(MIGRATIONS) == _VERSION_OF_0_4 + 1 else len(MIGRATIONS)
+    connection.execute(STATE.update().values(schema_version=recorded))
