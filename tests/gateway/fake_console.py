@@ -28,7 +28,7 @@ class Handler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         headers = [[name.lower(), value] for name, value in self.headers.items()]
-        process = {"pid": os.getpid(), "nice": os.nice(0), "listen": orders["settings"]["listen"]}
+        process = {"pid": os.getpid(), "nice": os.nice(0), "listen": message["settings"]["listen"]}
         request = {"path": self.path, "headers": headers, "body": body.hex()}
         data = json.dumps(process | request | {"socket": self.request.getsockname()}).encode()
         self.send_header("content-length", str(len(data)))
@@ -42,8 +42,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    orders = json.loads(sys.stdin.readline())
+    message = json.loads(sys.stdin.readline())
     server = socketserver.ThreadingUnixStreamServer("", Handler, bind_and_activate=False)
-    server.socket, server.daemon_threads = socket.socket(fileno=orders["socket"]), True
+    server.socket, server.daemon_threads = socket.socket(fileno=message["socket"]), True
     threading.Thread(target=server.serve_forever, daemon=True).start()
     sys.stdin.read()

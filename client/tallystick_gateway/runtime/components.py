@@ -25,7 +25,7 @@ from tallystick_gateway.routing.catalog import Catalog, Provider
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.runtime.recovery import recover
 from tallystick_gateway.runtime.reload import Reloader
-from tallystick_gateway.runtime.workers import (
+from tallystick_gateway.runtime.supervisor import (
     Worker,
 )
 from tallystick_gateway.settings import Settings

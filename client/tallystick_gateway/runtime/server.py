@@ -31,13 +31,13 @@ from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http.app import Application
 from tallystick_gateway.http.connection_limits import Connection, IdleConnections
 from tallystick_gateway.runtime.components import open_service
-from tallystick_gateway.runtime.console_process import open_console
-from tallystick_gateway.runtime.workers import (
+from tallystick_gateway.runtime.supervisor import (
     LISTEN_ADVICE,
     Supervisor,
     Worker,
-    receive_orders,
-    report,
+    open_console,
+    read_start_message,
+    send_start_result,
 )
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.upstreams.client import Upstreams
@@ -100,7 +100,9 @@ class Gateway:
                 console.start(self.url)
             if worker.socket is not None:
                 scraped = metrics.serving("127.0.0.1:0", service.metrics.registry)
-                report(metrics_port=stack.enter_context(scraped) if settings.metrics else 0)
+                send_start_result(
+                    metrics_port=stack.enter_context(scraped) if settings.metrics else 0
+                )
             self._stack = stack.pop_all()
         return self
 
@@ -139,12 +141,12 @@ def run(
 
 def run_worker() -> None:
     """Runs this process as one of a supervisor's workers."""
-    settings, worker, releases = receive_orders()
+    settings, worker, releases = read_start_message()
     logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
     try:
         _run_here(partial(Gateway, settings, releases_strangers=releases, worker=worker), None)
     except TallystickError as error:
-        report(error=error.message, advice=error.advice)
+        send_start_result(error=error.message, advice=error.advice)
         raise SystemExit(1) from None
 
 

@@ -44,11 +44,11 @@ override(node_limits, SEGMENT_ENTRIES=64, SEGMENT_CHUNK_BYTES=8_192, HISTORY_CHU
 if "tallystick_node" not in sys.orig_argv:
     from tallystick_console import limits as console_limits
     from tallystick_gateway import limits as gateway_limits
-    from tallystick_gateway.runtime import console_process
+    from tallystick_gateway.runtime import supervisor
 
     asyncio.sleep = sleep
     override(console_limits, AUDIT_EVERY_S=3.0, FOLLOW_EVERY_S=20.0)
     # The test's results must not depend on the machine's load.
     override(gateway_limits, RESERVE_DEADLINE_S=30.0, RECEIPT_WAIT_S=30.0, MAX_LAG_S=30.0)
     override(console_limits, LEDGER_DEADLINE_S=30.0)
-    override(console_process, _NICENESS=0)
+    override(supervisor, _CONSOLE_NICENESS=0)

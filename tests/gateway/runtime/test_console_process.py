@@ -26,8 +26,8 @@ from tallystick_gateway.http.console_proxy import client_address, network_of
 from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.monitoring import live_status
-from tallystick_gateway.runtime import console_process
-from tallystick_gateway.runtime.workers import Supervisor
+from tallystick_gateway.runtime import supervisor
+from tallystick_gateway.runtime.supervisor import Supervisor
 
 __all__ = ["hub"]  # a fixture
 thorough = pytest.mark.thorough
@@ -35,7 +35,9 @@ thorough = pytest.mark.thorough
 
 @pytest.fixture(autouse=True)
 def _fake_console(monkeypatch):
-    monkeypatch.setattr(console_process, "_COMMAND", (sys.executable, "-P", fake_console.__file__))
+    monkeypatch.setattr(
+        supervisor, "_CONSOLE_COMMAND", (sys.executable, "-P", fake_console.__file__)
+    )
     monkeypatch.setattr(limits, "STATUS_EVERY_S", 0.05)
 
 
@@ -122,9 +124,9 @@ async def test_download_occupies_a_console_slot_until_the_client_disconnects(pla
 @thorough
 async def test_workers_share_one_console_which_is_restarted(place, monkeypatch):
     monkeypatch.setattr(limits, "CONSOLE_RESTART_S", 0.2)
-    supervisor = Supervisor(place.settings(console={}), 2, releases_strangers=False)
+    parent = Supervisor(place.settings(console={}), 2, releases_strangers=False)
     stop, urls, database = asyncio.Event(), [], ApiKeys(place.directory).database
-    running = asyncio.create_task(supervisor.run(urls.append, stop))
+    running = asyncio.create_task(parent.run(urls.append, stop))
     try:
         await until(lambda: urls or running.done())
         async with browser(urls[0]) as send:
@@ -153,7 +155,7 @@ async def test_a_missing_package_or_secret_prevents_the_start(place, monkeypatch
     settings = place.settings(console={}, top_up={"account": "0" * 32, "stripe": stripe})
     with pytest.raises(ConfigurationError, match="ABSENT_SECRET is empty"):
         await Gateway(settings).__aenter__()
-    monkeypatch.setattr(console_process, "_PACKAGES", ("json", "absent_package"))
+    monkeypatch.setattr(supervisor, "_CONSOLE_PACKAGES", ("json", "absent_package"))
     with pytest.raises(ConfigurationError, match=r"needs absent_package.*the console extra"):
         await Gateway(place.settings(console={})).__aenter__()
 

@@ -9,12 +9,17 @@ import asyncio
 import json
 import logging
 import os
+import socket
+import subprocess
 import sys
+import tempfile
 import threading
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
+from importlib.util import find_spec
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Metric
@@ -22,16 +27,20 @@ from prometheus_client.parser import text_string_to_metric_families
 from pydantic import TypeAdapter
 
 from tallystick import TallystickError
+from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.settings_files import listen
-from tallystick_gateway import limits, metrics
+from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.runtime.console_process import open_console
-from tallystick_gateway.settings import Settings
+from tallystick_gateway.settings import Settings, require_stripe_secret
 from tallystick_gateway.store.directory import lock_directory
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 LISTEN_ADVICE: Final = "Choose another address: listen in gateway.toml."
 _PROGRAM: Final = "from tallystick_gateway.runtime.server import run_worker; run_worker()"
+_CONSOLE_COMMAND: Final = (sys.executable, "-P", "-m", "tallystick_console")
+_CONSOLE_PACKAGES: Final = ("jinja2", "babel", "stripe")
+_CONSOLE_NICENESS: Final = 5
+_MAX_TMPDIR_BYTES: Final = 64  # a socket's whole path has at most 103 bytes on macOS, 107 on Linux
 # The gauges that count things. Each of the others is a state, so the highest value is the
 # gateway's.
 _SUMMED: Final = {f"{metrics.PREFIX}{x}" for x in ("calls", "waiting", "ending", "uncharged")}
@@ -59,7 +68,106 @@ class Worker:
     console: str = ""
 
 
-_ORDERS: Final = TypeAdapter(tuple[Settings, Worker, bool])
+_START_MESSAGE: Final = TypeAdapter(tuple[Settings, Worker, bool])
+
+
+class ConsoleProcess:
+    """The console's socket at `path`, and after `start` its process."""
+
+    def __init__(self, settings: Settings, listening: socket.socket) -> None:
+        self.path: str = listening.getsockname()
+        self._settings = settings
+        self._listening = listening
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self, url: str) -> None:
+        """Starts the console in the background. `url` is where the gateway listens."""
+        address = url.removeprefix("http://").removesuffix("/v1")
+        settings = self._settings.model_dump(mode="json") | {"listen": address}
+        line = json.dumps({"settings": settings, "socket": self._listening.fileno()}) + "\n"
+        job = partial(self._restart_forever, line.encode())
+        self._task = asyncio.create_task(background.supervise(job))
+
+    async def stop(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def _restart_forever(self, line: bytes) -> None:
+        while True:
+            try:
+                _LOG.error("The console ended with status %d. Restarting.", await self._run(line))
+            except OSError as error:
+                _LOG.error("The console cannot start: %s", error.strerror)
+            with suppress(OSError):  # the timeout, too
+                async with asyncio.timeout(limits.CONSOLE_RESTART_S):
+                    while True:  # requests fail at once during the pause
+                        (await asyncio.get_running_loop().sock_accept(self._listening))[0].close()
+            await asyncio.sleep(limits.FIRST_PAUSE_S)
+
+    async def _run(self, line: bytes) -> int:
+        """Runs the console once, and returns its exit status. It exits when its input closes."""
+        # Its own group keeps Ctrl-C away. In its own session, Linux would ignore its niceness.
+        process = subprocess.Popen(  # noqa: ASYNC220 - uvloop has no `process_group`
+            _CONSOLE_COMMAND,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            pass_fds=[self._listening.fileno()],
+            process_group=0,
+        )
+        try:
+            await asyncio.to_thread(_initialize, process, line)
+            while process.poll() is None:  # noqa: ASYNC110
+                await asyncio.sleep(limits.RELOAD_EVERY_S)
+        finally:
+            process.terminate()
+            await asyncio.to_thread(_reap, process)
+        return process.returncode
+
+
+@asynccontextmanager
+async def open_console(settings: Settings) -> AsyncIterator[ConsoleProcess]:
+    """Opens the console's socket, and stops its process on exit.
+
+    Raises:
+        ConfigurationError: A package or Stripe's secret is missing, or the socket cannot be opened.
+    """
+    if missing := [name for name in _CONSOLE_PACKAGES if find_spec(name) is None]:
+        raise not_installed("The console", ModuleNotFoundError(name=", ".join(missing)), "console")
+    require_stripe_secret(settings)
+    try:
+        is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES
+        parent = None if is_short else "/tmp"  # noqa: S108 - gets a private folder
+        folder = tempfile.TemporaryDirectory(prefix="tallystick-", dir=parent)
+        listening = socket.create_server(f"{folder.name}/console", family=socket.AF_UNIX)
+    except OSError as error:
+        raise ConfigurationError(
+            f"Cannot open the console's socket: {error.strerror}.",
+            advice="Set TMPDIR to a writable folder.",
+        ) from error
+    with folder, listening:
+        listening.setblocking(False)
+        console = ConsoleProcess(settings, listening)
+        try:
+            yield console
+        finally:
+            await console.stop()
+
+
+def _initialize(process: "subprocess.Popen[bytes]", line: bytes) -> None:
+    with suppress(OSError):
+        os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + _CONSOLE_NICENESS)
+    if process.stdin is not None:
+        with suppress(BrokenPipeError):
+            process.stdin.write(line)
+            process.stdin.flush()
+
+
+def _reap(process: "subprocess.Popen[bytes]") -> None:
+    with suppress(BrokenPipeError), process:  # closes the pipe, and waits
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(limits.STOP_MARGIN_S)
+        process.kill()
 
 
 class Supervisor:
@@ -142,7 +250,7 @@ class Supervisor:
         report = {"error": f"Worker {worker.index} exited during startup."}
         if process.stdin is not None and process.stdout is not None:
             process.stdin.write(
-                _ORDERS.dump_json((self._settings, worker, self._releases_strangers)) + b"\n"
+                _START_MESSAGE.dump_json((self._settings, worker, self._releases_strangers)) + b"\n"
             )
             report = json.loads(await process.stdout.readline() or json.dumps(report))
         if "error" in report:
@@ -150,9 +258,9 @@ class Supervisor:
         self._metrics.ports[worker.index] = int(report["metrics_port"])
 
 
-def receive_orders() -> tuple[Settings, Worker, bool]:
+def read_start_message() -> tuple[Settings, Worker, bool]:
     """Reads what the supervisor has sent, and makes this worker exit when the supervisor does."""
-    orders = _ORDERS.validate_json(sys.stdin.buffer.readline())
+    orders = _START_MESSAGE.validate_json(sys.stdin.buffer.readline())
 
     def exit_with_supervisor() -> None:
         os.read(0, 1)
@@ -162,7 +270,7 @@ def receive_orders() -> tuple[Settings, Worker, bool]:
     return orders
 
 
-def report(**values: object) -> None:
+def send_start_result(**values: object) -> None:
     sys.stdout.write(json.dumps(values) + "\n")
     sys.stdout.flush()
 
