@@ -1,25 +1,16 @@
-"""The console's process. A gateway starts it, and forwards the requests for `/console` to it.
-
-It reads the gateway's settings and its listening socket from the first line of its standard input,
-and exits when that is closed.
-"""
+"""The console's process. A gateway starts it, and forwards the requests for `/console` to it."""
 
 import asyncio
-import json
-import logging
-import os
 import socket
-import sys
 import threading
 from functools import partial
-from typing import Final
 
 import uvloop
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from tallystick import AsyncClient, Client, TallystickError
+from tallystick import AsyncClient, Client
 from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits, stripe_webhook
 from tallystick_console.console import Console
@@ -31,12 +22,10 @@ from tallystick_gateway import background
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.customers.logins import CONSOLE_PATH, Logins
-from tallystick_gateway.runtime.server import LOG_FORMAT
+from tallystick_gateway.runtime.supervisor import notify_ready, run_child
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import TopUps
-
-_LOG: Final = logging.getLogger("tallystick.console")
 
 
 async def serve(settings: Settings, listening: socket.socket) -> None:
@@ -70,6 +59,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         receive = partial(_receive_event, top_ups, settings)
         routes.append(Route(f"{CONSOLE_PATH}/stripe", receive, methods=["POST"]))
     retries = top_ups and asyncio.create_task(background.supervise(top_ups.retry_forever))
+    notify_ready()
     await Application(site, console, routes).serve(listening)
     if retries:
         retries.cancel()
@@ -82,22 +72,7 @@ async def _receive_event(top_ups: TopUps, settings: Settings, request: Request) 
     return JSONResponse(content, status)
 
 
-def _exit_with_gateway() -> None:
-    os.read(0, 1)
-    os._exit(0)
-
-
-def main() -> None:
-    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
-    given = json.loads(sys.stdin.buffer.readline())
-    threading.Thread(target=_exit_with_gateway, daemon=True).start()
-    try:
-        settings = Settings.model_validate(given["settings"])
-        uvloop.run(serve(settings, socket.socket(fileno=given["socket"])))
-    except TallystickError as error:
-        _LOG.error("The console cannot start: %s", error)
-        raise SystemExit(1) from None
-
-
 if __name__ == "__main__":
-    main()
+    run_child(
+        lambda message: uvloop.run(serve(message.settings, socket.socket(fileno=message.socket)))
+    )

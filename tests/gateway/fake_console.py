@@ -46,4 +46,5 @@ if __name__ == "__main__":
     server = socketserver.ThreadingUnixStreamServer("", Handler, bind_and_activate=False)
     server.socket, server.daemon_threads = socket.socket(fileno=message["socket"]), True
     threading.Thread(target=server.serve_forever, daemon=True).start()
+    os.write(0, b"{}\n")
     sys.stdin.read()

@@ -24,7 +24,7 @@ from typing import Final, Self
 import uvicorn
 import uvloop
 
-from tallystick import ConnectionFailed, TallystickError
+from tallystick import ConnectionFailed
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.errors import DatabaseUnavailable
@@ -33,17 +33,17 @@ from tallystick_gateway.http.connection_limits import Connection, IdleConnection
 from tallystick_gateway.runtime.components import open_service
 from tallystick_gateway.runtime.supervisor import (
     LISTEN_ADVICE,
+    StartMessage,
     Supervisor,
     Worker,
+    notify_ready,
     open_console,
-    read_start_message,
-    send_start_result,
+    run_child,
 )
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.upstreams.client import Upstreams
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
 _ALONE: Final = Worker()
 
 
@@ -100,9 +100,7 @@ class Gateway:
                 console.start(self.url)
             if worker.socket is not None:
                 scraped = metrics.serving("127.0.0.1:0", service.metrics.registry)
-                send_start_result(
-                    metrics_port=stack.enter_context(scraped) if settings.metrics else 0
-                )
+                notify_ready(stack.enter_context(scraped) if settings.metrics else 0)
             self._stack = stack.pop_all()
         return self
 
@@ -141,13 +139,12 @@ def run(
 
 def run_worker() -> None:
     """Runs this process as one of a supervisor's workers."""
-    settings, worker, releases = read_start_message()
-    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
-    try:
+
+    def serve(message: StartMessage) -> None:
+        settings, worker, releases = message.settings, message.worker, message.releases_strangers
         _run_here(partial(Gateway, settings, releases_strangers=releases, worker=worker), None)
-    except TallystickError as error:
-        send_start_result(error=error.message, advice=error.advice)
-        raise SystemExit(1) from None
+
+    run_child(serve)
 
 
 def _run_here(create: Callable[[], Gateway], ready: Callable[[str], None] | None) -> None:

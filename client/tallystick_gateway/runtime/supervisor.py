@@ -1,12 +1,14 @@
-"""Runs several gateway processes behind one port, and restarts those that die.
+"""Runs a gateway's workers and its console as child processes, and restarts those that die.
 
-The supervisor holds the directory's lock and the listening socket, and serves no calls. Each worker
-has its own journal, so the worker that replaces a dead one charges what that one had served.
-Workers exit at once if the supervisor dies.
+A child's standard input is a socket to its parent. It reads a `StartMessage` from it, replies once
+it serves or has failed, and exits at once if the parent dies. The parent owns the listening
+sockets, so requests wait while a child starts.
+
+Each worker has its own journal, so the worker that replaces a dead one charges what that one had
+served. The console has a lower priority, so that its reports cannot delay paid calls.
 """
 
 import asyncio
-import json
 import logging
 import os
 import socket
@@ -15,7 +17,7 @@ import sys
 import tempfile
 import threading
 import urllib.request
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -24,7 +26,7 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.parser import text_string_to_metric_families
-from pydantic import TypeAdapter
+from pydantic import BaseModel
 
 from tallystick import TallystickError
 from tallystick.errors.missing_extras import not_installed
@@ -36,7 +38,8 @@ from tallystick_gateway.store.directory import lock_directory
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 LISTEN_ADVICE: Final = "Choose another address: listen in gateway.toml."
-_PROGRAM: Final = "from tallystick_gateway.runtime.server import run_worker; run_worker()"
+LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
+_WORKER_PROGRAM: Final = "from tallystick_gateway.runtime.server import run_worker; run_worker()"
 _CONSOLE_COMMAND: Final = (sys.executable, "-P", "-m", "tallystick_console")
 _CONSOLE_PACKAGES: Final = ("jinja2", "babel", "stripe")
 _CONSOLE_NICENESS: Final = 5
@@ -68,61 +71,149 @@ class Worker:
     console: str = ""
 
 
-_START_MESSAGE: Final = TypeAdapter(tuple[Settings, Worker, bool])
+class StartMessage(BaseModel):
+    """What a child needs. `socket` is the descriptor on which it listens."""
+
+    settings: Settings
+    socket: int
+    worker: Worker = Worker()
+    releases_strangers: bool = False
+
+
+class _StartResult(BaseModel):
+    metrics_port: int = 0
+    error: str = ""
+    advice: str = ""
+
+
+def run_child(serve: Callable[[StartMessage], object]) -> None:
+    """Runs this process as a child. `serve` calls `notify_ready` once it accepts requests."""
+
+    def exit_with_parent() -> None:
+        with suppress(OSError):
+            os.read(0, 1)
+        os._exit(1)
+
+    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
+    message = StartMessage.model_validate_json(sys.stdin.buffer.readline())
+    threading.Thread(target=exit_with_parent, daemon=True).start()
+    try:
+        serve(message)
+    except TallystickError as error:
+        os.write(0, _encode(_StartResult(error=error.message, advice=error.advice)))
+        raise SystemExit(1) from None
+
+
+def notify_ready(metrics_port: int = 0) -> None:
+    os.write(0, _encode(_StartResult(metrics_port=metrics_port)))
+
+
+def _encode(message: BaseModel) -> bytes:
+    return message.model_dump_json().encode() + b"\n"
+
+
+@dataclass
+class _Child:
+    """A child process. `on_exit` is awaited before each restart."""
+
+    name: str
+    command: Sequence[str]
+    message: StartMessage
+    on_exit: Callable[[], Awaitable[None]]
+    descriptors: tuple[int, ...] = ()
+    niceness: int = 0
+    kill_after_s: float | None = None
+    metrics_port: int = 0
+    _process: subprocess.Popen[bytes] | None = None
+    _pipe: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+
+    async def start(self) -> None:
+        """Starts the process, and waits until it serves. Raises ConfigurationError if it fails."""
+        result = _StartResult(error=f"{self.name} exited during startup.")
+        try:
+            ours, theirs = socket.socketpair()
+            with theirs:
+                reader, writer = self._pipe = await asyncio.open_connection(sock=ours)
+                # Its own group keeps Ctrl-C away. In its own session, Linux would ignore niceness.
+                self._process = subprocess.Popen(  # noqa: ASYNC220 - uvloop has no `process_group`
+                    self.command,
+                    stdin=theirs.fileno(),
+                    stdout=subprocess.DEVNULL,
+                    pass_fds=[self.message.socket, *self.descriptors],
+                    process_group=0,
+                )
+            with suppress(OSError):
+                os.setpriority(os.PRIO_PROCESS, self._process.pid, os.nice(0) + self.niceness)
+            writer.write(_encode(self.message))
+            with suppress(ConnectionError):
+                if line := await reader.readline():
+                    result = _StartResult.model_validate_json(line)
+        except OSError as error:
+            result.error = f"{self.name} has no process: {error.strerror}."
+        if result.error:
+            await self.stop()
+            raise ConfigurationError(result.error, advice=result.advice)
+        self.metrics_port = result.metrics_port
+
+    async def keep_running(self) -> None:
+        """Starts the process whenever it is not running, until this is cancelled."""
+        while True:
+            if self._pipe is not None:
+                with suppress(ConnectionError):
+                    await self._pipe[0].read()
+                _LOG.error("%s ended with status %s. Restarting.", self.name, await self.stop())
+                await self.on_exit()
+            try:
+                await self.start()
+            except ConfigurationError as error:
+                _LOG.error("%s cannot start: %s", self.name, error)
+                await asyncio.gather(self.on_exit(), asyncio.sleep(limits.LONGEST_PAUSE_S))
+
+    async def stop(self) -> int | None:
+        """Ends the process, and returns its exit status."""
+        process, self.metrics_port = self._process, 0
+        if process is not None:
+            process.terminate()
+            try:
+                await asyncio.to_thread(process.wait, self.kill_after_s)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                await asyncio.to_thread(process.wait)
+        if self._pipe is not None:
+            self._pipe[1].close()  # only now, because it makes the child exit at once
+        self._process = self._pipe = None
+        return process.returncode if process else None
 
 
 class ConsoleProcess:
-    """The console's socket at `path`, and after `start` its process."""
+    """The console's Unix socket at `path`, which only this user can reach, and its process."""
 
-    def __init__(self, settings: Settings, listening: socket.socket) -> None:
+    def __init__(self, stack: AsyncExitStack, settings: Settings, listening: socket.socket) -> None:
         self.path: str = listening.getsockname()
+        self._stack = stack
         self._settings = settings
         self._listening = listening
-        self._task: asyncio.Task[None] | None = None
 
     def start(self, url: str) -> None:
         """Starts the console in the background. `url` is where the gateway listens."""
         address = url.removeprefix("http://").removesuffix("/v1")
-        settings = self._settings.model_dump(mode="json") | {"listen": address}
-        line = json.dumps({"settings": settings, "socket": self._listening.fileno()}) + "\n"
-        job = partial(self._restart_forever, line.encode())
-        self._task = asyncio.create_task(background.supervise(job))
-
-    async def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
-
-    async def _restart_forever(self, line: bytes) -> None:
-        while True:
-            try:
-                _LOG.error("The console ended with status %d. Restarting.", await self._run(line))
-            except OSError as error:
-                _LOG.error("The console cannot start: %s", error.strerror)
-            with suppress(OSError):  # the timeout, too
-                async with asyncio.timeout(limits.CONSOLE_RESTART_S):
-                    while True:  # requests fail at once during the pause
-                        (await asyncio.get_running_loop().sock_accept(self._listening))[0].close()
-            await asyncio.sleep(limits.FIRST_PAUSE_S)
-
-    async def _run(self, line: bytes) -> int:
-        """Runs the console once, and returns its exit status. It exits when its input closes."""
-        # Its own group keeps Ctrl-C away. In its own session, Linux would ignore its niceness.
-        process = subprocess.Popen(  # noqa: ASYNC220 - uvloop has no `process_group`
+        settings = self._settings.model_copy(update={"listen": address})
+        child = _Child(
+            "The console",
             _CONSOLE_COMMAND,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            pass_fds=[self._listening.fileno()],
-            process_group=0,
+            StartMessage(settings=settings, socket=self._listening.fileno()),
+            self._refuse_requests,
+            niceness=_CONSOLE_NICENESS,
+            kill_after_s=limits.STOP_MARGIN_S,
         )
-        try:
-            await asyncio.to_thread(_initialize, process, line)
-            while process.poll() is None:  # noqa: ASYNC110
-                await asyncio.sleep(limits.RELOAD_EVERY_S)
-        finally:
-            process.terminate()
-            await asyncio.to_thread(_reap, process)
-        return process.returncode
+        self._stack.push_async_callback(child.stop)
+        background.start(self._stack, child.keep_running)
+
+    async def _refuse_requests(self) -> None:
+        with suppress(OSError):  # the timeout, too
+            async with asyncio.timeout(limits.CONSOLE_RESTART_S):
+                while True:
+                    (await asyncio.get_running_loop().sock_accept(self._listening))[0].close()
 
 
 @asynccontextmanager
@@ -147,37 +238,19 @@ async def open_console(settings: Settings) -> AsyncIterator[ConsoleProcess]:
         ) from error
     with folder, listening:
         listening.setblocking(False)
-        console = ConsoleProcess(settings, listening)
-        try:
-            yield console
-        finally:
-            await console.stop()
-
-
-def _initialize(process: "subprocess.Popen[bytes]", line: bytes) -> None:
-    with suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + _CONSOLE_NICENESS)
-    if process.stdin is not None:
-        with suppress(BrokenPipeError):
-            process.stdin.write(line)
-            process.stdin.flush()
-
-
-def _reap(process: "subprocess.Popen[bytes]") -> None:
-    with suppress(BrokenPipeError), process:  # closes the pipe, and waits
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(limits.STOP_MARGIN_S)
-        process.kill()
+        async with AsyncExitStack() as stack:
+            yield ConsoleProcess(stack, settings, listening)
 
 
 class Supervisor:
+    """Runs several workers behind one port. It holds the directory's lock, and serves no calls."""
+
     def __init__(self, settings: Settings, count: int, *, releases_strangers: bool) -> None:
         self._settings = settings
         self._count = count
         self._releases_strangers = releases_strangers
-        self._processes: dict[int, asyncio.subprocess.Process] = {}
-        self._descriptors: tuple[int, ...] = ()
-        self._metrics = _SummedMetrics()
+        self._workers: list[_Child] = []
+        self._metrics = _SummedMetrics(self._workers)
 
     async def run(self, ready: Callable[[str], None] | None, stop: asyncio.Event) -> None:
         """Runs the workers until `stop` is set.
@@ -190,7 +263,7 @@ class Supervisor:
             lock = lock_directory(settings.directory, was_moved=self._releases_strangers)
             stack.callback(os.close, lock)
             listening, url = listen(settings.listen, "The gateway", LISTEN_ADVICE)
-            self._descriptors = lock, stack.enter_context(listening).fileno()
+            stack.enter_context(listening)
             if settings.metrics is not None:
                 stack.enter_context(metrics.serving(settings.metrics, self._metrics.registry))
             console = None
@@ -201,6 +274,16 @@ class Supervisor:
             )
             with suppress(TallystickError):  # the settings came from Python
                 first = replace(first, file_settings=Settings.load(settings.directory))
+            for index in range(self._count):
+                message = StartMessage(
+                    settings=settings,
+                    socket=listening.fileno(),
+                    worker=replace(first, index=index, is_first=index == 0),
+                    releases_strangers=self._releases_strangers,
+                )
+                command = sys.executable, "-P", "-c", _WORKER_PROGRAM
+                retire = partial(self._metrics.retire, index)
+                self._workers.append(_Child(f"Worker {index}", command, message, retire, (lock,)))
 
             def announce() -> None:
                 if console:
@@ -208,71 +291,24 @@ class Supervisor:
                 if ready:
                     ready(f"{url}/v1")
 
-            work = asyncio.create_task(self._supervise(first, announce))
+            work = asyncio.create_task(self._supervise(announce))
             stopped = asyncio.create_task(stop.wait())
             await asyncio.wait([work, stopped], return_when=asyncio.FIRST_COMPLETED)
             stopped.cancel()
             work.cancel()
+            await asyncio.wait([work])
             listening.close()
-            for process in self._processes.values():
-                with suppress(ProcessLookupError):
-                    process.terminate()
-            await asyncio.gather(*(each.wait() for each in self._processes.values()))
+            await asyncio.gather(*(worker.stop() for worker in self._workers))
             with suppress(asyncio.CancelledError):
                 await work
 
-    async def _supervise(self, first: Worker, announce: Callable[[], None]) -> None:
-        await self._start(first)  # alone, because it takes over all journals
-        workers = [replace(first, index=index, is_first=False) for index in range(self._count)]
-        await asyncio.gather(*map(self._start, workers[1:]))
+    async def _supervise(self, announce: Callable[[], None]) -> None:
+        first, *others = self._workers
+        await first.start()  # alone, because it takes over all journals
+        first.message.worker = replace(first.message.worker, is_first=False)
+        await asyncio.gather(*(worker.start() for worker in others))
         announce()
-        await asyncio.gather(*map(self._restart_forever, workers))
-
-    async def _restart_forever(self, worker: Worker) -> None:
-        while True:
-            code = await self._processes[worker.index].wait()
-            self._metrics.retire(worker.index)
-            _LOG.error("Worker %d ended with status %d, and is restarted.", worker.index, code)
-            try:
-                await self._start(worker)
-            except ConfigurationError as error:
-                _LOG.error("Worker %d cannot start: %s", worker.index, error)
-                await asyncio.sleep(limits.LONGEST_PAUSE_S)
-
-    async def _start(self, worker: Worker) -> None:
-        """Starts a worker, and waits until it serves. It reads its settings from a pipe that then
-        stays open, and reports on its standard output.
-        """
-        pipe, command = asyncio.subprocess.PIPE, (sys.executable, "-P", "-c", _PROGRAM)
-        process = self._processes[worker.index] = await asyncio.create_subprocess_exec(
-            *command, stdin=pipe, stdout=pipe, pass_fds=self._descriptors, start_new_session=True
-        )
-        report = {"error": f"Worker {worker.index} exited during startup."}
-        if process.stdin is not None and process.stdout is not None:
-            process.stdin.write(
-                _START_MESSAGE.dump_json((self._settings, worker, self._releases_strangers)) + b"\n"
-            )
-            report = json.loads(await process.stdout.readline() or json.dumps(report))
-        if "error" in report:
-            raise ConfigurationError(report["error"], advice=report.get("advice", ""))
-        self._metrics.ports[worker.index] = int(report["metrics_port"])
-
-
-def read_start_message() -> tuple[Settings, Worker, bool]:
-    """Reads what the supervisor has sent, and makes this worker exit when the supervisor does."""
-    orders = _START_MESSAGE.validate_json(sys.stdin.buffer.readline())
-
-    def exit_with_supervisor() -> None:
-        os.read(0, 1)
-        os._exit(1)
-
-    threading.Thread(target=exit_with_supervisor, daemon=True).start()
-    return orders
-
-
-def send_start_result(**values: object) -> None:
-    sys.stdout.write(json.dumps(values) + "\n")
-    sys.stdout.flush()
+        await asyncio.gather(*(background.supervise(x.keep_running) for x in self._workers))
 
 
 class _SummedMetrics:
@@ -280,8 +316,8 @@ class _SummedMetrics:
     with their last known values, so that no total falls.
     """
 
-    def __init__(self) -> None:
-        self.ports: dict[int, int] = {}
+    def __init__(self, workers: Sequence[_Child]) -> None:
+        self._workers = workers
         self.registry = CollectorRegistry()
         self.registry.register(self)
         self._latest: dict[int, list[Metric]] = {}
@@ -289,21 +325,22 @@ class _SummedMetrics:
         self._lock = threading.Lock()
         self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
-    def retire(self, index: int) -> None:
+    async def retire(self, index: int) -> None:
         with self._lock:
-            self.ports.pop(index, None)
             counters = [each for each in self._latest.pop(index, []) if each.type != "gauge"]
             self._retired = _merged([*self._retired, *counters])
 
     def collect(self) -> Iterator[Metric]:
-        for index, port in [*self.ports.items()]:
+        for index, worker in enumerate(self._workers):
+            if not (port := worker.metrics_port):
+                continue
             with (
                 suppress(OSError),
                 self._opener.open(f"http://127.0.0.1:{port}", timeout=5) as page,
             ):
                 families = [*text_string_to_metric_families(page.read().decode())]
                 with self._lock:
-                    if self.ports.get(index) == port:
+                    if worker.metrics_port == port:
                         self._latest[index] = families
         with self._lock:
             families = [*self._retired, *(x for each in self._latest.values() for x in each)]
