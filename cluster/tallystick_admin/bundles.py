@@ -25,7 +25,7 @@ from cryptography import x509
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_json
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode

@@ -15,10 +15,10 @@ import grpc
 from cryptography import x509
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import agreed_membership
-from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.node_status import DIRECT, POLL_S
+from tallystick_admin import pki
+from tallystick_admin.agreed_membership import agreed_membership
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.node_status import DIRECT, POLL_S
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member
 from tallystick_node.peers.certificates import is_valid_certificate

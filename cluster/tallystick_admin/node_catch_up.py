@@ -4,10 +4,10 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tallystick_cluster.errors import NodeFailedError
+from tallystick_admin.errors import NodeFailedError
+from tallystick_admin.node_status import POLL_S
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, node_states, process_of, start_node
-from tallystick_cluster.node_status import POLL_S
 from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.disk_space import RESERVE_FILE, total_bytes

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from tallystick.texts.members_files import authorities
+from tallystick_admin import pki
 from tallystick_admin.backup_locations import read_members
-from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.backups.files import Backup

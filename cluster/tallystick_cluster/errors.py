@@ -1,8 +1,6 @@
 """Errors raised when managing a local cluster."""
 
-
-class ClusterError(Exception):
-    """Base class for local cluster errors."""
+from tallystick_admin.errors import ClusterError
 
 
 class NoClusterError(ClusterError):
@@ -15,17 +13,6 @@ class ClusterExistsError(ClusterError):
 
 class NodeStateError(ClusterError):
     """A node is not in the state that the operation requires, such as running."""
-
-
-class NodeFailedError(ClusterError):
-    """A node's process exited unexpectedly.
-
-    The message includes the end of the node's log.
-    """
-
-
-class NotReadyError(ClusterError):
-    """The cluster did not reach the expected state before the timeout."""
 
 
 class AdditionCancelledError(ClusterError):

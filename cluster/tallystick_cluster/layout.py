@@ -27,9 +27,11 @@ import tomlkit
 from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import write_text
-from tallystick_cluster import pki
-from tallystick_cluster.errors import ClusterError, ClusterExistsError, NoClusterError
-from tallystick_cluster.genesis_parameters import DEFAULT_ORIGIN, GenesisParameters
+from tallystick_admin import pki
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_admin.genesis_parameters import DEFAULT_ORIGIN, GenesisParameters
+from tallystick_cluster.errors import ClusterExistsError, NoClusterError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.limits import SEED_BYTES
@@ -42,8 +44,6 @@ from tallystick_node.peers.identity import (
 )
 
 CLUSTER_FILE: Final = "cluster.json"
-OPERATOR_KEY_FILE: Final = "operator.key"
-AUTHORITY_DIRECTORY: Final = "authority"
 IDENTITY_DIRECTORY: Final = "identity"
 HOST: Final = "127.0.0.1"
 # Above the ports that services commonly use.

@@ -23,9 +23,10 @@ from typing import Final
 import psutil
 from cryptography.x509 import load_pem_x509_certificate
 
-from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyError
+from tallystick_admin.errors import NodeFailedError, NotReadyError
+from tallystick_admin.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, request_status
+from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress
-from tallystick_cluster.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, request_status
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.directory_sync import owner_only_opener

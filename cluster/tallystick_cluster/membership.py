@@ -20,16 +20,13 @@ from typing import Final
 from tallystick import Client
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
-from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import agreed_restorations, newest_status
-from tallystick_cluster.errors import (
-    AdditionCancelledError,
-    ClusterError,
-    NodeFailedError,
-    NotReadyError,
-)
+from tallystick_admin import pki
+from tallystick_admin.agreed_membership import agreed_restorations, newest_status
+from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_admin.node_status import POLL_S
+from tallystick_cluster.errors import AdditionCancelledError
 from tallystick_cluster.layout import (
-    AUTHORITY_DIRECTORY,
     ClusterLayout,
     NodeAddress,
     free_addresses,
@@ -44,7 +41,6 @@ from tallystick_cluster.manage import (
     stop_nodes,
     wait_answer,
 )
-from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership

@@ -18,11 +18,11 @@ import grpc
 from grpc import aio
 
 from tallystick.keys.keyfile import Signer
-from tallystick_cluster.errors import ClusterError
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.node_status import DIRECT
 from tallystick_cluster.funded_principals import fresh_id, plan_population, sign_envelope
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
-from tallystick_cluster.node_status import DIRECT
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import (

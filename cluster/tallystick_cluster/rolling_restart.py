@@ -10,7 +10,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from tallystick.texts.text_files import locked
-from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyError
+from tallystick_admin.errors import NodeFailedError, NotReadyError
+from tallystick_admin.node_status import POLL_S
+from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import (
     NodeState,
@@ -20,7 +22,6 @@ from tallystick_cluster.manage import (
     start_node,
     stop_nodes,
 )
-from tallystick_cluster.node_status import POLL_S
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 CATCH_UP_TIMEOUT_S: Final = 60.0

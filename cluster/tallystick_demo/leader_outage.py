@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from tallystick_cluster.errors import NotReadyError
+from tallystick_admin.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import NodeState, kill_node, node_states, start_node
 

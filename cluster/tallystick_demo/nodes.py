@@ -14,7 +14,8 @@ from typing import Final
 from rich.markup import escape
 
 from tallystick import AsyncClient
-from tallystick_cluster.errors import DemoError, NodeFailedError, NotReadyError
+from tallystick_admin.errors import NodeFailedError, NotReadyError
+from tallystick_cluster.errors import DemoError
 from tallystick_cluster.interrupts import ENDING, signal_handler
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import (

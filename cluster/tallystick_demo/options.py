@@ -17,7 +17,7 @@ from typing import Annotated, Final, TypeAlias
 import typer
 
 from tallystick import TallystickError
-from tallystick_cluster.errors import ClusterError
+from tallystick_admin.errors import ClusterError
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_demo.console import Screen
 from tallystick_node.errors import NodeError

@@ -26,9 +26,9 @@ from tallystick import (
 )
 from tallystick.marketplace import TREASURY
 from tallystick.texts.address_book import AccountEntry, load_book
+from tallystick_admin.errors import ClusterError
 from tallystick_cluster.dev import demo_gateway, directory
 from tallystick_cluster.dev.directory import CUSTOMER, UNIT, USD, DevMarket
-from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import interrupt_on_signals, run_interruptible
 from tallystick_cluster.layout import CLUSTER_FILE, HOST
 from tallystick_demo.data import load_usage

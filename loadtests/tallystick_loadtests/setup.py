@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 import grpc
 from tallystick_core import Kernel, build_block
 
-from tallystick_cluster.errors import ClusterError
+from tallystick_admin.errors import ClusterError
 from tallystick_cluster.funded_principals import Plan, plan_population
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states

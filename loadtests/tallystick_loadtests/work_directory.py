@@ -8,7 +8,7 @@ from pathlib import Path
 
 import typer
 
-from tallystick_cluster.errors import ClusterError
+from tallystick_admin.errors import ClusterError
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_loadtests.errors import BenchError
 

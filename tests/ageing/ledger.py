@@ -19,10 +19,10 @@ from tallystick import Client, KeyFile, Scope, Signer, SigningKey, write_key_fil
 from tallystick.cli import app
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick.texts.address_book import AccountEntry, load_book
+from tallystick_admin.genesis_parameters import GenesisParameters
+from tallystick_admin.node_status import DIRECT
 from tallystick_cluster import manage
-from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout, create_cluster
-from tallystick_cluster.node_status import DIRECT
 from tallystick_ledger.signing import read_token
 from tallystick_node.clients.access import RULES
 from tallystick_proto.v1 import ledger_pb2, monitoring_pb2

@@ -10,7 +10,7 @@ from tests.ageing.ledger import Ledger
 from tests.ageing.pages import Pages
 from tests.ageing.past import Past
 
-from tallystick_cluster.pki import NODE_LIFETIME
+from tallystick_admin.pki import NODE_LIFETIME
 
 _HUB_STATUS = "gateway status --check"
 

@@ -23,8 +23,8 @@ from tests.ageing.replay import Replay
 from tests.ageing.reports import Reports
 from tests.ageing.traffic import Traffic
 
+from tallystick_admin.pki import NODE_LIFETIME
 from tallystick_cluster.interrupts import interrupt_on_signals
-from tallystick_cluster.pki import NODE_LIFETIME
 
 _MONTHS = 36
 _REVIEW_EVERY = 2  # bursts

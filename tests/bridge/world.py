@@ -29,9 +29,9 @@ from tallystick import (
     write_key_file,
 )
 from tallystick.texts.address_book import UnitEntry, load_book
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_bridge import Settings
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout
 
 MONEY = 10**10  # per account, in hundredths

@@ -26,7 +26,9 @@ from tests.campaign.nemesis import AWAY_S, READY_TIMEOUT_S, Kills, recovery
 from tests.campaign.run import Findings, judge, settle
 
 from tallystick.errors import TallystickError
-from tallystick_cluster.errors import ClusterError, NodeStateError
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.node_status import all_statuses
+from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress, create_cluster
 from tallystick_cluster.manage import (
     ask_status,
@@ -38,7 +40,6 @@ from tallystick_cluster.manage import (
     wait_answer,
 )
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.node_status import all_statuses
 from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.errors import NodeError

@@ -18,8 +18,8 @@ from grpc import aio
 from tallystick.async_client import AsyncClient
 from tallystick.errors import Refused
 from tallystick.results import OUTCOME, Receipt
+from tallystick_admin.node_status import DIRECT
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.node_status import DIRECT
 from tallystick_cluster.random_transfers import UNDECIDED, Traffic, async_submitter
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code

@@ -13,7 +13,7 @@ from typing import Final
 from tests.campaign.clients import RawClient, SdkClient, under_load
 from tests.campaign.nemesis import Kills, Nemesis
 
-from tallystick_cluster.errors import NotReadyError
+from tallystick_admin.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import (
     node_states,

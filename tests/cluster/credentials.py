@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 
 
 def read_node_credentials(directory: Path) -> pki.NodeCredentials:

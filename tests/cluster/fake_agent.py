@@ -18,7 +18,7 @@ from tallystick import AsyncClient, Client, HistoryFilter, Outcome
 from tallystick.base import blocking_calls
 from tallystick.cross_ledger.route_offers import RouteOffer, sign_offers
 from tallystick.texts.address_book import load_book
-from tallystick_cluster.genesis_parameters import GenesisParameters
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import stop_nodes
 from tallystick_ledger.proofs.cross_ledger import reference_of

@@ -15,7 +15,7 @@ from tallystick.cli import app
 from tallystick.profile import write_profile
 from tallystick.reading.membership import MembershipTracker
 from tallystick.transport.nodes import Node, NotConnected
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes
 from tallystick_ledger.governance.members_file import file_name

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from tallystick import Client, SigningKey
 from tallystick.cli import app
 from tallystick.profile import write_profile
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.admin.node_recovery import PeerUnreachableError, request_over_tls
 from tallystick_node.config import NodeConfig

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tallystick_cluster.errors import NotReadyError
+from tallystick_admin.errors import NotReadyError
 from tallystick_cluster.manage import NodeState
 from tallystick_demo.leader_outage import find_leader, longest_gap_s
 from tallystick_proto.v1 import ledger_pb2

@@ -16,8 +16,8 @@ from typer.testing import CliRunner
 
 from tallystick import Client, Signer, SigningKey
 from tallystick.cli import app
-from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import newest_status
+from tallystick_admin import pki
+from tallystick_admin.agreed_membership import newest_status
 from tallystick_cluster.layout import free_addresses
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership

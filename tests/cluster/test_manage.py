@@ -19,16 +19,10 @@ from tests.cluster.nodes import until
 from tallystick.cli.commands.status import compare_digests
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import FILE_NAME, write_profile
+from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
 from tallystick_cluster import layout as layout_module
 from tallystick_cluster import manage
-from tallystick_cluster.errors import (
-    ClusterError,
-    ClusterExistsError,
-    NoClusterError,
-    NodeFailedError,
-    NodeStateError,
-    NotReadyError,
-)
+from tallystick_cluster.errors import ClusterExistsError, NoClusterError, NodeStateError
 from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses
 from tallystick_cluster.manage import (
     LOG_FILE,

@@ -14,9 +14,10 @@ from typer.testing import CliRunner
 
 from tallystick import Client, SigningKey
 from tallystick.cli import app
+from tallystick_admin.agreed_membership import newest_status
+from tallystick_admin.errors import ClusterError
 from tallystick_cluster import membership
-from tallystick_cluster.agreed_membership import newest_status
-from tallystick_cluster.errors import AdditionCancelledError, ClusterError
+from tallystick_cluster.errors import AdditionCancelledError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node

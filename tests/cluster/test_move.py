@@ -14,10 +14,10 @@ from tests.cluster.test_moved_nodes import is_connected, without_entry
 from tallystick import SigningKey
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick.texts.text_files import write_text
+from tallystick_admin import pki
 from tallystick_admin.commands.move import MOVE_FILE, _listen_address
-from tallystick_cluster import pki
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, start_all, stop_nodes
 from tallystick_node.admin.key_backup import back_up_keys

@@ -20,7 +20,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from tests.cluster.credentials import read_node_credentials
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 
 NOW_NS = time.time_ns()
 SECONDS_PER_DAY = 86_400

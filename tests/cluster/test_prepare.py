@@ -19,10 +19,9 @@ from typer.testing import CliRunner
 from tallystick.cli import app
 from tallystick.errors import TallystickError
 from tallystick.profile import load_profile
-from tallystick_admin import bundles
+from tallystick_admin import bundles, pki
 from tallystick_admin.commands import move
 from tallystick_admin.commands.addresses import NodeAddresses
-from tallystick_cluster import pki
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.admin import key_backup
 from tallystick_node.config import NodeConfig

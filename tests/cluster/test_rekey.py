@@ -11,8 +11,8 @@ from typer.testing import CliRunner
 
 from tallystick.cli import app
 from tallystick.cli.support.options import Options
+from tallystick_admin import pki
 from tallystick_admin.commands import rekey as rekeying
-from tallystick_cluster import pki
 from tallystick_node.admin.join import JOINING_FILE
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.admin.node_recovery import request_over_tls

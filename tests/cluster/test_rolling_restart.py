@@ -10,8 +10,9 @@ import pytest
 from grpc import aio
 from tests.cluster.nodes import Nodes
 
+from tallystick_admin.errors import NodeFailedError, NotReadyError
 from tallystick_cluster import rolling_restart
-from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyError
+from tallystick_cluster.errors import NodeStateError
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.manage import NodeState, process_of
 from tallystick_cluster.rolling_restart import restart_nodes

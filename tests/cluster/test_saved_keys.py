@@ -7,8 +7,8 @@ import pytest
 from tests.ledger.governance.test_members_file import genesis_of
 from tests.node.peers.test_certificate_updates import hash_of
 
+from tallystick_admin import pki
 from tallystick_admin.saved_keys import LedgerKeys
-from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.peers.certificates import is_valid_certificate

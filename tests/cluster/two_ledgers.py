@@ -10,7 +10,7 @@ from tests.node.history_tools import client_of, node_at
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.texts.text_files import write_text
-from tallystick_cluster.genesis_parameters import GenesisParameters
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.proofs.cross_ledger import reference_of

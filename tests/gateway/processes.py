@@ -10,8 +10,8 @@ from tests.earlier_clock import earlier_clock
 
 from tallystick import Client, PrincipalId, Signer, SigningKey
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import Route, issue_api_key, open_gateway

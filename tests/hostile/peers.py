@@ -5,7 +5,7 @@ from grpc import aio
 from tests.cluster.credentials import read_node_credentials
 from tests.hostile.arena import Arena
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.wire import Hello
 

@@ -13,7 +13,7 @@ from tests.cluster.nodes import until
 from tests.hostile.arena import Arena, report
 from tests.hostile.peers import credentials_of, hello_of, peer_channel
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_node.peers.wire import BULK, CONTROL, REFUSAL_KEY, SERVICE, Hello
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_node.peers.direct_connections import OutboundConnection, dial
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.wire import Hello, PeerRefusalError

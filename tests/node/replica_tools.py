@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_cluster.layout import free_addresses
 from tallystick_ledger.encoding.block import build
 from tallystick_ledger.encoding.envelope import seal

@@ -12,9 +12,9 @@ import grpc
 import pytest
 from tests.released.programs import RELEASES
 
+from tallystick_admin.node_status import DIRECT
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
-from tallystick_cluster.node_status import DIRECT
 from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_ledger.codes import Code
 from tallystick_proto.v1 import ledger_pb2, ledger_pb2_grpc

@@ -24,9 +24,9 @@ from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import read_text
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
+from tallystick_admin.commands.progress import progress
 from tallystick_admin.cross_ledger_audit.extract import Extract
 from tallystick_admin.cross_ledger_audit.reconcile import Direction, Payment, reconcile_direction
-from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.encoding.envelope import Header
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis

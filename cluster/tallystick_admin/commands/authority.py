@@ -23,11 +23,11 @@ from tallystick.errors import ConfigurationError, RecordRefused
 from tallystick.limits import MEMBERS_EVERY_S
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import write_text
+from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes, parse_ca_bundle
-from tallystick_cluster import pki
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.layout import AUTHORITY_DIRECTORY
+from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
 from tallystick_ledger.records import Authority, AuthorityOperation, decode

@@ -26,8 +26,8 @@ from tallystick_admin.backup import MIB, back_up
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.audit import open_store
-from tallystick_cluster.commands.error_conversion import command_errors, error_text
-from tallystick_cluster.commands.progress import progress
+from tallystick_admin.commands.error_conversion import command_errors, error_text
+from tallystick_admin.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError

@@ -16,8 +16,8 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
-from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_cluster.genesis_parameters import (
+from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
+from tallystick_admin.genesis_parameters import (
     DEFAULT_LIFETIME_S,
     DEFAULT_REFERENCE_DAYS,
     GenesisParameters,

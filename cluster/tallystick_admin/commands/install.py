@@ -12,7 +12,7 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
-from tallystick_cluster.commands.error_conversion import command_errors
+from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_ledger.limits import MAX_NODES
 from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
 from tallystick_node.admin.key_backup import back_up_keys, backup_advice, try_back_up_keys

@@ -23,6 +23,13 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.transport.nodes import require_address
+from tallystick_admin import pki
+from tallystick_admin.agreed_membership import (
+    agreed_membership,
+    agreed_restorations,
+    has_recorded_address,
+    require_proof,
+)
 from tallystick_admin.certificates import Nodes
 from tallystick_admin.commands.addresses import (
     NodeAddresses,
@@ -31,16 +38,9 @@ from tallystick_admin.commands.addresses import (
     read_place,
     settings,
 )
-from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import (
-    agreed_membership,
-    agreed_restorations,
-    has_recorded_address,
-    require_proof,
-)
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.layout import AUTHORITY_DIRECTORY
+from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.ids import TimestampNs

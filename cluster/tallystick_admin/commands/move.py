@@ -20,12 +20,12 @@ from tallystick.cli.support.output import Report
 from tallystick.errors import InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import read_text, write_text
+from tallystick_admin.agreed_membership import has_recorded_address
 from tallystick_admin.commands.addresses import NodeAddresses, is_loopback, node_ports, parse_host
+from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
-from tallystick_cluster.agreed_membership import has_recorded_address
-from tallystick_cluster.commands.error_conversion import command_errors
+from tallystick_admin.node_status import POLL_S
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import back_up_keys

@@ -15,19 +15,19 @@ import typer
 
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.texts.text_files import write_text
+from tallystick_admin import pki
 from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_admin.commands.audit import open_store
+from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.install import install, request, save_keys
 from tallystick_admin.commands.join import admit, invite, join, remove
 from tallystick_admin.commands.meet import meet
 from tallystick_admin.commands.move import move
+from tallystick_admin.commands.progress import progress
 from tallystick_admin.commands.recover import approve, recover
 from tallystick_admin.commands.rekey import rekey
 from tallystick_admin.commands.renew import renew
 from tallystick_admin.commands.systemd_unit import unit
-from tallystick_cluster import pki
-from tallystick_cluster.commands.error_conversion import error_text
-from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership

@@ -29,6 +29,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import existing_or_new
 from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import write_text
+from tallystick_admin import pki
 from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest
 from tallystick_admin.commands.addresses import (
     CLIENT_PORT,
@@ -40,12 +41,11 @@ from tallystick_admin.commands.addresses import (
     read_place,
     settings,
 )
+from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.genesis import ORIGIN, operator_key
-from tallystick_cluster import pki
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_cluster.genesis_parameters import DEFAULT_REFERENCE_DAYS, GenesisParameters
-from tallystick_cluster.layout import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_admin.genesis_parameters import DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.rules import NEWEST
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES

@@ -18,10 +18,10 @@ from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.commands.progress import progress
+from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.commands.progress import progress
+from tallystick_admin.node_status import all_statuses
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.node_status import all_statuses
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_ledger.signing.keys import SigningKey

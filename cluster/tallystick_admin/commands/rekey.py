@@ -17,11 +17,11 @@ from tallystick.cli.support.output import Report
 from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import make_keys, sign
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.errors import NotReadyError
+from tallystick_admin.errors import NotReadyError
+from tallystick_admin.node_status import POLL_S
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY

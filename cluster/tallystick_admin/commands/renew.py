@@ -12,12 +12,12 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, ConnectionFailed, InvalidArgument
 from tallystick.texts.text_files import write_text
+from tallystick_admin import pki
 from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import load_ledger_info
+from tallystick_admin.errors import ClusterError
 from tallystick_admin.saved_keys import LedgerKeys
-from tallystick_cluster import pki
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.errors import ClusterError
 from tallystick_node.admin.key_backup import key_backup_path, try_back_up_keys
 from tallystick_node.backups.files import Backup
 from tallystick_node.peers.certificates import is_valid_certificate

@@ -30,9 +30,9 @@ from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.commands.audit import read_signed, signed_roots
 from tallystick_admin.commands.backup import describe_backup
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.commands.progress import progress
 from tallystick_admin.saved_keys import LedgerKeys
-from tallystick_cluster.commands.error_conversion import error_text
-from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis

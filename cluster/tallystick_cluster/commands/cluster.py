@@ -18,15 +18,15 @@ from tallystick.cli.support.output import Report, Table
 from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
 from tallystick.profile import FILE_NAME, PATH_VARIABLE, find_profile, write_profile
+from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
+from tallystick_admin.commands.progress import progress
+from tallystick_admin.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, GenesisParameters
+from tallystick_admin.node_status import STATUS_TIMEOUT_S
 from tallystick_cluster import manage
-from tallystick_cluster.commands.error_conversion import command_errors
-from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.errors import NodeStateError
-from tallystick_cluster.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
 from tallystick_cluster.membership import add_node, remove_node, replace_node
-from tallystick_cluster.node_status import STATUS_TIMEOUT_S
 from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.rolling_restart import CATCH_UP_TIMEOUT_S, restart_nodes
 from tallystick_ledger.errors import LedgerError

@@ -12,11 +12,11 @@ import typer
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import validate_settings
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.errors import ClusterError
 from tallystick_cluster import manage
-from tallystick_cluster.commands.error_conversion import error_text
 from tallystick_cluster.dev import console, demo_gateway, sample_clock
 from tallystick_cluster.dev import directory as place
-from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.layout import HOST, free_addresses
 from tallystick_cluster.port_reassignment import is_taken

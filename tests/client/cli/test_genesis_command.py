@@ -9,7 +9,7 @@ from tests.differential.book import Book
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine
 
-from tallystick_cluster.genesis_parameters import DAY_NS, GenesisParameters
+from tallystick_admin.genesis_parameters import DAY_NS, GenesisParameters
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis

@@ -26,7 +26,7 @@ from tallystick.profile import (
     load_signer,
     write_profile,
 )
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.config.settings import CLIENT_VARIABLES
 from tallystick_ledger.ids import PrincipalId, operator_principal
 

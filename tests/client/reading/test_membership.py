@@ -19,7 +19,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.reading.membership import MembershipTracker
 from tallystick.texts.members_files import authorities
 from tallystick.transport.nodes import NodePool
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_ledger.proofs import merkle

@@ -17,7 +17,7 @@ from tallystick.errors import ConnectionFailed
 from tallystick.limits import MAX_UNVERIFIED_BYTES
 from tallystick.transport.nodes import NotConnected
 from tallystick.transport.unverified_members import get_members_unverified
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.proofs.receipts import SignedReceipt
 
 DAY_NS = 86_400 * 10**9

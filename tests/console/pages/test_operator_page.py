@@ -9,8 +9,8 @@ from tests.console.auditor.test_server import text_of
 from tests.gateway.processes import gateway, ledger, sell
 
 from tallystick import Client, Scope, SigningKey
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.reports.operator_nodes import read_nodes

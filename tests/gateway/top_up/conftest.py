@@ -15,7 +15,7 @@ from tests.gateway.replica_processes import SECRET
 from tallystick import AccountId, AsyncClient, Client, ReferenceUsed, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import KeyFile, write_key_file
-from tallystick_cluster.genesis_parameters import GenesisParameters
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_gateway import Settings
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store.database import URL_VARIABLE, Database

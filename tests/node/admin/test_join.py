@@ -13,11 +13,11 @@ import pytest
 from tests.client.fake_node import make_genesis
 
 from tallystick.errors import ConfigurationError, ConnectionFailed
+from tallystick_admin import agreed_membership, pki
+from tallystick_admin.agreed_membership import agreed_restorations
 from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.join import _check, _ensure_certificate, _init_node, make_keys
-from tallystick_cluster import agreed_membership, pki
-from tallystick_cluster.agreed_membership import agreed_restorations
-from tallystick_cluster.errors import ClusterError
+from tallystick_admin.errors import ClusterError
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeOperation, Quorum

@@ -30,7 +30,8 @@ from tallystick_admin import backup as backing_up
 from tallystick_admin.backup import back_up
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
-from tallystick_cluster.layout import OPERATOR_KEY_FILE, create_cluster, free_addresses
+from tallystick_admin.file_names import OPERATOR_KEY_FILE
+from tallystick_cluster.layout import create_cluster, free_addresses
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration
 from tallystick_ledger.governance.restore import Restoration

@@ -20,7 +20,8 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick_admin.commands import restore as module
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
-from tallystick_cluster.layout import OPERATOR_KEY_FILE, ClusterLayout, create_cluster
+from tallystick_admin.file_names import OPERATOR_KEY_FILE
+from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey
 from tallystick_ledger.signing.keys import SigningKey

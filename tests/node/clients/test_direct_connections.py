@@ -24,8 +24,8 @@ from tallystick.results import OUTCOME
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.nodes import NodePool
 from tallystick.transport.submitter import Submitter
+from tallystick_admin.pki import make_ca
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.pki import make_ca
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_node.app import Node

@@ -14,7 +14,7 @@ from grpc import aio
 from tests.cluster.credentials import read_node_credentials
 from tests.node.replica_tools import Cluster, Node, force_propose
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_node.consensus import replica as replica_module
 from tallystick_node.consensus.replica import Role
 from tallystick_node.errors import NotInitialisedError, RefusedByPeerError, WrongStoreError

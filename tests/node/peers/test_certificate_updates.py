@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 from tests.node.admin.test_join import AUTHORITY, INVITATION, PLACE
 
+from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes
 from tallystick_admin.commands.join import _init_node
-from tallystick_cluster import pki
-from tallystick_cluster.errors import ClusterError
+from tallystick_admin.errors import ClusterError
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file

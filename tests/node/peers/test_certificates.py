@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from structlog.testing import capture_logs
 from tests.node.replica_tools import Cluster, Node
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_node.peers.certificates import (
     TlsContexts,
     current_certificate,

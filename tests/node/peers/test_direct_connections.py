@@ -17,7 +17,7 @@ from tests.cluster.credentials import read_node_credentials
 from tests.node.links import Caller
 from tests.node.replica_tools import Cluster
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.peer_handshake import PREFACE

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.signing.keys import SigningKey

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from tests.node.peers.test_direct_connections import a_caller
 from tests.node.replica_tools import Cluster
 
-from tallystick_cluster import pki
+from tallystick_admin import pki
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey

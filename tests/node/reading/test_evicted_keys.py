@@ -10,7 +10,7 @@ from tallystick_core import build_block
 from tests.node.access_tools import world_in
 
 from tallystick import Scope, Signer, SigningKey, Transfer, errors
-from tallystick_cluster.genesis_parameters import GenesisParameters
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES
 from tallystick_ledger.state_rows import Table

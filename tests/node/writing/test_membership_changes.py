@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tallystick_cluster.genesis_parameters import GenesisParameters
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import SequenceNumber

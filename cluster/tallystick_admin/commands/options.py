@@ -4,7 +4,7 @@ from typing import Annotated, TypeAlias
 
 import typer
 
-from tallystick_cluster.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS
+from tallystick_admin.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS
 from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_REFERENCE_WINDOW_NS
 

@@ -13,8 +13,8 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.node_status import POLL_S, all_statuses
+from tallystick_admin.errors import ClusterError
+from tallystick_admin.node_status import POLL_S, all_statuses
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership

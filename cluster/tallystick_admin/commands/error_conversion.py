@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick_cluster.errors import ClusterError, NodeFailedError, NotReadyError
+from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
 from tallystick_node.errors import JoiningError, NodeError
 
 
