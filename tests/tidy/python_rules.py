@@ -66,7 +66,7 @@ FIRST_PARTY: Final = frozenset(
         "tallystick_proto",
     }
 )
-_ABOVE_CLUSTER: Final = frozenset({"tallystick_admin", "tallystick_demo", "tallystick_loadtests"})
+_ABOVE_CLUSTER: Final = frozenset({"tallystick_demo", "tallystick_loadtests"})
 # Each package, and our other packages that it may import.
 LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
@@ -76,7 +76,7 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_console": frozenset({"tallystick", "tallystick_gateway", "tallystick_ledger"}),
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_cluster": FIRST_PARTY - _ABOVE_CLUSTER,
-    "tallystick_admin": FIRST_PARTY - _ABOVE_CLUSTER,
+    "tallystick_admin": FIRST_PARTY - _ABOVE_CLUSTER - {"tallystick_cluster"},
     "tallystick_demo": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_loadtests": FIRST_PARTY,
 }
@@ -119,7 +119,7 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
-    "tallystick_admin": _SDK | _NODE | _CLUSTER | _S3,
+    "tallystick_admin": _SDK | _NODE | _COMMAND_LINE | _S3,
     "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 

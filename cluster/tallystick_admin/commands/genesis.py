@@ -14,7 +14,6 @@ from tallystick.cli.support.formatting import format_duration
 from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_admin.genesis_parameters import (
@@ -22,6 +21,7 @@ from tallystick_admin.genesis_parameters import (
     DEFAULT_REFERENCE_DAYS,
     GenesisParameters,
 )
+from tallystick_admin.local_cluster import local_cluster
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
@@ -104,7 +104,7 @@ def new(
     if template is not None:
         _require_new(plan)
     if template is not None and not node:
-        genesis = _make_cluster(path, terms)
+        genesis = local_cluster(path, "`tallystick genesis new` without --node").create(terms)
     else:
         genesis = _build_genesis(terms, node or ())
         if template is not None:
@@ -196,15 +196,6 @@ def _build_genesis(terms: GenesisParameters, nodes: Sequence[str]) -> Genesis:
         return terms.genesis(os.urandom(32), [_parse_node(each) for each in nodes])
     except LedgerError as error:
         raise InvalidArgument(f"Invalid genesis: {error}.") from error
-
-
-def _make_cluster(directory: Path, terms: GenesisParameters) -> Genesis:
-    """Creates a local three-node cluster, without starting it, and returns its genesis."""
-    try:
-        from tallystick_cluster.commands.cluster import make_cluster  # noqa: PLC0415 - an extra
-    except ModuleNotFoundError as error:
-        raise not_installed("`tallystick genesis new` without --node", error, "cluster") from error
-    return Genesis.decode(make_cluster(directory, 3, terms).genesis)
 
 
 def _require_new(path: Path) -> None:

@@ -18,14 +18,13 @@ import typer
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report
 from tallystick.errors import InvalidArgument
-from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.agreed_membership import has_recorded_address
 from tallystick_admin.commands.addresses import NodeAddresses, is_loopback, node_ports, parse_host
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
+from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_admin.node_status import POLL_S
-from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import back_up_keys
@@ -57,10 +56,10 @@ def move(
     Send the resulting file to an operator, replace it with the approved file that you get back, and
     run the command again. Requires rules version 3.
     """
-    layout = ClusterLayout.around(directory)
+    local = find_local_cluster(directory)
     place = require_place(host)
     path = directory / MOVE_FILE
-    if layout is not None and not is_loopback(parse_host(place.client)):
+    if local is not None and not is_loopback(parse_host(place.client)):
         raise InvalidArgument(
             f"Invalid host for a node of a local cluster: {host!r}.",
             advice="Expected a loopback address and two ports, such as 127.0.0.1:7402:7502.",
@@ -69,9 +68,9 @@ def move(
         config = NodeConfig.load(directory)
         identity = NodeIdentity.load(directory, config.raft_id)
         file = _build_move_request(identity, directory, place)
-        if layout is not None:
+        if local is not None:
             approval = sign(
-                Options(profile=layout.directory), path, file.fingerprint, move=file.raft_id
+                Options(profile=local.directory), path, file.fingerprint, move=file.raft_id
             )
             if approval.missing:
                 raise JoiningError("more operators must sign: see `tallystick proposal list`")
@@ -86,10 +85,10 @@ def move(
             return
         _await_record(file, identity, config)
         _install(file, identity, config, place)
-        if layout is not None:
-            _restart(layout, file.raft_id)
+        if local is not None:
+            local.sync_after_move(file.raft_id)
         path.unlink()
-    todo = "" if layout else " Stop the node, and start it at that address."
+    todo = "" if local else " Stop the node, and start it at that address."
     Report(
         {"raft_id": file.raft_id, "client": place.client, "peer": place.peer},
         f"Node {file.raft_id} has the address {place.client}.{todo} Update the endpoints in "
@@ -180,11 +179,3 @@ def _listen_address(listen: str, before: str, after: str) -> str:
         return listen
     new_host, _, new_port = after.rpartition(":")
     return f"{new_host if listen == before else host}:{new_port}"
-
-
-def _restart(layout: ClusterLayout, raft_id: int) -> None:
-    try:
-        from tallystick_cluster.membership import sync_after_move  # noqa: PLC0415 - an extra
-    except ModuleNotFoundError as error:
-        raise not_installed("A cluster on this machine", error, "cluster") from error
-    sync_after_move(layout, raft_id)

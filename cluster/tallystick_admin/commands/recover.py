@@ -8,20 +8,19 @@ import asyncio
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import typer
 
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import InvalidArgument
-from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.progress import progress
+from tallystick_admin.local_cluster import LocalCluster, find_local_cluster
 from tallystick_admin.node_status import all_statuses
-from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_ledger.signing.keys import SigningKey
@@ -37,9 +36,6 @@ from tallystick_node.admin.node_recovery import (
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
-
-if TYPE_CHECKING:
-    from tallystick_admin.node_catch_up import CatchUpResult
 
 RECOVERY_FILE: Final = "recovery.txt"
 
@@ -91,25 +87,26 @@ def recover(
             f"Key backup not found in {copy}.",
             advice="Pass its directory with --keep. A node cannot be recovered without its keys.",
         )
-    layout = ClusterLayout.around(directory)
+    local = find_local_cluster(directory)
     try:
         with command_errors(directory):
             config = NodeConfig.load(directory if (directory / "node.toml").exists() else copy)
-            operator = _operator_key(layout, key)
-            table = _node_table(layout, profile)
+            operator = _operator_key(local, key)
+            table = _node_table(local, profile)
             work = _recover_node(directory, copy, config, frozenset(lost or ()), operator, table)
             missing = asyncio.run(work)
             if missing:
                 _await_operators(directory / RECOVERY_FILE, missing).print(as_json=as_json)
                 return
-            if layout is None:
+            if local is None:
                 Report(
                     {"raft_id": config.raft_id, "directory": str(directory)},
                     f"Node {config.raft_id} may start in {directory}. It copies the log from the "
                     "others, and then votes again.",
                 ).print(as_json=as_json)
                 return
-            found = _catch_up(layout, config.raft_id)
+            with progress("copying the log") as advance:
+                found = local.catch_up(config.raft_id, advance)
     except AlreadyInitialisedError as error:
         advice = (
             "Start the node, or try `tallystick node repair`. If its data is unrecoverable, move "
@@ -192,7 +189,7 @@ async def _recover_node(
     return 0
 
 
-def _node_table(layout: ClusterLayout | None, profile: Path | None) -> bytes:
+def _node_table(local: LocalCluster | None, profile: Path | None) -> bytes:
     """Asks the ledger for its node table. Returns b"" if no node is known or responds.
 
     The table need not be trusted, because it only says where to ask (`find_nodes`).
@@ -201,7 +198,7 @@ def _node_table(layout: ClusterLayout | None, profile: Path | None) -> bytes:
         found = load_profile(profile)
         statuses = all_statuses(found.trusted() or b"", found.endpoints)
     else:
-        statuses = [] if layout is None else all_statuses(layout.ca_pem, layout.endpoints)
+        statuses = [] if local is None else local.statuses()
     return statuses[0].nodes if statuses else b""
 
 
@@ -214,10 +211,10 @@ def _await_operators(path: Path, missing: int) -> Report:
     )
 
 
-def _operator_key(layout: ClusterLayout | None, key: Path | None) -> SigningKey | None:
+def _operator_key(local: LocalCluster | None, key: Path | None) -> SigningKey | None:
     if key is not None:
         return read_key_file(key).key
-    return None if layout is None else layout.operator_key
+    return None if local is None else local.operator_key()
 
 
 def _read(path: Path) -> SignedRecovery:
@@ -226,16 +223,6 @@ def _read(path: Path) -> SignedRecovery:
         return SignedRecovery.parse(text)
     except SavedTextError as error:
         raise InvalidArgument(f"{path}: {error}.") from error
-
-
-def _catch_up(layout: ClusterLayout, raft_id: int) -> "CatchUpResult":
-    """Starts a local cluster's recovered node and shows its catch-up progress."""
-    try:
-        from tallystick_admin.node_catch_up import catch_up  # noqa: PLC0415 - of another extra
-    except ModuleNotFoundError as error:
-        raise not_installed("A cluster on this machine", error, "cluster") from error
-    with progress("copying the log") as advance:
-        return catch_up(layout, raft_id, advance)
 
 
 def _print_progress(text: str) -> None:

@@ -8,28 +8,23 @@ import shutil
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report
-from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import make_keys, sign
-from tallystick_admin.errors import NotReadyError
-from tallystick_admin.node_status import POLL_S
-from tallystick_cluster.layout import ClusterLayout
+from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.identity import NodeIdentity
-
-_TAKEN_WITHIN_S: Final = 60.0
 
 
 def rekey(
@@ -42,17 +37,17 @@ def rekey(
 
     Send the resulting file to an operator, who approves it with `tallystick node admit`.
     """
-    layout = ClusterLayout.around(directory)
+    local = find_local_cluster(directory)
     path = directory / NEXT_DIRECTORY / JOINING_FILE
     with command_errors(directory):
         file = _stage_new_keys(directory)
-        if layout is not None:
-            operator = Options(profile=layout.directory)
+        if local is not None:
+            operator = Options(profile=local.directory)
             if sign(operator, path, file.fingerprint, rekey=file.raft_id).missing:
                 raise JoiningError(
                     "more operators must sign the key change: see `tallystick proposal list`"
                 )
-            is_running = _wait_for_new_keys(layout, file.raft_id, path)
+            is_running = local.wait_for_new_keys(file.raft_id, path)
             done = "has new keys" if is_running else "takes its new keys when it starts"
             Report({"raft_id": file.raft_id}, f"Node {file.raft_id} {done}.").print(as_json=as_json)
             return
@@ -83,22 +78,3 @@ def _stage_new_keys(directory: Path) -> JoinFile:
     answer = make_keys(file, path.parent, NodeAddresses(own.client, own.peer), NodeOperation.CHANGE)
     write_text(path, answer.text)
     return answer
-
-
-def _wait_for_new_keys(layout: ClusterLayout, raft_id: int, path: Path) -> bool:
-    """Waits for a node to switch to its new keys. Returns False if it is not running."""
-    try:
-        from tallystick_cluster.manage import (  # noqa: PLC0415 - of another extra
-            process_of,
-            wait_answer,
-        )
-    except ModuleNotFoundError as error:
-        raise not_installed("A cluster on this machine", error, "cluster") from error
-    deadline_s = time.monotonic() + _TAKEN_WITHIN_S
-    while path.exists():
-        if process_of(layout, raft_id) is None:
-            return False
-        if time.monotonic() > deadline_s:
-            raise NotReadyError(f"timed out waiting for node {raft_id} to switch to its new keys")
-        time.sleep(POLL_S)
-    return wait_answer(layout, raft_id)

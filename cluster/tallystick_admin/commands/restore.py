@@ -22,7 +22,6 @@ from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
-from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key, load_profile
 from tallystick.texts.escaping import for_terminal
@@ -32,8 +31,8 @@ from tallystick_admin.commands.audit import read_signed, signed_roots
 from tallystick_admin.commands.backup import describe_backup
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.progress import progress
+from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_admin.saved_keys import LedgerKeys
-from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration
@@ -459,12 +458,5 @@ def _rebuild_nodes(found: Backup, notes: Sequence[Note], directories: Sequence[P
 
         for directory, raft_id in zip(directories, raft_ids, strict=True):
             restore_node(directory, found, raft_id, notes, on_written)
-    layout = ClusterLayout.around(directories[0])
-    if layout is not None and layout.ledger_id == found.genesis.ledger_id:
-        try:
-            from tallystick_cluster.membership import (  # noqa: PLC0415 - of another extra
-                sync_after_restore,
-            )
-        except ModuleNotFoundError as error:
-            raise not_installed("A cluster on this machine", error, "cluster") from error
-        sync_after_restore(layout, found)
+    if local := find_local_cluster(directories[0]):
+        local.sync_after_restore(found)
