@@ -8,7 +8,6 @@ import ast
 import dis
 import enum
 import inspect
-import pkgutil
 from collections.abc import Iterable, Iterator
 from functools import cache
 from importlib import import_module
@@ -18,7 +17,6 @@ from types import SimpleNamespace
 
 from tests.released import scope
 
-PACKAGES = ("", "_ledger", "_proto", "_cluster", "_admin", "_demo", "_gateway", "_bridge")
 Entries = Iterator[tuple[str, str]]
 _ATTRIBUTE = object()  # stands for an attribute that only instances have
 
@@ -38,25 +36,14 @@ def entries() -> Entries:
 
 
 def _public_paths() -> Iterator[tuple[str, object]]:
-    named = {pattern.partition(":")[0] for pattern in scope.PUBLIC_NAMES.split()}
-    for module in _modules():
-        if not (scope.is_public(module) or module in named):
-            continue
+    for module in sorted(scope.PUBLIC | scope.WITH_PUBLIC_NAMES):
         loaded = _import(module)
         for name in _defined(module, getattr(loaded, "__all__", ())):
             path, value = f"{module}:{name}", getattr(loaded, name)
-            if scope.is_public(module) or scope.matches(path, scope.PUBLIC_NAMES):
+            if module in scope.PUBLIC or scope.matches(path, scope.PUBLIC_NAMES):
                 yield path, value
-                if inspect.isclass(value) and scope.matches(value.__module__, scope.HOMES):
+                if inspect.isclass(value) and value.__module__ in scope.DECLARED:
                     yield f"{value.__module__}:{value.__name__}", value
-
-
-def _modules() -> Iterator[str]:
-    for package in (f"tallystick{suffix}" for suffix in PACKAGES):
-        if find_spec(package) is not None:
-            yield package
-            found = pkgutil.walk_packages(import_module(package).__path__, f"{package}.")
-            yield from (each.name for each in found)
 
 
 def _import(module: str) -> object:

@@ -1,7 +1,11 @@
 """Everything that a release made public (docs/reference/public-api.md) still works."""
 
+from importlib.util import find_spec
+
 import pytest
-from tests.released import interfaces, python_api, snapshot
+from tests.released import interfaces, python_api, scope, snapshot
+
+from tallystick_ledger import _ALIASES
 
 CALL = "async (self, amount, *, final=False)"
 
@@ -32,6 +36,24 @@ def test_the_api_of_the_release_still_works(version, current):
         if (found := problem(key, value, current))
     ]
     assert not broken, "\n".join(broken)
+
+
+@pytest.mark.parametrize("version", snapshot.RELEASES)
+def test_every_module_in_a_snapshot_is_declared_public(version):
+    paths = (key.split()[1] for key in snapshot.read(version) if key.startswith("python "))
+    modules = {_ALIASES.resolve(path.partition(":")[0]) for path in paths}
+    assert not modules - scope.DECLARED, "Add these to tests/released/scope.py."
+
+
+def test_every_declared_module_exists_at_that_path():
+    assert not [x for x in scope.DECLARED if _ALIASES.resolve(x) != x or not find_spec(x)]
+
+
+def test_a_module_that_is_not_declared_stays_out_of_the_next_snapshot(monkeypatch):
+    key = "python tallystick.statements.commission:"
+    assert any(each.startswith(key) for each, _ in python_api.entries())
+    monkeypatch.setattr(scope, "PUBLIC", scope.PUBLIC - {"tallystick.statements.commission"})
+    assert not any(each.startswith(key) for each, _ in python_api.entries())
 
 
 @pytest.mark.parametrize(
