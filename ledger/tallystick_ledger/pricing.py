@@ -54,7 +54,9 @@ class Window:
 
     def covers(self, minute: int) -> bool:
         """Returns whether the window contains a minute of the week (0 is Monday 00:00)."""
-        return any((minute - start) % _MINUTES_PER_WEEK < self.length for start in self.starts)
+        # A window lasts at most a day, so only its latest possible start matters.
+        day, elapsed = divmod(minute - self.start_minute, MINUTES_PER_DAY)
+        return bool(self.weekdays >> day % 7 & 1) and elapsed < self.length
 
     def overlaps(self, other: "Window") -> bool:
         return any(map(other.covers, self.starts)) or any(map(self.covers, other.starts))
@@ -142,16 +144,18 @@ def find_line(lines: Iterable[Line], meter: NameId, served: Served, length: int)
     applying = [
         line
         for line in lines
-        if (line.model, line.meter) == (served.model, meter)
+        if line.meter == meter
+        and line.model == served.model
+        and line.tier in (served.tier, ANY)
+        and line.region in (served.region, ANY)
         and (line.above == 0 or line.above < length)
         and line.window.covers(minute)
     ]
-    for tier in (served.tier, ANY):
-        for region in (served.region, ANY):
-            here = [line for line in applying if (line.tier, line.region) == (tier, region)]
-            if here:
-                return max(here, key=lambda line: line.above)
-    return None
+    return max(applying, key=_specificity, default=None)
+
+
+def _specificity(line: Line) -> tuple[bool, bool, int]:
+    return line.tier != ANY, line.region != ANY, line.above
 
 
 def price(
