@@ -143,22 +143,25 @@ def _split_prompt(total: int, cached: int, written: int, usage: Json, details: J
     cached tokens take priority.
     """
     counts = {Meter.INPUT: total}
-    _move_tokens(counts, Meter.INPUT, Meter.CACHE_READ, cached)
+    if cached:
+        _move_tokens(counts, Meter.INPUT, Meter.CACHE_READ, cached)
     if written:
         _move_tokens(counts, Meter.INPUT, Meter.CACHE_WRITE, written)
         lifetimes = _details(details, _LIFETIMES) or _details(usage, _LIFETIMES)
         for name, meter in _WRITE_METERS.items():
             _move_tokens(counts, Meter.CACHE_WRITE, meter, lifetimes.get(name))
-    media = _details(details, ("multimodal_tokens",))
-    for name, meter in _PROMPT_METERS.items() if details else ():
-        count = details.get(name) or media.get(name.removesuffix("_tokens"))
-        _move_tokens(counts, Meter.INPUT, meter, count)
+    if details:
+        media = _details(details, ("multimodal_tokens",))
+        for name, meter in _PROMPT_METERS.items():
+            count = details.get(name) or media.get(name.removesuffix("_tokens"))
+            _move_tokens(counts, Meter.INPUT, meter, count)
     return counts
 
 
 def _split_output(total: int, reasoning: int, details: Json) -> Counts:
     counts = {Meter.OUTPUT: total}
-    _move_tokens(counts, Meter.OUTPUT, Meter.REASONING, reasoning)
+    if reasoning:
+        _move_tokens(counts, Meter.OUTPUT, Meter.REASONING, reasoning)
     for name, meter in _OUTPUT_METERS.items() if details else ():
         _move_tokens(counts, Meter.OUTPUT, meter, details.get(name))
     return counts
@@ -192,7 +195,7 @@ def _first_nonzero(usage: Json, names: tuple[str, ...]) -> int | None:
 
 def _largest_count(details: Json, usage: Json, names: tuple[str, ...]) -> int:
     largest = 0
-    for fields in (details, usage):
+    for fields in (details, usage) if details else (usage,):
         for name in names:
             if name in fields:
                 largest = max(largest, _count(fields[name]) or 0)

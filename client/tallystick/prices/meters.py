@@ -18,6 +18,7 @@ them.
 import re
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import cached_property
 from typing import Final
 
 
@@ -73,12 +74,12 @@ class Meter(IntEnum):
 
     DATA_GB = 0x0501
 
-    @property
+    @cached_property
     def label(self) -> str:
         """The meter's lowercase name, such as `cache_read`."""
         return self.name.lower()
 
-    @property
+    @cached_property
     def group(self) -> "Group":
         return Group(self >> 8)
 

@@ -33,10 +33,13 @@ class Usage:
     __slots__ = ("_counts", "_lengths")
 
     def __init__(self, counts: Mapping[Meter, int], lengths: Sequence[int] = ()) -> None:
-        for meter, count in counts.items():
+        self._counts: Final[dict[Meter, int]] = {}
+        for meter in sorted(counts):
+            count = counts[meter]
             if type(count) is not int or not 0 <= count <= MAX_U64:
                 raise UsageRefused(UsageReason.NOT_A_COUNT, f"{meter.label}={count!r}")
-        self._counts: Final = {meter: counts[meter] for meter in sorted(counts) if counts[meter]}
+            if count:
+                self._counts[meter] = count
         self._lengths: Final = tuple(lengths)
 
     def __getitem__(self, meter: Meter) -> int:
@@ -47,8 +50,10 @@ class Usage:
         return iter(self._counts.items())
 
     def __add__(self, other: "Usage") -> "Usage":
-        meters = self._counts.keys() | other._counts.keys()
-        return Usage({meter: self[meter] + other[meter] for meter in meters})
+        total = self._counts.copy()
+        for meter, count in other._counts.items():
+            total[meter] = total.get(meter, 0) + count
+        return Usage(total)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Usage) and self._counts == other._counts
@@ -64,7 +69,7 @@ class Usage:
 
     def __str__(self) -> str:
         """Formats the usage as `parse_usage` accepts it."""
-        return ",".join(f"{meter.label}={count}" for meter, count in self)
+        return ",".join([f"{meter.label}={count}" for meter, count in self._counts.items()])
 
     @property
     def input_length(self) -> int:
