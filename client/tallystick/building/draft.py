@@ -185,7 +185,8 @@ def unsigned_fast_path(
     now_ms = time.now_ns() // _NS_PER_MS
     envelope_id = new_envelope_id(now_ms, time.random_bytes(limits.ID_RANDOM_BYTES))
     until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
-    records = record.encode(time.random_bytes(record.nonce_bytes) if record.nonce_bytes else b"")
+    nonce_bytes = record.nonce_bytes
+    records = record.encode(time.random_bytes(nonce_bytes) if nonce_bytes else b"")
     wanted = (signer.key, ledger_id, envelope_id, until_ns, records, False)
     return Unsigned(wanted, signer.principal, len(records) // limits.RECORD_BYTES)
 

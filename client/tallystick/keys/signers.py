@@ -73,9 +73,9 @@ class Signers:
         if signer is None:
             return self.default
         if isinstance(signer, Signer):
-            if signer.public_key not in self._principals:
-                self._principals[signer.public_key] = signer.principal
-            self._keys[signer.principal] = self._by_public_key[signer.public_key] = signer.key
+            public_key = signer.public_key
+            self._principals.setdefault(public_key, signer.principal)
+            self._keys[signer.principal] = self._by_public_key[public_key] = signer.key
             return signer
         principal = self.operator_of(signer.public_key)
         if principal is None:

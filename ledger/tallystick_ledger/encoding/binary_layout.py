@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum, IntFlag
 from functools import partial
+from itertools import repeat
 from operator import methodcaller
 from typing import ClassVar, Final, Self, TypeAlias
 
@@ -195,7 +196,7 @@ class Layout:
 
     def values_of(self, source: object) -> list[object]:
         """Returns the attributes of `source` in field order, converted for `struct.pack`."""
-        values = [getattr(source, name) for name in self.fields]
+        values = list(map(getattr, repeat(source), self.fields))
         for place, pack in self._packers:
             values[place] = pack(values[place])
         return values

@@ -24,8 +24,9 @@ from tallystick_ledger.records.base import (
 from tallystick_ledger.records.kinds import Kind
 
 CONT_DOMAIN: Final = b"tallystick/cont/v1\0"
-# kind, flags, cont_count, zero; payload; nonce
-_CONT: Final = struct.Struct("<HHHH104s16s")
+# prefix; payload; nonce
+_CONT: Final = struct.Struct("<8s104s16s")
+# kind, flags, cont_count, zero
 _CONT_PREFIX: Final = struct.pack("<HHHH", Kind.CONT, 0, 0, 0)
 
 
@@ -50,9 +51,9 @@ def encode(content: bytes, nonces: bytes) -> bytes:
     require_nonce(nonces, limits.NONCE_BYTES * count)
     records = []
     for index in range(count):
-        payload = content[index * limits.CONT_PAYLOAD_BYTES :][: limits.CONT_PAYLOAD_BYTES]
-        nonce = nonces[index * limits.NONCE_BYTES :][: limits.NONCE_BYTES]
-        records.append(_CONT.pack(Kind.CONT, 0, 0, 0, payload, nonce))
+        # `pack` truncates each value to the size of its field.
+        payload = content[index * limits.CONT_PAYLOAD_BYTES :]
+        records.append(_CONT.pack(_CONT_PREFIX, payload, nonces[index * limits.NONCE_BYTES :]))
     return b"".join(records)
 
 

@@ -300,6 +300,8 @@ def require_payment(amount: int, payer: bytes, payee: bytes) -> None:
 def require_nonce(nonce: bytes, length: int = limits.NONCE_BYTES) -> None:
     """Checks that `nonce` has `length` bytes and that no 16-byte part is all zero."""
     require_length("nonce", nonce, length)
+    if _ZERO_NONCE not in nonce:  # much cheaper than comparing each part
+        return
     for start in range(0, length, limits.NONCE_BYTES):
         if nonce[start : start + limits.NONCE_BYTES] == _ZERO_NONCE:
             raise FieldError("a record's nonce must not be all zero")

@@ -107,7 +107,7 @@ class Reserve(Record):
     def flags(self) -> Flags:
         """The value of the record's `flags` field when encoded."""
         unique = Flags.UNIQUE if self.unique else Flags.NONE
-        return unique | (Flags.MANDATED if self.is_mandated else Flags.NONE)
+        return unique | Flags.MANDATED if self.is_mandated else unique
 
     @property
     def is_mandated(self) -> bool:

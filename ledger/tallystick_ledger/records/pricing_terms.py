@@ -6,7 +6,9 @@ the CONT payload. Source: format.md section 6.
 """
 
 import struct
+from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import starmap
 from typing import Final, Self
 
 from tallystick_ledger import limits
@@ -35,7 +37,7 @@ _MAX_USAGE_BYTES: Final = _USAGE.size + limits.MAX_USAGE_LINES * _USAGE_LINE.siz
 MAX_USAGE_CONTS: Final = -(-_MAX_USAGE_BYTES // limits.CONT_PAYLOAD_BYTES)
 
 
-def check_names(names: tuple[NameId, ...]) -> None:
+def check_names(names: Iterable[NameId]) -> None:
     """Raises BAD_FIELD unless the name ids are non-zero and strictly ascending."""
     before: bytes = NO_ID
     for name in names:
@@ -109,7 +111,7 @@ class CardTerms(Packed):
         self.LAYOUT.check(self)
         is_one = NO_ID in (self.quote, self.card)
         require(is_one, Code.RESERVED_NONZERO, "a hold cannot specify both a rate card and a quote")
-        for names in (self.tiers, self.regions):
+        for names in filter(None, (self.tiers, self.regions)):
             require(
                 len(names) <= limits.MAX_PERMITTED,
                 Code.BAD_FIELD,
@@ -177,7 +179,7 @@ class ServedUsage:
         for _, quantity in self.lines:
             require_u64("quantity", quantity)
             require(quantity > 0, Code.BAD_FIELD, "usage quantities must be greater than zero")
-        check_names(tuple(meter for meter, _ in self.lines))
+        check_names([meter for meter, _ in self.lines])
 
     @property
     def cont_count(self) -> int:
@@ -186,7 +188,7 @@ class ServedUsage:
 
     def encode(self) -> bytes:
         head = _USAGE.pack(self.tier, self.region, len(self.lines))
-        return head + b"".join(_USAGE_LINE.pack(*line) for line in self.lines)
+        return head + b"".join(starmap(_USAGE_LINE.pack, self.lines))
 
     @staticmethod
     def size_of(line_count: int) -> int:
