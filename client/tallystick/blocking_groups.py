@@ -4,6 +4,7 @@ from tallystick.base.blocking_calls import Blocking, iterates, waits
 from tallystick.base.client_base import ClientCore
 from tallystick.base.method_groups import Group, grouped
 from tallystick.cross_ledger.bridges import Bridges
+from tallystick.resources._blocking_holds import BlockingHolds
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.audit_log import Trail
 from tallystick.resources.cards import Cards
@@ -13,7 +14,7 @@ from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.resources.disputes import Disputes
 from tallystick.resources.grants import Grants
 from tallystick.resources.history import History
-from tallystick.resources.holds import BlockingHolds, Holds
+from tallystick.resources.holds import Holds
 from tallystick.resources.keys import Keys
 from tallystick.resources.limits import Limits
 from tallystick.resources.mandates import Mandates

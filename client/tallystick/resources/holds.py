@@ -26,13 +26,11 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.base.blocking_calls import Blocking, as_coroutine, call_in_thread, run, waits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.errors import InsufficientFunds, InvalidArgument
-from tallystick.holding.blocking_hold import BlockingHold, opens
 from tallystick.holding.pricing import Priced, mandated, tariff_of
 from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing, WorstCase
@@ -561,40 +559,3 @@ class Holds(Resource):
         return [
             terms for _, terms in await self._catalogue.holds_with_terms(ids, signer, deadline_s)
         ]
-
-
-class BlockingHolds(Blocking[Holds]):
-    """The blocking version of `client.holds`."""
-
-    reserve = opens(Holds.reserve)
-
-    def serve(
-        self,
-        hold: HoldId | str,
-        ceiling: int,
-        *,
-        sizing: Sizing,
-        ask_payer: Callable[[HoldId, int], None],
-        signer: Signer | None = None,
-        deadline_s: float | None = None,
-    ) -> BlockingHold:
-        """Returns the payee's handle to a hold that the payer placed in another process.
-
-        Works like `AsyncClient.holds.serve`. `ask_payer` runs in a separate thread.
-        """
-
-        async def asked(hold: HoldId, amount: int) -> None:
-            await call_in_thread(partial(ask_payer, hold, amount))
-
-        taken_up = self._twin.serve(
-            hold, ceiling, sizing=sizing, ask_payer=asked, signer=signer, deadline_s=deadline_s
-        )
-        return BlockingHold(run(as_coroutine(taken_up)))
-
-    extend = waits(Holds.extend)
-    capture = waits(Holds.capture)
-    capture_usage = waits(Holds.capture_usage)
-    release = waits(Holds.release)
-    get = waits(Holds.get)
-    list_open = waits(Holds.list_open)
-    get_terms = waits(Holds.get_terms)

@@ -1,0 +1,50 @@
+"""The blocking version of `client.holds`, which `client/generate.py` cannot generate."""
+
+from collections.abc import Callable
+from functools import partial
+
+from tallystick.base.blocking_calls import Blocking, as_coroutine, call_in_thread, run, waits
+from tallystick.holding.blocking_hold import BlockingHold, opens
+from tallystick.holding.sizing import Sizing
+from tallystick.keys.keyfile import Signer
+from tallystick.resources.holds import Holds
+from tallystick_ledger.ids import (
+    HoldId,
+)
+
+
+class BlockingHolds(Blocking[Holds]):
+    """The blocking version of `client.holds`."""
+
+    reserve = opens(Holds.reserve)
+
+    def serve(
+        self,
+        hold: HoldId | str,
+        ceiling: int,
+        *,
+        sizing: Sizing,
+        ask_payer: Callable[[HoldId, int], None],
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> BlockingHold:
+        """Returns the payee's handle to a hold that the payer placed in another process.
+
+        Works like `AsyncClient.holds.serve`. `ask_payer` runs in a separate thread.
+        """
+
+        async def asked(hold: HoldId, amount: int) -> None:
+            await call_in_thread(partial(ask_payer, hold, amount))
+
+        taken_up = self._twin.serve(
+            hold, ceiling, sizing=sizing, ask_payer=asked, signer=signer, deadline_s=deadline_s
+        )
+        return BlockingHold(run(as_coroutine(taken_up)))
+
+    extend = waits(Holds.extend)
+    capture = waits(Holds.capture)
+    capture_usage = waits(Holds.capture_usage)
+    release = waits(Holds.release)
+    get = waits(Holds.get)
+    list_open = waits(Holds.list_open)
+    get_terms = waits(Holds.get_terms)
