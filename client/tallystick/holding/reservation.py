@@ -66,12 +66,13 @@ class Reservation:
 
     async def _open(self) -> Hold:
         if self._hold is None:
-            opening = self._finisher.spawn(self._opened())
+            opening, finished = self._finisher.spawn_shielded(self._opened())
             try:
-                self._hold = await asyncio.shield(opening)
+                await finished
             except asyncio.CancelledError:
                 self._finisher.start(_release_abandoned_hold(opening), "Releasing a hold")
                 raise
+            self._hold = opening.result()
         return self._hold
 
 

@@ -8,6 +8,7 @@ which `client.close()` waits for. Its errors are then logged to the `tallystick`
 import asyncio
 import logging
 from collections.abc import Coroutine
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from tallystick_ledger.ids import HoldId
@@ -47,12 +48,32 @@ class BackgroundTasks:
 
     async def run_shielded(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
         """Awaits `work`, which keeps running even if the caller is cancelled."""
-        task = self.spawn(work)
+        task, finished = self.spawn_shielded(work)
         try:
-            return await asyncio.shield(task)
+            await finished
         except asyncio.CancelledError:
             task.add_done_callback(lambda done: _on_task_done(done, what))
             raise
+        return task.result()
+
+    def spawn_shielded(
+        self, work: Coroutine[Any, Any, _T]
+    ) -> "tuple[asyncio.Task[_T], asyncio.Future[None]]":
+        """Starts a task like `spawn`, and also returns a future that completes when the task ends.
+
+        Cancelling the future does not cancel the task. This takes one callback, where `spawn` with
+        `asyncio.shield` takes three.
+        """
+        loop = asyncio.get_running_loop()
+        task, finished = loop.create_task(work), loop.create_future()
+        self._tasks.add(task)
+        task.add_done_callback(partial(self._on_shielded_done, finished))
+        return task, finished
+
+    def _on_shielded_done(self, finished: asyncio.Future[None], task: "asyncio.Task[Any]") -> None:
+        self._tasks.discard(task)
+        if not finished.done():
+            finished.set_result(None)
 
     def track_hold(self, hold: UncapturedHold) -> None:
         """Registers a hold to be captured and closed when the client closes."""
