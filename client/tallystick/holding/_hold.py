@@ -7,6 +7,7 @@ card, and prices them exactly as the ledger does.
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final, Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
@@ -141,7 +142,11 @@ class Hold:
         self._is_cut = False
         self._refusal: TallystickError | None = None
         self._turn = asyncio.Lock()  # serializes the caller's changes with renewals
-        self._upkeep = HoldRenewer(self, self._connection.finisher)
+
+    @cached_property
+    def _upkeep(self) -> HoldRenewer:
+        """Created on first use, because it forms a reference cycle with the hold."""
+        return HoldRenewer(self, self._connection.finisher)
 
     def sized_by(self, sizing: Sizing, ceiling: int) -> None:
         """Sets the sizing strategy that increases the hold, and the largest amount that the hold

@@ -47,7 +47,6 @@ from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
-    Amount,
     CardId,
     HoldId,
     MandateId,
@@ -168,7 +167,6 @@ class Holds(Resource):
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         life_s = expires_in_s if expires_at_ns is None else None
-        pin = partial(self._add_reserve, life_s, note_id)
         record = build(
             Reserve,
             payer_account,
@@ -181,14 +179,14 @@ class Holds(Resource):
             None if quote is None else quote.signed,
             destination,
         )
-        chosen = sizing or WorstCase()
+        pin, chosen = partial(self._add_reserve, record, life_s, note_id), sizing or WorstCase()
         opened = partial(self._reserve, record, pin, chosen, payee, signer, valid_for_s, deadline_s)
         return Reservation(opened, self._connection.finisher)
 
     async def _reserve(
         self,
         worst: Reserve,
-        pin: Callable[[Reserve, Draft], tuple[HoldId, Reserve]],
+        pin: Callable[[int, Draft], tuple[HoldId, Reserve]],
         sizing: Sizing,
         payee: Signer | None,
         signer: Signer | None,
@@ -198,10 +196,9 @@ class Holds(Resource):
         """Places the hold, retrying with smaller amounts if funds are insufficient."""
         size, time = sizing.first(worst.payee_account, worst.maximum), TimeLeft(deadline_s)
         while True:
-            fill = partial(pin, replace(worst, maximum=Amount(size)))
             try:
                 made, receipt = await self._connection.make(
-                    fill, signer, time.left_s, valid_for_s=valid_for_s
+                    partial(pin, size), signer, time.left_s, valid_for_s=valid_for_s
                 )
             except InsufficientFunds:
                 size = sizing.smaller(size)
@@ -217,17 +214,18 @@ class Holds(Resource):
 
     def _add_reserve(
         self,
+        worst: Reserve,
         life_s: float | None,
         note_id: Callable[[HoldId], None] | None,
-        record: Reserve,
+        size: int,
         draft: Draft,
     ) -> tuple[HoldId, Reserve]:
-        """Adds a RESERVE record to a draft, and returns the hold's ID and that record.
+        """Adds a RESERVE record for `size` to a draft, and returns the hold's ID and that record.
 
         `life_s` is counted from when the draft is built.
         """
-        if life_s is not None:
-            record = build(replace, record, expires_at_ns=self._connection.time_in(life_s))
+        expiry_ns = worst.expires_at_ns if life_s is None else self._connection.time_in(life_s)
+        record = build(replace, worst, maximum=size, expires_at_ns=expiry_ns)
         hold = HoldId(draft.add_creating(record))
         if note_id is not None:
             note_id(hold)
