@@ -21,10 +21,10 @@ from tallystick_console.web.text import compile_templates
 from tallystick_gateway import background
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
-from tallystick_gateway.customers.logins import CONSOLE_PATH, Logins
 from tallystick_gateway.runtime.supervisor import notify_ready, run_child
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.logins import CONSOLE_PATH, Logins
 from tallystick_gateway.top_up import TopUps
 
 

@@ -11,8 +11,9 @@ from tallystick.cli.support.options import JsonOption, KeyOption, ProfileOption
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.report_period import ZoneOption
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
-from tallystick_gateway.customers.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
+from tallystick_gateway.customers.logins import origin_of, staff_login
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
 from tallystick_gateway.store.lost_calls import read_lost_calls
 
 app = typer.Typer(no_args_is_help=True, help="Log in to a gateway's web console.")

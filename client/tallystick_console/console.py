@@ -20,9 +20,9 @@ from tallystick_console.reports.projection_sync import Follower
 from tallystick_console.web.site import Viewer
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.customers.logins import Login, Role
 from tallystick_gateway.hub.providers import Member, Members
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.schema import CUSTOMERS, PROVIDERS, STATE
 from tallystick_gateway.top_up import TopUps

@@ -15,8 +15,8 @@ from tests.console.browsing import Visitor, table, text
 from tallystick_console.auditor import server as audit
 from tallystick_console.pages import ALL_PAGES
 from tallystick_console.web import login_pages
-from tallystick_gateway.customers.logins import Login, Logins, Role
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.logins import Login, Logins, Role
 
 PAGES = [x for x in (*ALL_PAGES, *audit.PAGES, *login_pages.PAGES) if x.method == "GET"]
 _VIEWERS = {

@@ -19,10 +19,11 @@ from tests.gateway.processes import SHOP, hub_ledger, whose
 from tallystick import AsyncClient, Client, Scope, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, Settings, open_gateway
-from tallystick_gateway.customers.logins import Logins, Role, staff_login
+from tallystick_gateway.customers.logins import staff_login
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
+from tallystick_gateway.store.logins import Logins, Role
 from tallystick_gateway.top_up import open_float
 
 COMMISSION = "2.5"

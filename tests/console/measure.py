@@ -36,11 +36,11 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_console.reports import projection_sync as follower
 from tallystick_gateway import ApiKeys, Payer, open_gateway
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
-from tallystick_gateway.customers.logins import Login, Logins, Role
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
+from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.schema import API_KEYS
 from tallystick_ledger.records import Account, AccountOperation, Issue, NameKind
 

@@ -28,9 +28,9 @@ from tallystick_console.web.app import Application
 from tallystick_console.web.site import Pages, Site, Viewer, Visit
 from tallystick_console.web.text import translatable
 from tallystick_gateway.background import supervise_blocking
-from tallystick_gateway.customers.logins import Login, Logins, Role
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.logins import Login, Logins, Role
 
 _LONG_ID: Final = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{20,}\b")
 

@@ -16,7 +16,7 @@ from tallystick_console.pages.summaries import chart_of, selection_of, summarize
 from tallystick_console.web.site import Pages, Viewer, Visit
 from tallystick_console.web.text import translatable
 from tallystick_gateway.billing.payer import Payer, read_limits
-from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 

@@ -34,7 +34,7 @@ from tallystick_console.pages.summaries import selection_of
 from tallystick_console.reports.call_details import CallReader, Details
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.store.logins import Role
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
 
 PAGES: Final = Pages[Console]()

@@ -22,7 +22,7 @@ from tallystick_console.pages.forms import account_of
 from tallystick_console.pages.summaries import Row, Summary, selection_of, summarize
 from tallystick_console.web.site import Pages, Period, Viewer, Visit
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)

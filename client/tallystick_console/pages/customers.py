@@ -13,7 +13,7 @@ from tallystick_console.console import Console
 from tallystick_console.pages.summaries import selection_of, summarize
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.store.logins import Role
 from tallystick_gateway.store.schema import CUSTOMERS
 
 PAGES: Final = Pages[Console]()

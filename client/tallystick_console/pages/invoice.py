@@ -27,7 +27,7 @@ from tallystick_console.errors import PageError
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.summaries import selection_of
 from tallystick_console.web.site import Pages, Period, Viewer, Visit
-from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 

@@ -14,8 +14,8 @@ from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
 from tallystick_gateway.customers.administration import Administration
-from tallystick_gateway.customers.logins import Role
 from tallystick_gateway.errors import NameTaken, NotFound
+from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 

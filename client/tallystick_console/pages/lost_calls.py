@@ -9,7 +9,7 @@ from tallystick_console import limits
 from tallystick_console.console import Console
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.customers.logins import Role
+from tallystick_gateway.store.logins import Role
 from tallystick_gateway.store.lost_calls import read_lost_calls
 
 PAGES: Final = Pages[Console]()

@@ -12,13 +12,13 @@ from tallystick_console.reports.operator_nodes import Nodes, read_gauges, read_n
 from tallystick_console.reports.refreshed import Refreshed
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.customers.logins import Role
 from tallystick_gateway.monitoring.live_status import (
     read_problems,
     read_uncharged,
     read_upstreams,
     read_workers,
 )
+from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 

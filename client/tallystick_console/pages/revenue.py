@@ -11,9 +11,9 @@ from tallystick_console.console import Console
 from tallystick_console.pages.summaries import chart_of, selection_of, summarize
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.customers.logins import Role
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.monitoring import live_status
+from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 

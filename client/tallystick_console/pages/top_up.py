@@ -13,7 +13,6 @@ from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import amount_field
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.customers.logins import Role
 from tallystick_gateway.errors import (
     CodeExpired,
     CodeNotFound,
@@ -23,6 +22,7 @@ from tallystick_gateway.errors import (
     NameTaken,
     NotFound,
 )
+from tallystick_gateway.store.logins import Role
 from tallystick_gateway.top_up import TopUps, payment_url
 
 PAGES: Final = Pages[Console]()

@@ -31,9 +31,9 @@ from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
 from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, Site, Visit
-from tallystick_gateway.customers.logins import CONSOLE_PATH
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.store.logins import CONSOLE_PATH
 
 _LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")

@@ -7,7 +7,7 @@ from starlette.responses import Response
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import Pages, Visit
 from tallystick_gateway.api_keys import PREFIX, hash_of
-from tallystick_gateway.customers.logins import CONSOLE_PATH, Login, Role
+from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Role
 
 PAGES: Final = Pages[object]()
 

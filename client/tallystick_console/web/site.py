@@ -26,7 +26,7 @@ from tallystick_console.errors import PageError
 from tallystick_console.web import text
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.customers.logins import CONSOLE_PATH, Login, Logins, Role
+from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Logins, Role
 
 LEDGER_UNREACHABLE: Final = (ConnectionFailed, NoLeader, Overloaded)
 _YEARS: Final = range(1971, 2200)

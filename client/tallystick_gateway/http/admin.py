@@ -30,7 +30,7 @@ from tallystick_gateway.customers.administration import (
     describe_key,
     set_discount,
 )
-from tallystick_gateway.customers.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
+from tallystick_gateway.customers.logins import origin_of, staff_login
 from tallystick_gateway.errors import (
     ApiError,
     ConfigurationError,
@@ -47,6 +47,7 @@ from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.hub.providers import Id, Members, ProviderFile
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.encryption import from_environment
+from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
 from tallystick_gateway.top_up import TopUps, new_batch_id
 from tallystick_gateway.top_up.service import account_of, require_outside_source
 

@@ -14,11 +14,11 @@ from starlette.types import Scope, Send
 from yarl import URL
 
 from tallystick_gateway import limits
-from tallystick_gateway.customers.logins import CONSOLE_PATH
 from tallystick_gateway.errors import ApiError
 from tallystick_gateway.http.exchange import Disconnected, Exchange
 from tallystick_gateway.isolation.fairness import CallSlots
 from tallystick_gateway.settings import Console
+from tallystick_gateway.store.logins import CONSOLE_PATH
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 CLIENT_HEADER: Final = "x-tallystick-client"

@@ -19,7 +19,7 @@ from tallystick.texts.timestamps import format_instant
 from tallystick_gateway.calls.service import Service
 from tallystick_gateway.monitoring import expiry_scan, live_status
 from tallystick_gateway.monitoring.expiry_scan import Found, Kind
-from tallystick_gateway.top_up.payments import backlog
+from tallystick_gateway.store.payments import backlog
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them

@@ -110,7 +110,7 @@ LOGINS: Final = Table(
     Column("created_at", BigInteger, nullable=False),
     Column("expires_at", BigInteger, nullable=False, index=True),
 )
-# Outside payments, which are never deleted: see `top_up/payments.py`. Amounts have 128 bits, so
+# Outside payments, which are never deleted: see `payments.py`. Amounts have 128 bits, so
 # they are text. `sequence` is 0 until the transfer is known to be committed.
 CREDITS: Final = Table(
     "credits",

@@ -1,8 +1,8 @@
 """Credits customers for payments made outside the ledger: see docs/guides/top-up.md."""
 
-from tallystick_gateway.top_up.codes import CODE_SOURCE, MAX_CODES, CodeBatch, new_batch_id
+from tallystick_gateway.store.codes import CODE_SOURCE, MAX_CODES, CodeBatch, new_batch_id
+from tallystick_gateway.store.payments import Credit
 from tallystick_gateway.top_up.float_account import open_float
-from tallystick_gateway.top_up.payments import Credit
 from tallystick_gateway.top_up.service import FloatStatus, TopUps, payment_url
 
 __all__ = [

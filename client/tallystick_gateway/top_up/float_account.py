@@ -33,10 +33,10 @@ from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.profile import load_signer
 from tallystick.statements._restores import restore_since
 from tallystick_gateway.settings import TopUp
+from tallystick_gateway.store.codes import CODE_SOURCE, Codes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, Progress
-from tallystick_gateway.top_up.codes import CODE_SOURCE, Codes
-from tallystick_gateway.top_up.payments import Credit, Payments, require_amount
+from tallystick_gateway.store.payments import Credit, Payments, require_amount
 
 _TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
 _LOG: Final = logging.getLogger("tallystick.gateway")

@@ -7,7 +7,7 @@ import re
 from typing import Final
 
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.top_up.payments import CANCELLED, HELD, Credit
+from tallystick_gateway.store.payments import CANCELLED, HELD, Credit
 
 STRIPE_SOURCE: Final = "stripe"
 _NONE: Final = {"refunded": 0, "disputed": 0, "reviewed": 0, "is_full": False}

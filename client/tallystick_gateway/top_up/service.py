@@ -59,12 +59,9 @@ from tallystick_gateway.errors import (
     NotFound,
 )
 from tallystick_gateway.settings import PaymentLink, Settings
+from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.schema import CUSTOMERS
-from tallystick_gateway.top_up import refunds
-from tallystick_gateway.top_up.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
-from tallystick_gateway.top_up.float_account import FloatHistory
-from tallystick_gateway.top_up.payments import (
+from tallystick_gateway.store.payments import (
     CANCELLED,
     HELD,
     MAX_NOTE_CHARACTERS,
@@ -74,6 +71,9 @@ from tallystick_gateway.top_up.payments import (
     require_amount,
     require_note,
 )
+from tallystick_gateway.store.schema import CUSTOMERS
+from tallystick_gateway.top_up import refunds
+from tallystick_gateway.top_up.float_account import FloatHistory
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
 RECHECK_TIMEOUT_S: Final = 2  # then a repeated request is answered from the database

@@ -23,18 +23,12 @@ from tallystick_cluster.dev.directory import SHOP, UNIT, USD, DevMarket
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_gateway import Settings
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.customers.logins import (
-    CONSOLE_PATH,
-    Login,
-    Logins,
-    Role,
-    origin_of,
-    staff_login,
-)
+from tallystick_gateway.customers.logins import origin_of, staff_login
 from tallystick_gateway.settings import FILE_NAME, Console, TopUp
+from tallystick_gateway.store.codes import Codes
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Logins, Role
 from tallystick_gateway.top_up import new_batch_id, open_float
-from tallystick_gateway.top_up.codes import Codes
 
 # No provider's name has a dot.
 AUDIT_KEY: Final = "operator.audit"

@@ -16,8 +16,8 @@ from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.reports.operator_nodes import read_nodes
 from tallystick_console.web.text import templates
 from tallystick_gateway import ApiKeys
-from tallystick_gateway.customers.logins import Login, Logins, Role
 from tallystick_gateway.monitoring import live_status
+from tallystick_gateway.store.logins import Login, Logins, Role
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

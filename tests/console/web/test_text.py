@@ -9,9 +9,9 @@ from babel.messages.pofile import read_po
 from tests.console.browsing import text as text_of
 
 from tallystick_console.web import text
-from tallystick_gateway.customers import logins
-from tallystick_gateway.customers.logins import Login, Logins, Role
+from tallystick_gateway.store import logins
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.logins import Login, Logins, Role
 
 
 @pytest.mark.parametrize(

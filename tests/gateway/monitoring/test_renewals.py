@@ -36,7 +36,6 @@ from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Payer, limits
-from tallystick_gateway.customers.logins import Login, Logins, Role
 from tallystick_gateway.hub import monitor as housekeeping
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.monitoring import expiry_scan, watchdog
@@ -44,8 +43,9 @@ from tallystick_gateway.monitoring.live_status import read_problems
 from tallystick_gateway.runtime.replicas import copy_profile
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.key_scan import KnownMandates
+from tallystick_gateway.store.logins import Login, Logins, Role
+from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up.float_account import open_float
-from tallystick_gateway.top_up.payments import Payments
 
 __all__ = ["database", "home", "place", "server"]
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]

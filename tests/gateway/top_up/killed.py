@@ -8,8 +8,8 @@ import sys
 from tallystick import AsyncClient
 from tallystick_gateway import Settings
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up import TopUps
-from tallystick_gateway.top_up.payments import Payments
 
 STEPS = {
     "recorded": (Payments, "swap"),

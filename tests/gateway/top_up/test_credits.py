@@ -31,9 +31,9 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.maintenance import back_up, restore
+from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.schema import CREDITS, FLOAT_TRANSFERS, METADATA
 from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, open_float, service
-from tallystick_gateway.top_up.payments import Payments
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

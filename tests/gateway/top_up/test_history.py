@@ -14,9 +14,9 @@ from tallystick.statements._restores import Restore
 from tallystick_gateway import Gateway
 from tallystick_gateway.errors import CreditPending
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up import TopUps, float_account, service
 from tallystick_gateway.top_up.float_account import FloatHistory
-from tallystick_gateway.top_up.payments import Payments
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

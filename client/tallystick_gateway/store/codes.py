@@ -14,11 +14,11 @@ from sqlalchemy import and_, func, select
 
 from tallystick import InvalidArgument
 from tallystick.environment import MACHINE
-from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.errors import CodeExpired, CodeNotFound, NameTaken, NotFound
+from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.payments import NS_PER_S, require_amount, require_id, require_note
 from tallystick_gateway.store.schema import CODE_BATCHES, CODES, CREDITS
-from tallystick_gateway.top_up.payments import NS_PER_S, require_amount, require_id, require_note
 
 CODE_SOURCE: Final = "code"
 MAX_CODES: Final = 10_000  # in a batch, which is one transaction and one response

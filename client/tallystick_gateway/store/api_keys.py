@@ -1,0 +1,510 @@
+"""The gateway's API keys, which authenticate callers and determine who pays for their calls.
+
+An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with that much entropy it
+needs no salt. Each key also says what authorizes its holds: an encrypted SPEND key of the customer,
+or mandates, for which the providers' own keys are enough.
+
+A customer can create child keys. A child pays like its parent, and has a copy of its restrictions
+and discount. Each change to the parent reaches its children in the same transaction.
+
+Earlier releases kept them in `api-keys.json` and `spend-keys/`. Those files are moved into the
+database when it is opened.
+"""
+
+import hashlib
+import json
+import logging
+import re
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields, replace
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+from pydantic import Field
+from sqlalchemy import ColumnElement, bindparam, select
+
+from tallystick import (
+    AccountId,
+    InvalidArgument,
+    MandateId,
+    PrincipalId,
+    Signer,
+    SigningKey,
+    read_key_file,
+)
+from tallystick.environment import MACHINE
+from tallystick.texts.address_book import require_name
+from tallystick.texts.settings_files import Section
+from tallystick.texts.text_files import locked, read_json, read_text, write_text
+from tallystick_gateway import limits
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.settings import FILE_NAME, Name
+from tallystick_gateway.store.database import URL_VARIABLE, Change, Database, select_sealed
+from tallystick_gateway.store.directory import is_in_use
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, STATE
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+PREFIX: Final = "sk-tally-"
+_OLD_FILE: Final = "api-keys.json"
+_OLD_DIRECTORY: Final = "spend-keys"
+_ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
+_SECRET_BYTES: Final = 32
+_TAG_BYTES: Final = 16
+_UNREVOKED: Final = select_sealed(API_KEYS).where(API_KEYS.c.revoked_at == 0)
+# Built once, because building it costs as much as running it.
+_BY_HASH: Final = _UNREVOKED.where(API_KEYS.c.hash == bindparam("hash"))
+
+
+class Restrictions(Section):
+    """What an API key may do. 0 or an empty list means no restriction. See `ApiKey`."""
+
+    expires_at: int = Field(default=0, ge=0, lt=1 << 33, strict=True)
+    models: tuple[Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,256}$")], ...] = ()
+    providers: tuple[Name, ...] = ()
+    regions: tuple[Name, ...] = ()
+    rate_limit: int = Field(default=0, ge=0, le=1_000_000_000, strict=True)
+
+
+@dataclass(frozen=True, slots=True)
+class ApiKey:
+    """An API key as it is stored. Ids are in hexadecimal, and times in seconds since 1970.
+
+    Attributes:
+        name: Its name; unique.
+        hash: SHA-256 of the whole key.
+        account: The account that pays.
+        principal: That account's owner.
+        spend_key: The public SPEND key that signs holds; empty under mandates.
+        mandate: The mandate to the gateway's own provider, if there is one.
+        made_at: When it was created.
+        revoked_at: When it was revoked; 0 until then.
+        discount: Its discount on the prices of routes, in basis points.
+        tag: The random `end_user` of its holds. It stays the same when the key is rotated.
+        mandates: Its mandates to other providers, as pairs of principal and mandate.
+        expires_at: When it stops working; 0 for never.
+        models: The models that it may call; empty for all.
+        providers: The providers that may serve it; empty for all.
+        regions: The regions in which it may be served; empty for all.
+        rate_limit: Its calls per minute, over all workers; 0 for no limit.
+        parent: The tag of its parent; empty unless it is a child key.
+        label: What the customer calls a child key.
+    """
+
+    name: str
+    hash: str
+    account: str
+    principal: str
+    spend_key: str = ""
+    mandate: str = ""
+    made_at: int = 0
+    revoked_at: int = 0
+    discount: int = 0
+    tag: str = ""
+    mandates: tuple[tuple[str, str], ...] = ()
+    expires_at: int = 0
+    models: tuple[str, ...] = ()
+    providers: tuple[str, ...] = ()
+    regions: tuple[str, ...] = ()
+    rate_limit: int = 0
+    parent: str = ""
+    label: str = ""
+
+    @property
+    def family(self) -> str:
+        """The tag under which a key and its children share their rate limits."""
+        return self.parent or self.tag
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the key is neither revoked nor expired."""
+        return not self.revoked_at and not 0 < self.expires_at <= time.time()
+
+
+class ApiKeys:
+    """The API keys in a gateway's database. Running gateways apply changes within a second.
+
+    All methods block, and can raise `DatabaseUnavailable`.
+    """
+
+    def __init__(self, directory: Path, *, database: Database | None = None) -> None:
+        """Opens the keys of the gateway in a directory.
+
+        Raises:
+            ConfigurationError: The database's settings or an old key file are invalid.
+        """
+        self.database = database or Database(Path(directory))
+        path = Path(directory) / _OLD_FILE
+        if self.database.is_remote or path.exists():
+            self._check_directory(path.parent)
+        if path.exists():
+            with locked(path):
+                self._import(path)
+
+    def make(
+        self, name: str, payer: Payer, restrictions: Restrictions | None = None, discount: int = 0
+    ) -> str:
+        """Creates an API key that spends a customer's money, and returns its secret.
+
+        Args:
+            name: Its name.
+            payer: The account, with a SPEND key or mandates. Give each SPEND key a daily limit: a
+                thief of the database and its secret can spend no more than that.
+            restrictions: What it may do.
+            discount: Its discount in basis points.
+
+        Raises:
+            InvalidArgument: The name is invalid.
+            ConfigurationError: It is taken.
+        """
+        secret = _new_secret()
+        key = ApiKey(
+            require_name(name),
+            hash_of(secret),
+            payer.account.hex(),
+            payer.principal.hex(),
+            made_at=time.time_ns() // 10**9,
+            discount=discount,
+            **_mandates_of(payer),
+            **dict(restrictions or Restrictions()),
+        )
+        with self.database.change() as change:
+            same_name = API_KEYS.c.name == name
+            change.connection.execute(API_KEYS.delete().where(same_name, API_KEYS.c.revoked_at > 0))
+            if change.connection.execute(select(API_KEYS.c.name).where(same_name)).first():
+                raise _taken(name)
+            self._insert(change, [(key, payer.signer)])
+        return secret
+
+    def make_child(self, parent: ApiKey, label: str) -> str:
+        """Creates a child key with a random name, and returns its secret.
+
+        Raises:
+            InvalidArgument: The label is invalid, or the parent is a child key or has too many.
+            NameTaken: A child that is not revoked has this label.
+            NotFound: The parent has expired, or was revoked or rotated.
+        """
+        label, secret = " ".join(label.split()), _new_secret()
+        if not (label.isprintable() and 0 < len(label) <= limits.MAX_LABEL_CHARACTERS):
+            raise InvalidArgument(
+                f"Invalid label. Expected 1 to {limits.MAX_LABEL_CHARACTERS} printable characters."
+            )
+        with self.database.change() as change:  # so that the parent cannot change meanwhile
+            found = self.find_by_hash(parent.hash)
+            if found is None or not found[0].is_valid:
+                raise NotFound(f"The API key {parent.name} is no longer valid.")
+            parent, payer = found
+            if parent.parent:
+                raise InvalidArgument("A child key cannot create keys.", advice="Use its parent.")
+            _require_room(self.children(parent), label)
+            name = f"key-{MACHINE.random_bytes(_TAG_BYTES).hex()}"
+            child = replace(parent, name=name, hash=hash_of(secret), made_at=int(time.time()))
+            self._insert(change, [(replace(child, parent=parent.tag, label=label), payer.signer)])
+        return secret
+
+    def children(self, parent: ApiKey) -> list[ApiKey]:
+        """Returns a key's children, including revoked ones, in order of creation."""
+        return self._select(API_KEYS.c.parent == parent.tag)
+
+    def require_free(self, name: str) -> None:
+        """Checks that a name can be used for a new API key.
+
+        Raises:
+            InvalidArgument: It is invalid.
+            ConfigurationError: A key has it. The name of a revoked key can be used again.
+        """
+        if self._select(API_KEYS.c.name == require_name(name), API_KEYS.c.revoked_at == 0):
+            raise _taken(name)
+
+    def rotate(self, name: str) -> str:
+        """Replaces an API key's secret and returns the new secret. Its children are revoked,
+        because a thief of the old secret could have created them. All else stays the same.
+
+        Raises:
+            ConfigurationError: There is no such key, or it is revoked.
+        """
+        secret = _new_secret()
+        with self.database.change() as change:
+            key, seed = self._decrypted(name)
+            if key.revoked_at:
+                raise ConfigurationError(
+                    f"The API key {name} is revoked.",
+                    advice="Create it again with `tallystick gateway new-key`.",
+                )
+            key = replace(key, hash=hash_of(secret))
+            sealed = self.database.cipher(change).encrypt(seed, asdict(key))
+            _update(change, name, hash=key.hash, sealed=sealed)
+            _update_children(change, key, revoked_at=int(time.time()))
+        return secret
+
+    def replace_payer(self, payer: Payer, renew: Callable[[Payer], Payer]) -> None:
+        """Changes the mandates or the SPEND key of a payer's API key, and of its parent and that
+        key's children. Their secrets, logins and calls stay.
+        """
+        columns, of_account = API_KEYS.c, API_KEYS.c.account == payer.account.hex()
+        with self.database.change() as change:
+            family = [x.family for x in self._select(of_account, columns.tag == payer.tag.hex())]
+            for key, old in self.find(
+                of_account, columns.tag.in_(family) | columns.parent.in_(family)
+            ):
+                new = renew(old)
+                seed, public = (
+                    (new.signer.key.seed, new.signer.public_key) if new.signer else (b"", b"")
+                )
+                values = _mandates_of(new) | {"spend_key": public.hex()}
+                sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
+                _update(change, key.name, sealed=sealed, **values)
+
+    def revoke(self, name: str) -> ApiKey:
+        """Revokes an API key and its children. Running calls are allowed to finish.
+
+        Raises:
+            ConfigurationError: There is no such key.
+        """
+        return self._alter(name, revoked_at=self.get(name).revoked_at or int(time.time()))
+
+    def set_discount(self, name: str, discount: int) -> None:
+        """Sets an API key's discount in basis points (below 10,000), from its next call on.
+
+        Raises:
+            ConfigurationError: There is no such key.
+        """
+        self._alter(name, discount=discount)
+
+    def restrict(self, name: str, restrictions: Restrictions) -> ApiKey:
+        """Changes those restrictions of an API key that were passed to `Restrictions`.
+
+        Raises:
+            ConfigurationError: There is no such key.
+        """
+        return self._alter(name, **restrictions.model_dump(exclude_unset=True))
+
+    def get(self, name: str) -> ApiKey:
+        """Returns a key by its name.
+
+        Raises:
+            ConfigurationError: There is no such key.
+        """
+        found = self._select(API_KEYS.c.name == name) if name.isprintable() else []
+        if not found:
+            raise NotFound(f"API key {name} not found.")
+        return found[0]
+
+    def all(self) -> list[ApiKey]:
+        """Returns all API keys, in order of creation."""
+        return self._select()
+
+    def page(self, after: str, size: int) -> list[ApiKey]:
+        """Returns the API keys whose names follow `after`."""
+        query = select(API_KEYS).where(API_KEYS.c.name > after).order_by(API_KEYS.c.name)
+        with self.database.connect() as connection:
+            return [_key_of(row) for row in connection.execute(query.limit(size)).mappings()]
+
+    def is_spend_key_used(self, key: ApiKey) -> bool:
+        """Whether an API key that is not revoked has the same SPEND key."""
+        return bool(self._select(API_KEYS.c.spend_key == key.spend_key, API_KEYS.c.revoked_at == 0))
+
+    def signer(self, key: ApiKey) -> Signer | None:
+        """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
+        mandates.
+        """
+        return self.payer_of(key.name).signer
+
+    def payer_of(self, name: str) -> Payer:
+        """Returns who pays for the API key with this name."""
+        return _payer(*self._decrypted(name))
+
+    def payer(self, secret: str) -> tuple[str, Payer] | None:
+        """Returns the name and the payer of the API key with this secret, or None if the secret is
+        invalid.
+        """
+        return self.payer_by_hash(hash_of(secret))
+
+    def payer_by_hash(self, hashed: str) -> tuple[str, Payer] | None:
+        """Returns an API key's name and payer, given the SHA-256 of its secret in hex."""
+        found = self.find_by_hash(hashed)
+        return (found[0].name, found[1]) if found and found[0].is_valid else None
+
+    def find_by_hash(self, hashed: str) -> tuple[ApiKey, Payer] | None:
+        """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
+        return next(map(_with_payer, self.database.decrypted(_BY_HASH, hash=hashed)), None)
+
+    def find(self, *conditions: ColumnElement[bool]) -> list[tuple[ApiKey, Payer]]:
+        """Returns the matching keys that are not revoked, each with its payer."""
+        return [*map(_with_payer, self.database.decrypted(_UNREVOKED.where(*conditions)))]
+
+    def _select(self, *conditions: ColumnElement[bool]) -> list[ApiKey]:
+        query = select(API_KEYS).where(*conditions).order_by(API_KEYS.c.position)
+        with self.database.connect() as connection:
+            return [_key_of(row) for row in connection.execute(query).mappings()]
+
+    def _decrypted(self, name: str) -> tuple[ApiKey, bytes]:
+        query = select_sealed(API_KEYS).where(API_KEYS.c.name == self.get(name).name)
+        ((row, seed),) = self.database.decrypted(query)
+        return _key_of(row), seed
+
+    def _alter(self, name: str, **values: object) -> ApiKey:
+        with self.database.change() as change:
+            key = self.get(name)
+            if key.parent and "revoked_at" not in values:
+                raise ConfigurationError(
+                    f"{name} is a child key, which has its parent's restrictions and discount.",
+                    advice="Change the parent.",
+                )
+            _update(change, name, **values)
+            _update_children(change, key, **values)
+        return self.get(name)
+
+    def _insert(self, change: Change, keys: Iterable[tuple[ApiKey, Signer | None]]) -> None:
+        cipher, rows = self.database.cipher(change), []
+        for index, (key, signer) in enumerate(keys):
+            row = asdict(key) | {
+                "spend_key": signer.public_key.hex() if signer else "",
+                "tag": MACHINE.random_bytes(_TAG_BYTES).hex(),
+                "position": change.revision << 24 | index,
+                "revision": change.revision,
+            }
+            rows.append(row | {"sealed": cipher.encrypt(signer.key.seed if signer else b"", row)})
+        if rows:
+            change.connection.execute(API_KEYS.insert(), rows)
+            customers = [{x.name: row[x.name] for x in CUSTOMERS.columns} for row in rows]
+            add = self.database.insert(CUSTOMERS).on_conflict_do_nothing()
+            change.connection.execute(add, customers)
+
+    def _check_directory(self, directory: Path) -> None:
+        """Prevents moving or adding keys to another gateway's database, and taking the key files
+        from a running gateway of an earlier release.
+        """
+        with self.database.connect() as connection:
+            bound = connection.execute(select(STATE.c.account)).scalar_one()
+        if bound is None and is_in_use(directory) and (directory / _OLD_FILE).exists():
+            raise ConfigurationError(
+                f"A gateway of an earlier release is running in {directory}.",
+                advice="Restart it with this release first.",
+            )
+        if bound and self.database.is_remote and (directory / FILE_NAME).exists():
+            own = _ACCOUNT.search(read_text(directory / FILE_NAME))
+            if own and own[1] != bound:
+                raise ConfigurationError(
+                    f"The database does not belong to the gateway in {directory}.",
+                    advice=f"Correct --dir, or {URL_VARIABLE}.",
+                )
+
+    def _import(self, path: Path) -> None:
+        """Moves the keys of an earlier release into the database. A key that cannot be moved stays
+        in the file, and is tried again next time.
+        """
+        if not path.exists():  # another process was faster
+            return
+        try:
+            entries = [(each, ApiKey(**each)) for each in read_json(path)["keys"]]
+        except (KeyError, TypeError) as error:
+            raise ConfigurationError(f"{path} is not a valid API key file.") from error
+        folder, moved, left = path.with_name(_OLD_DIRECTORY), [], []
+        with self.database.change(is_bulk=True) as change:
+            known = dict(change.connection.execute(select(API_KEYS.c.name, API_KEYS.c.hash)).all())
+            hashes = {*known.values()}
+            for entry, key in entries:
+                if key.hash in hashes:
+                    continue
+                try:
+                    if key.name in known:
+                        raise _taken(key.name)
+                    moved.append((key, _old_signer(folder, key)))
+                except (ConfigurationError, ValueError) as error:
+                    _LOG.error("The API key %s stays in %s, unused: %s", key.name, path, error)
+                    left.append(entry)
+            self._insert(change, moved)
+        needed = {each.get("spend_key") for each in left}
+        for file in {key.spend_key for _, key in entries if key.spend_key} - needed:
+            (folder / Path(file).name).unlink(missing_ok=True)
+        if left:
+            write_text(path, json.dumps({"keys": left}, indent=2) + "\n", mode=0o600)
+        else:
+            path.unlink()
+            with suppress(OSError):
+                folder.rmdir()
+
+
+def hash_of(secret: str) -> str:
+    return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def _mandates_of(payer: Payer) -> dict[str, Any]:
+    return {
+        "mandate": "" if payer.mandate is None else payer.mandate.hex(),
+        "mandates": tuple((to.hex(), mandate.hex()) for to, mandate in payer.mandates),
+    }
+
+
+def _new_secret() -> str:
+    return PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
+
+
+def _taken(name: str) -> NameTaken:
+    return NameTaken(
+        f"API key {name} already exists.",
+        advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
+    )
+
+
+def _update(change: Change, name: str, /, **values: object) -> None:
+    update = API_KEYS.update().where(API_KEYS.c.name == name)
+    change.connection.execute(update.values(revision=change.revision, **values))
+
+
+def _update_children(change: Change, parent: ApiKey, /, **values: object) -> None:
+    update = API_KEYS.update().where(API_KEYS.c.parent == parent.tag, API_KEYS.c.revoked_at == 0)
+    change.connection.execute(update.values(revision=change.revision, **values))
+
+
+def _require_room(children: list[ApiKey], label: str) -> None:
+    labels = [each.label for each in children if not each.revoked_at]
+    if label in labels:
+        raise NameTaken(f"A key with the label {label} already exists.")
+    if len(labels) >= limits.MAX_CHILD_KEYS:
+        raise InvalidArgument(
+            f"An API key can have at most {limits.MAX_CHILD_KEYS} child keys.", advice="Revoke one."
+        )
+    if len(children) >= limits.MAX_CHILD_KEYS_EVER:
+        raise InvalidArgument(
+            f"An API key can create at most {limits.MAX_CHILD_KEYS_EVER:,} child keys in total, "
+            "including revoked ones.",
+            advice="Ask the seller for a new API key.",
+        )
+
+
+def _key_of(row: Any) -> ApiKey:  # noqa: ANN401 - a mapping of columns
+    values = {each.name: row[each.name] for each in fields(ApiKey)}
+    values["mandates"] = [*map(tuple, values["mandates"])]
+    lists = {name: tuple(value) for name, value in values.items() if type(value) is list}
+    return ApiKey(**values | lists)
+
+
+def _with_payer(decrypted: tuple[Any, bytes]) -> tuple[ApiKey, Payer]:
+    row, seed = decrypted
+    key = _key_of(row)
+    return key, _payer(key, seed)
+
+
+def _payer(key: ApiKey, seed: bytes) -> Payer:
+    principal = PrincipalId(bytes.fromhex(key.principal))
+    return Payer(
+        AccountId(bytes.fromhex(key.account)),
+        principal,
+        Signer(SigningKey(seed), principal, key.name) if seed else None,
+        MandateId(bytes.fromhex(key.mandate)) if key.mandate else None,
+        key.discount,
+        tuple(
+            (PrincipalId(bytes.fromhex(a)), MandateId(bytes.fromhex(b))) for a, b in key.mandates
+        ),
+        bytes.fromhex(key.tag),
+    )
+
+
+def _old_signer(folder: Path, key: ApiKey) -> Signer | None:
+    if not key.spend_key or (key.revoked_at and not (folder / key.spend_key).exists()):
+        return None
+    return read_key_file(folder / key.spend_key).signer(PrincipalId(bytes.fromhex(key.principal)))

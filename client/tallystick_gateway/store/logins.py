@@ -1,0 +1,107 @@
+"""The console's one-time login links and its sessions.
+
+Both are random secrets of which only the SHA-256 is stored. A session's cookie is opaque, so it
+reveals no API key. All methods block, and can raise `DatabaseUnavailable`.
+"""
+
+import time
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from sqlalchemy import select
+
+from tallystick.environment import MACHINE
+from tallystick_gateway.store.api_keys import hash_of
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import LOGINS
+
+CONSOLE_PATH: Final = "/console"
+LINK_LIFE_S: Final = 15 * 60
+IDLE_LIFE_S: Final = 2 * 3_600
+SESSION_LIFE_S: Final = 12 * 3_600
+MAX_SESSIONS_EACH: Final = 100  # of one key or role; a new one ends the oldest
+_RENEW_EVERY_S: Final = 60  # so that most requests only read
+
+
+class Role(StrEnum):
+    CUSTOMER = "customer"
+    SELLER = "seller"
+    PROVIDER = "provider"
+    OPERATOR = "operator"
+    AUDITOR = "auditor"
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """Who is logged in. `subject` is the hash of a customer's API key, or a provider's account."""
+
+    role: Role
+    subject: str = ""
+
+
+class Logins:
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def create_link(self, origin: str, login: Login, life_s: int = LINK_LIFE_S) -> str:
+        """Returns a URL that logs in once. Its secret is in the fragment, which browsers do not
+        send, so that neither logs nor link previews get it.
+        """
+        return f"{origin}{CONSOLE_PATH}/link#{self._insert(login, life_s, is_link=True)}"
+
+    def redeem_link(self, secret: str) -> Login | None:
+        """Deletes a link and returns its login; None if it is unknown, used or expired."""
+        same = LOGINS.c.hash == hash_of(secret)
+        query = select(LOGINS).where(same, LOGINS.c.is_link, LOGINS.c.expires_at > time.time())
+        with self._database.connect() as connection:
+            row = connection.execute(query).first()
+        if row is None:
+            return None
+        with self._database.connect() as connection:
+            is_first = connection.execute(LOGINS.delete().where(same)).rowcount == 1
+        return Login(Role(row.role), row.subject) if is_first else None
+
+    def start(self, login: Login) -> str:
+        """Starts a session, and returns the secret for its cookie."""
+        own = LOGINS.c.role == login.role, LOGINS.c.subject == login.subject, ~LOGINS.c.is_link
+        newest = select(LOGINS.c.hash).where(*own).order_by(LOGINS.c.expires_at.desc())
+        with self._database.connect() as connection:
+            connection.execute(LOGINS.delete().where(LOGINS.c.expires_at < time.time()))
+            oldest = newest.offset(MAX_SESSIONS_EACH - 1)
+            connection.execute(LOGINS.delete().where(LOGINS.c.hash.in_(oldest)))
+        return self._insert(login, IDLE_LIFE_S, is_link=False)
+
+    def resume(self, secret: str) -> Login | None:
+        """Returns a session's login and extends its idle timeout; None if it has ended."""
+        now, same = int(time.time()), LOGINS.c.hash == hash_of(secret)
+        query = select(LOGINS).where(same, ~LOGINS.c.is_link, LOGINS.c.expires_at > now)
+        with self._database.connect() as connection:
+            row = connection.execute(query).first()
+        if row is None:
+            return None
+        until = min(now + IDLE_LIFE_S, row.created_at + SESSION_LIFE_S)
+        if until >= row.expires_at + _RENEW_EVERY_S:
+            with self._database.connect() as connection:
+                connection.execute(LOGINS.update().where(same).values(expires_at=until))
+        return Login(Role(row.role), row.subject)
+
+    def end(self, secret: str) -> None:
+        with self._database.connect() as connection:
+            connection.execute(LOGINS.delete().where(LOGINS.c.hash == hash_of(secret)))
+
+    def end_all(self, login: Login) -> int:
+        """Deletes all sessions and unused links of a login, and returns their number."""
+        delete = LOGINS.delete().where(
+            LOGINS.c.role == login.role, LOGINS.c.subject == login.subject
+        )
+        with self._database.connect() as connection:
+            return connection.execute(delete).rowcount
+
+    def _insert(self, login: Login, life_s: int, *, is_link: bool) -> str:
+        secret, now = MACHINE.random_bytes(32).hex(), int(time.time())
+        row = {"hash": hash_of(secret), "role": login.role.value, "subject": login.subject}
+        insert = LOGINS.insert().values(is_link=is_link, created_at=now, expires_at=now + life_s)
+        with self._database.connect() as connection:
+            connection.execute(insert.values(row))
+        return secret
