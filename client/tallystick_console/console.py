@@ -5,10 +5,7 @@ import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
 from typing import Any, Final, TypeVar
-
-from sqlalchemy import func, select
 
 from tallystick import AccountId, AsyncClient, CardId, Client, NameId, Signer, TallystickError
 from tallystick.statements import reports
@@ -22,14 +19,13 @@ from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.hub.providers import Member, Members
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.customers import names_of
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
-from tallystick_gateway.store.schema import CUSTOMERS, PROVIDERS, STATE
 from tallystick_gateway.top_up import TopUps
 
 _LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
-_IDS_PER_QUERY: Final = 500
 _SHORT_ID_BYTES: Final = 6
 
 
@@ -56,8 +52,8 @@ class Console:
         self.database = keys.database
         self.ledger = ledger
         self.async_ledger = async_ledger
-        with self.database.connect() as connection:  # the settings may have only its name
-            self.account = AccountId(bytes.fromhex(connection.execute(select(STATE)).one().account))
+        # The settings may have only its name.
+        self.account = AccountId(bytes.fromhex(self.database.bound_account() or ""))
         self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
         self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
         self.follower = Follower(ledger, settings.directory, self._signers, self._save_lost)
@@ -72,8 +68,7 @@ class Console:
 
     def providers(self) -> dict[AccountId, Provider]:
         """Returns all providers by account, including removed ones. Their `totals` may be old."""
-        with self.database.connect() as connection:
-            revision = connection.scalar(select(func.max(PROVIDERS.c.revision)))
+        revision = Members(self.database).revision()
         if revision != self._providers[0]:
             own = Provider(self.settings.name, Payee(self.account, self.ledger.signer))
             found = {self.account: own}
@@ -126,13 +121,7 @@ class Console:
         found = {each: short_id(each) for each in accounts}
         if viewer.role is Role.SELLER:
             found |= {x: each.name for x, each in self.providers().items() if x in found}
-            ids = (each.hex() for each in accounts)
-            with self.database.connect() as connection:
-                while part := [*islice(ids, _IDS_PER_QUERY)]:
-                    rows = connection.execute(
-                        select(CUSTOMERS).where(CUSTOMERS.c.account.in_(part))
-                    )
-                    found |= {bytes.fromhex(row.account): row.name for row in rows}
+            found |= names_of(self.database, accounts)
         return found
 
     def commission_rate(self, provider: Provider) -> int:

@@ -3,7 +3,6 @@
 from dataclasses import replace
 from typing import Final
 
-from sqlalchemy import or_, select
 from starlette.responses import Response
 
 from tallystick.statements import reports
@@ -13,21 +12,17 @@ from tallystick_console.console import Console
 from tallystick_console.pages.summaries import selection_of, summarize
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
+from tallystick_gateway.store.customers import search
 from tallystick_gateway.store.logins import Role
-from tallystick_gateway.store.schema import CUSTOMERS
 
 PAGES: Final = Pages[Console]()
 
 
 @PAGES.get("/customers", Role.SELLER, menu=translatable("Customers"))
 def customers(console: Console, visit: Visit) -> Response:
-    search, start = visit.query("search").replace("\0", ""), visit.number(visit.query("start"))
-    name, account, size = CUSTOMERS.c.name, CUSTOMERS.c.account, limits.ROWS_PER_PAGE
-    query = select(account).order_by(name, account).offset(start).limit(size + 1)
-    if search:
-        query = query.where(or_(*(x.icontains(search, autoescape=True) for x in (name, account))))
-    with console.database.connect() as connection:
-        found = [bytes.fromhex(each) for each in connection.scalars(query)]
+    text, start = visit.query("search").replace("\0", ""), visit.number(visit.query("start"))
+    size = limits.ROWS_PER_PAGE
+    found = search(console.database, text, start, size + 1)
     page, balances, period = found[:size], console.balances, visit.month()
     suspects = [*balances.low()][: limits.TOP_ROWS]
     rows = visit.attempt(lambda: balances.read({*page, *suspects}))

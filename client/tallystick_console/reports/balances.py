@@ -19,7 +19,7 @@ from tallystick_console import limits
 from tallystick_console.reports.projection_sync import Follower
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.errors import log_bug
-from tallystick_gateway.store.schema import API_KEYS
+from tallystick_gateway.store.customers import spenders
 
 _WEEK_DAYS: Final = 7
 _WEEK_NS: Final = _WEEK_DAYS * 86_400 * 10**9
@@ -60,10 +60,7 @@ class Balances:
 
     def read(self, accounts: Collection[bytes]) -> dict[bytes, AccountRow]:
         """Returns the accounts for which the gateway has a SPEND key that still works."""
-        rows = {}
-        is_wanted = API_KEYS.c.account.in_([each.hex() for each in accounts])
-        found = self._keys.find(is_wanted, API_KEYS.c.spend_key != "", API_KEYS.c.parent == "")
-        payers = [payer for _, payer in found]
+        rows, payers = {}, spenders(self._keys, accounts)
 
         async def read_one(account: AccountId) -> None:
             for payer in (each for each in payers if each.account == account):

@@ -21,8 +21,9 @@ from tallystick.texts.timestamps import format_instant, parse_instant
 from tallystick_gateway.cli.shared import DIRECTORY, NS_PER_S, Directory, keys_in
 from tallystick_gateway.runtime.replicas import is_replica
 from tallystick_gateway.settings import FILE_NAME, Settings, toml_section
+from tallystick_gateway.store.customers import account_of
 from tallystick_gateway.top_up import MAX_CODES, Credit, TopUps, new_batch_id, open_float
-from tallystick_gateway.top_up.service import account_of, require_outside_source
+from tallystick_gateway.top_up.service import require_outside_source
 
 _T = TypeVar("_T")
 _PAGE: Final = 5_000

@@ -8,8 +8,6 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from typing import Final
 
-from sqlalchemy import select
-
 from tallystick import (
     AccessDenied,
     AccountId,
@@ -36,8 +34,8 @@ from tallystick_gateway.billing.pricing import FULL_PRICE
 from tallystick_gateway.errors import ConfigurationError, NameTaken
 from tallystick_gateway.hub.providers import Member, Members, ProviderFile
 from tallystick_gateway.settings import Settings, commission_rate
+from tallystick_gateway.store import customers
 from tallystick_gateway.store.key_scan import KnownMandates
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
 _READS_AT_ONCE: Final = 20
 
@@ -93,16 +91,6 @@ class Administration:
         has a SPEND key that can read it.
         """
 
-        def read() -> tuple[list[Json], dict[str, Payer]]:
-            query = (
-                select(CUSTOMERS).where(CUSTOMERS.c.account > after).order_by(CUSTOMERS.c.account)
-            )
-            with self._keys.database.connect() as connection:
-                rows = [dict(row) for row in connection.execute(query.limit(size)).mappings()]
-            in_page = API_KEYS.c.account.between(after, rows[-1]["account"] if rows else after)
-            found = self._keys.find(in_page, API_KEYS.c.spend_key != "")
-            return rows, {key.account: payer for key, payer in found}
-
         async def add_balance(row: Json) -> None:
             row |= {"available": None, "held": None, "unit": self._settings.unit}
             payer = payers.get(row["account"])
@@ -116,7 +104,7 @@ class Administration:
                         )
 
         client, turns = self._client, asyncio.Semaphore(_READS_AT_ONCE)
-        rows, payers = await asyncio.to_thread(read)
+        rows, payers = await asyncio.to_thread(customers.page, self._keys, after, size)
         await asyncio.gather(*map(add_balance, rows))
         return rows
 
@@ -244,9 +232,8 @@ class Administration:
 
     def _require_free(self, name: str) -> None:
         self._keys.require_free(name)
-        with self._keys.database.connect() as connection:
-            if connection.execute(select(CUSTOMERS).where(CUSTOMERS.c.name == name)).first():
-                raise NameTaken(f"Customer {name} already exists.")
+        if customers.accounts_named(self._keys.database, name):
+            raise NameTaken(f"Customer {name} already exists.")
 
     def _decimal(self, amount: int) -> str:
         return self._client.write_amount(amount, self._settings.unit).partition(" ")[0]

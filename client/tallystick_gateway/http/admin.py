@@ -46,10 +46,11 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.hub.providers import Id, Members, ProviderFile
 from tallystick_gateway.settings import Name
+from tallystick_gateway.store.customers import account_of
 from tallystick_gateway.store.encryption import from_environment
 from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
 from tallystick_gateway.top_up import TopUps, new_batch_id
-from tallystick_gateway.top_up.service import account_of, require_outside_source
+from tallystick_gateway.top_up.service import require_outside_source
 
 TOKEN_VARIABLE: Final = "TALLYSTICK_GATEWAY_ADMIN_TOKEN"  # noqa: S105 - its name
 _PATH: Final = re.compile(r"/admin/v1/([a-z]+)(?:/([\w.-]{1,64}))?(/[a-z]+)?", re.ASCII)

@@ -44,7 +44,7 @@ from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import FILE_NAME, Name
 from tallystick_gateway.store.database import URL_VARIABLE, Change, Database, select_sealed
 from tallystick_gateway.store.directory import is_in_use
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, STATE
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "sk-tally-"
@@ -377,8 +377,7 @@ class ApiKeys:
         """Prevents moving or adding keys to another gateway's database, and taking the key files
         from a running gateway of an earlier release.
         """
-        with self.database.connect() as connection:
-            bound = connection.execute(select(STATE.c.account)).scalar_one()
+        bound = self.database.bound_account()
         if bound is None and is_in_use(directory) and (directory / _OLD_FILE).exists():
             raise ConfigurationError(
                 f"A gateway of an earlier release is running in {directory}.",

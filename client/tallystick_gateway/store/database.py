@@ -196,6 +196,11 @@ class Database:
                 )
             change.connection.execute(STATE.update().values(account=account))
 
+    def bound_account(self) -> str | None:
+        """Returns the account of the gateway that the database belongs to, if one has started."""
+        with self.connect() as connection:
+            return connection.scalar(select(STATE.c.account))
+
     def read_document(self, name: str) -> Any:  # noqa: ANN401 - any JSON
         """Returns a decrypted JSON document, or None if it does not exist."""
         found = self.decrypted(select_sealed(DOCUMENTS).where(DOCUMENTS.c.name == name))

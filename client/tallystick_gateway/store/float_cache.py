@@ -11,6 +11,7 @@ from typing import Final
 from sqlalchemy import Connection, select
 
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.payments import Credit, Payments
 from tallystick_gateway.store.schema import FLOAT_TRANSFERS, LEASES
 
 _NEVER: Final = 2**63 - 1
@@ -58,8 +59,27 @@ class FloatCache:
             value = connection.scalar(select(LEASES.c.value).where(LEASES.c.name == self._name))
         return Progress(**json.loads(value or "{}"))
 
-    def swap(self, connection: Connection, old: Progress, new: Progress) -> bool:
-        """Stores the progress unless another process has changed it. Returns whether it did."""
+    def advance(
+        self,
+        old: Progress,
+        new: Progress,
+        transfers: Sequence[CachedTransfer],
+        lost: Sequence[Credit],
+        *,
+        is_last: bool,
+    ) -> bool:
+        """Stores the transfers between two positions and reopens the lost payments, unless another
+        process has changed the progress. Returns whether it did.
+        """
+        with self._database.connect() as connection:
+            if not self._swap(connection, old, new):
+                return False
+            self._replace(connection, old.sequence, _NEVER if is_last else new.sequence, transfers)
+            for credit in lost:
+                Payments(self._database).reopen(connection, credit)
+        return True
+
+    def _swap(self, connection: Connection, old: Progress, new: Progress) -> bool:
         seen, value = json.dumps(asdict(old)), json.dumps(asdict(new))
         row = {"name": self._name, "value": value, "count": 0, "expires_at": _NEVER}
         update = LEASES.update().where(LEASES.c.name == self._name, LEASES.c.value == seen)
@@ -69,12 +89,12 @@ class FloatCache:
             or (old == Progress() and connection.execute(insert).rowcount)
         )
 
-    def replace(
-        self, connection: Connection, after: int, last: int | None, new: Sequence[CachedTransfer]
+    def _replace(
+        self, connection: Connection, after: int, last: int, new: Sequence[CachedTransfer]
     ) -> None:
-        """Replaces the transfers in a range of sequence numbers. `last` is None for no end."""
+        """Replaces the transfers in a range of sequence numbers."""
         columns, delete = FLOAT_TRANSFERS.c, FLOAT_TRANSFERS.delete()
-        in_range = columns.sequence.between(after + 1, _NEVER if last is None else last)
+        in_range = columns.sequence.between(after + 1, last)
         connection.execute(delete.where(columns.float_account == self._account, in_range))
         if rows := {each.reference: asdict(each) for each in new}:
             insert = self._database.insert(FLOAT_TRANSFERS)

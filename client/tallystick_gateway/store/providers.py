@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import Field, field_validator, model_validator
-from sqlalchemy import select
+from sqlalchemy import func, select
 
 from tallystick import AccountId, CardId, PrincipalId, Signer, SigningKey
 from tallystick.statements.commission import Totals
@@ -152,6 +152,11 @@ class Members:
             self._database.decrypted(select_sealed(PROVIDERS)), key=lambda each: each[0]["position"]
         )
         return [_member(row, content) for row, content in rows]
+
+    def revision(self) -> int:
+        """Returns the revision of the latest change to any provider."""
+        with self._database.connect() as connection:
+            return connection.scalar(select(func.max(PROVIDERS.c.revision))) or 0
 
     def add(self, file: ProviderFile) -> None:
         """Adds a provider, or replaces the file of the one with the same account.

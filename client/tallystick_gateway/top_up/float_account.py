@@ -231,13 +231,8 @@ class FloatHistory:
         for credit in lost:
             if credit.source == CODE_SOURCE:
                 Codes(self._database).mark_credited(credit.payment_id)
-        with self._database.connect() as connection:
-            if not self._cache.swap(connection, old, new):
-                return None
-            last = None if step.is_last else new.sequence
-            self._cache.replace(connection, old.sequence, last, step.transfers)
-            for credit in lost:
-                self._payments.reopen(connection, credit)
+        if not self._cache.advance(old, new, step.transfers, lost, is_last=step.is_last):
+            return None
         for credit in lost:
             _LOG.warning("%s is pending again: the ledger has lost its transfer.", credit.name)
         return lost

@@ -15,14 +15,11 @@ Cancelling or holding takes the place of signing, under the same conditions.
 
 import asyncio
 import logging
-import re
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
-
-from sqlalchemy import select
 
 from tallystick import (
     AccountFlags,
@@ -71,7 +68,6 @@ from tallystick_gateway.store.payments import (
     require_amount,
     require_note,
 )
-from tallystick_gateway.store.schema import CUSTOMERS
 from tallystick_gateway.top_up import refunds
 from tallystick_gateway.top_up.float_account import FloatHistory
 
@@ -509,22 +505,6 @@ def payment_url(link: PaymentLink, account: AccountId) -> str:
     parts = urlsplit(link.url)
     query = dict(parse_qsl(parts.query)) | {"client_reference_id": account.hex()}
     return parts._replace(query=urlencode(query)).geturl()
-
-
-def account_of(database: Database, customer: str) -> AccountId | None:
-    """Returns the account with this id, or that of the customer with this name. Blocks.
-
-    Raises:
-        InvalidArgument: Several customers have the name.
-    """
-    if re.fullmatch("[0-9a-fA-F]{32}", customer):
-        return AccountId(bytes.fromhex(customer))
-    with database.connect() as connection:
-        query = select(CUSTOMERS.c.account).where(CUSTOMERS.c.name == customer)
-        found = connection.scalars(query).all() if customer.isprintable() else ()
-    if len(found) > 1:
-        raise InvalidArgument(f"Several customers are named {customer}. Pass the account's id.")
-    return AccountId(bytes.fromhex(found[0])) if found else None
 
 
 def require_outside_source(source: str) -> None:
