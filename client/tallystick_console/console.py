@@ -88,7 +88,7 @@ class Console:
         """Returns who a session belongs to; None once its key or its provider is gone."""
         if login.role is Role.CUSTOMER:
             found = self.keys.find_by_hash(login.subject)
-            if found is None or not found[0].is_valid:
+            if found is None or not found[0].is_valid_at(self.database.now_ns()):
                 return None
             return Viewer(login, label_of(found[0]), *found)
         if login.role is Role.PROVIDER:

@@ -1,6 +1,5 @@
 """A customer's overview: balance, holds, limits, grants, and the month's spending."""
 
-import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -45,7 +44,7 @@ def overview(console: Console, visit: Visit) -> Response:
         "account",
         period=period,
         funds=funds,
-        now_ns=time.time_ns(),
+        now_ns=console.database.now_ns(),
         providers=console.providers(),
         summary=summary,
         from_grants=summary.where(lambda x: x.counterparty != visit.payer.account).total().net,

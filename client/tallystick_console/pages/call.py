@@ -46,7 +46,7 @@ _CLOCK_MARGIN_NS: Final = 60 * 10**9
 @PAGES.get("/calls/{sequence}", *ROLES)
 def call(console: Console, visit: Visit) -> Response:
     console.follower.refresh()
-    charge, now_ns = _charge(console, visit), time.time_ns()
+    charge, now_ns = _charge(console, visit), console.database.now_ns()
     if charge.kind is EntryKind.CORRECTION and charge.cited:
         return visit.redirect(f"/calls/{charge.cited}")
     details = None
@@ -101,7 +101,9 @@ def dispute(console: Console, visit: Visit) -> Response:
         raise PageError(visit.gettext("The gateway holds no key of yours. Use the command."), 403)
     amount, reason = amount_field(console, visit, _rest(charge)), _reason(visit)
     _reader(console, visit, charge)
-    left_ns = charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - time.time_ns()
+    left_ns = (
+        charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - console.database.now_ns()
+    )
     within_s = max(1, min(left_ns, _ANSWER_WITHIN_NS) // 10**9)
     with _refusals(visit):
         console.ledger.disputes.open(
@@ -165,7 +167,7 @@ def answer(console: Console, visit: Visit) -> Response:
 
 @PAGES.get("/disputes", *_PAYEES, menu=translatable("Disputes"))
 def disputes(console: Console, visit: Visit) -> Response:
-    providers, now_ns = console.visible_providers(visit.who), time.time_ns()
+    providers, now_ns = console.visible_providers(visit.who), console.database.now_ns()
     rows: list[DisputeRow] = []
     for account, provider in providers.items():
         with suppress(AccessDenied):  # it has left

@@ -100,7 +100,7 @@ class Balances:
     def _sweep(self) -> None:
         follower = self._follower
         follower.refresh(limits.LOW_CHECK_EVERY_S)
-        week = Selection([*follower.signers()], time.time_ns() - _WEEK_NS)
+        week = Selection([*follower.signers()], self._client.now_ns() - _WEEK_NS)
         amounts = follower.read(
             lambda projection: reports.net_amounts(projection, week, Dimension.CUSTOMER),
             is_export=True,

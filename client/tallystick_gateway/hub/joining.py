@@ -163,7 +163,7 @@ def leave_hub(client: Client, file: ProviderFile, *, owner: Signer) -> int:
         with suppress(KeyRefused):
             client.keys.revoke(file.signer(seed).public_key, signer=owner)
     for row in client.mandates(signer=owner):
-        if row.payer_account == file.account_id and not row.is_over(time.time_ns()):
+        if row.payer_account == file.account_id and not row.is_over(client.now_ns()):
             client.mandates.end(row.mandate, signer=owner)
     time.sleep(2 * limits.PROVIDER_CHECK_S)  # until all workers have noticed
     holds = client.holds.list_open(file.account_id, signer=owner)

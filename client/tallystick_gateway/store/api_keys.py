@@ -15,7 +15,6 @@ import hashlib
 import json
 import logging
 import re
-import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
@@ -120,7 +119,10 @@ class ApiKey:
     @property
     def is_valid(self) -> bool:
         """Whether the key is neither revoked nor expired."""
-        return not self.revoked_at and not 0 < self.expires_at <= time.time()
+        return self.is_valid_at(MACHINE.now_ns())
+
+    def is_valid_at(self, now_ns: int) -> bool:
+        return not self.revoked_at and not 0 < self.expires_at * 10**9 <= now_ns
 
 
 class ApiKeys:
@@ -165,7 +167,7 @@ class ApiKeys:
             hash_of(secret),
             payer.account.hex(),
             payer.principal.hex(),
-            made_at=time.time_ns() // 10**9,
+            made_at=self.database.now_s(),
             discount=discount,
             **_mandates_of(payer),
             **dict(restrictions or Restrictions()),
@@ -193,14 +195,14 @@ class ApiKeys:
             )
         with self.database.change() as change:  # so that the parent cannot change meanwhile
             found = self.find_by_hash(parent.hash)
-            if found is None or not found[0].is_valid:
+            if found is None or not found[0].is_valid_at(self.database.now_ns()):
                 raise NotFound(f"The API key {parent.name} is no longer valid.")
             parent, payer = found
             if parent.parent:
                 raise InvalidArgument("A child key cannot create keys.", advice="Use its parent.")
             _require_room(self.children(parent), label)
             name = f"key-{MACHINE.random_bytes(_TAG_BYTES).hex()}"
-            child = replace(parent, name=name, hash=hash_of(secret), made_at=int(time.time()))
+            child = replace(parent, name=name, hash=hash_of(secret), made_at=self.database.now_s())
             self._insert(change, [(replace(child, parent=parent.tag, label=label), payer.signer)])
         return secret
 
@@ -236,7 +238,7 @@ class ApiKeys:
             key = replace(key, hash=hash_of(secret))
             sealed = self.database.cipher(change).encrypt(seed, asdict(key))
             _update(change, name, hash=key.hash, sealed=sealed)
-            _update_children(change, key, revoked_at=int(time.time()))
+            _update_children(change, key, revoked_at=self.database.now_s())
         return secret
 
     def replace_payer(self, payer: Payer, renew: Callable[[Payer], Payer]) -> None:
@@ -263,7 +265,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        return self._alter(name, revoked_at=self.get(name).revoked_at or int(time.time()))
+        return self._alter(name, revoked_at=self.get(name).revoked_at or self.database.now_s())
 
     def set_discount(self, name: str, discount: int) -> None:
         """Sets an API key's discount in basis points (below 10,000), from its next call on.
@@ -325,7 +327,9 @@ class ApiKeys:
     def payer_by_hash(self, hashed: str) -> tuple[str, Payer] | None:
         """Returns an API key's name and payer, given the SHA-256 of its secret in hex."""
         found = self.find_by_hash(hashed)
-        return (found[0].name, found[1]) if found and found[0].is_valid else None
+        if found and found[0].is_valid_at(self.database.now_ns()):
+            return found[0].name, found[1]
+        return None
 
     def find_by_hash(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""

@@ -5,7 +5,6 @@ block.
 """
 
 import re
-import time
 import unicodedata
 from dataclasses import dataclass
 from typing import Final
@@ -56,12 +55,12 @@ class Codes:
         require_id("batch id", batch_id)
         if not 1 <= count <= MAX_CODES:
             raise InvalidArgument(f"Invalid count: {count}. Expected 1 to {MAX_CODES:,}.")
-        if expires_at and not time.time() < expires_at <= _LATEST_EXPIRY:
+        if expires_at and not self._database.now_s() < expires_at <= _LATEST_EXPIRY:
             raise InvalidArgument("Invalid expiry. Expected a time in the future.")
         codes = [_new_code() for _ in range(count)]
         batch = {"id": batch_id, "note": note, "amount": str(amount), "size": count}
         insert = self._database.insert(CODE_BATCHES).values(
-            **batch, created_at_ns=time.time_ns(), expires_at=expires_at, is_revoked=False
+            **batch, created_at_ns=self._database.now_ns(), expires_at=expires_at, is_revoked=False
         )
         with self._database.connect() as connection:
             if not connection.execute(insert.on_conflict_do_nothing()).rowcount:
@@ -85,7 +84,7 @@ class Codes:
             row = connection.execute(query).first()
         if row is None:
             raise CodeNotFound("Code not found.")
-        if row.account is None and (row.is_revoked or 0 < row.expires_at <= time.time()):
+        if row.account is None and (row.is_revoked or 0 < row.expires_at <= self._database.now_s()):
             raise CodeExpired(f"This code {'was revoked' if row.is_revoked else 'has expired'}.")
         return row.hash, int(row.amount), row.note
 

@@ -4,7 +4,6 @@ Both are random secrets of which only the SHA-256 is stored. A session's cookie 
 reveals no API key. All methods block, and can raise `DatabaseUnavailable`.
 """
 
-import time
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
@@ -52,8 +51,8 @@ class Logins:
 
     def redeem_link(self, secret: str) -> Login | None:
         """Deletes a link and returns its login; None if it is unknown, used or expired."""
-        same = LOGINS.c.hash == hash_of(secret)
-        query = select(LOGINS).where(same, LOGINS.c.is_link, LOGINS.c.expires_at > time.time())
+        now, same = self._database.now_s(), LOGINS.c.hash == hash_of(secret)
+        query = select(LOGINS).where(same, LOGINS.c.is_link, LOGINS.c.expires_at > now)
         with self._database.connect() as connection:
             row = connection.execute(query).first()
         if row is None:
@@ -67,14 +66,14 @@ class Logins:
         own = LOGINS.c.role == login.role, LOGINS.c.subject == login.subject, ~LOGINS.c.is_link
         newest = select(LOGINS.c.hash).where(*own).order_by(LOGINS.c.expires_at.desc())
         with self._database.connect() as connection:
-            connection.execute(LOGINS.delete().where(LOGINS.c.expires_at < time.time()))
+            connection.execute(LOGINS.delete().where(LOGINS.c.expires_at < self._database.now_s()))
             oldest = newest.offset(MAX_SESSIONS_EACH - 1)
             connection.execute(LOGINS.delete().where(LOGINS.c.hash.in_(oldest)))
         return self._insert(login, IDLE_LIFE_S, is_link=False)
 
     def resume(self, secret: str) -> Login | None:
         """Returns a session's login and extends its idle timeout; None if it has ended."""
-        now, same = int(time.time()), LOGINS.c.hash == hash_of(secret)
+        now, same = self._database.now_s(), LOGINS.c.hash == hash_of(secret)
         query = select(LOGINS).where(same, ~LOGINS.c.is_link, LOGINS.c.expires_at > now)
         with self._database.connect() as connection:
             row = connection.execute(query).first()
@@ -99,7 +98,7 @@ class Logins:
             return connection.execute(delete).rowcount
 
     def _insert(self, login: Login, life_s: int, *, is_link: bool) -> str:
-        secret, now = MACHINE.random_bytes(32).hex(), int(time.time())
+        secret, now = MACHINE.random_bytes(32).hex(), self._database.now_s()
         row = {"hash": hash_of(secret), "role": login.role.value, "subject": login.subject}
         insert = LOGINS.insert().values(is_link=is_link, created_at=now, expires_at=now + life_s)
         with self._database.connect() as connection:

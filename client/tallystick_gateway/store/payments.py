@@ -5,7 +5,6 @@ envelope. Rows change only by compare-and-swap, so that processes need no lock.
 """
 
 import re
-import time
 from dataclasses import dataclass
 from typing import Final, Self
 
@@ -100,7 +99,7 @@ def backlog(database: Database) -> Backlog:
         rows = connection.execute(query.where(*_IS_OPEN).group_by(CREDITS.c.failure)).all()
     counts = {failure: count for failure, count, _ in rows}
     pending, held = counts.pop("", 0), counts.pop(HELD, 0)
-    ages_ns = [time.time_ns() - oldest_ns for failure, _, oldest_ns in rows if not failure]
+    ages_ns = [database.now_ns() - oldest_ns for failure, _, oldest_ns in rows if not failure]
     return Backlog(pending, sum(counts.values()), held, max([0, *ages_ns]) // NS_PER_S)
 
 
@@ -133,7 +132,7 @@ class Payments:
         values = {"account": account.hex(), "amount": str(amount), "failure": failure}
         row = {"source": source, "payment_id": payment_id, "note": note, "envelope": b""}
         insert = self._database.insert(CREDITS).values(
-            **values, **row, created_at_ns=time.time_ns(), sequence=0
+            **values, **row, created_at_ns=self._database.now_ns(), sequence=0
         )
         if failure or not replaces:
             insert = insert.on_conflict_do_nothing()

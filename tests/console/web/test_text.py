@@ -61,14 +61,15 @@ def test_translation_matches_the_messages_and_placeholders_in_use():
         assert english == chinese, message
 
 
-def test_a_session_ends_when_idle_and_at_the_latest_after_twelve_hours(tmp_path, monkeypatch):
-    store, login, start = Logins(Database(tmp_path)), Login(Role.SELLER), time.time()
+def test_a_session_ends_when_idle_and_at_the_latest_after_twelve_hours(tmp_path):
+    start = now = int(time.time())
+    store, login = Logins(Database(tmp_path, now_ns=lambda: now * 10**9)), Login(Role.SELLER)
     idle, busy = store.start(login), store.start(login)
     for hours in range(1, 12):
-        monkeypatch.setattr(time, "time", lambda hours=hours: start + hours * 3_600)
+        now = start + hours * 3_600
         assert store.resume(busy) == login
     assert store.resume(idle) is None
-    monkeypatch.setattr(time, "time", lambda: start + 12 * 3_600 + 2)
+    now = start + 12 * 3_600 + 2
     assert store.resume(busy) is None
 
 

@@ -196,7 +196,7 @@ async def test_code_is_redeemed_once_in_any_input_format(shop: Shop, monkeypatch
     (won,) = (x for x in results if not isinstance(x, CodeUsed))
     wide = "".join(chr(ord(x) + 0xFEE0) for x in code)
     with monkeypatch.context() as patched:
-        patched.setattr(time, "time", lambda: options["expires_at"])
+        patched.setattr(shop.database, "now_ns", lambda: options["expires_at"] * 10**9)
         for typed in (wide, f" {code.lower().replace('-', ' ').replace('0', 'o')}\n"):
             again = await top_ups.redeem(typed, won.account)
             assert (again.sequence, again.is_new, won.is_new) == (won.sequence, False, True)
