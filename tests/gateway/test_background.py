@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, closing
 import pytest
 
 from tallystick_gateway import ApiKeys, background, limits
-from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.errors import DatabaseUnavailable
 
 

@@ -22,7 +22,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.holds import Hold, Holds
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.store.key_scan import KnownMandates, mandate_uses
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

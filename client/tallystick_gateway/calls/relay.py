@@ -30,10 +30,10 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Summary
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.apis.upstream_errors import broke_off
+from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.billing.holds import Charge
 from tallystick_gateway.calls.paid_call import PaidCall
-from tallystick_gateway.calls.responder import Responder
 from tallystick_gateway.calls.service import Service
 from tallystick_gateway.calls.stopped_call import StoppedCall
 from tallystick_gateway.errors import (

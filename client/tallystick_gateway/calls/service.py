@@ -34,7 +34,7 @@ from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.calls.mandates import Mandates
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.x402 import ANONYMOUS, X402
-from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.errors import (
     ApiError,
     ConfigurationError,

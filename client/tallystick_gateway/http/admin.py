@@ -23,6 +23,7 @@ from tallystick.texts.settings_files import Section, validate_settings
 from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import Restrictions, hash_of
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.service import Service
 from tallystick_gateway.customers.administration import (
     Administration,
@@ -43,7 +44,6 @@ from tallystick_gateway.errors import (
     NotFound,
     invalid_request,
 )
-from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.hub.providers import Id, Members, ProviderFile
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.customers import account_of

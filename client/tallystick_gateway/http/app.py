@@ -20,8 +20,9 @@ from tallystick_gateway.api_keys import PREFIX
 from tallystick_gateway.apis import APIS, CHAT, MESSAGES
 from tallystick_gateway.apis.base import Api, Request
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.asgi.exchange import Disconnected, Exchange
+from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.calls.relay import Relay
-from tallystick_gateway.calls.responder import Responder
 from tallystick_gateway.calls.service import PaymentRequired, Service
 from tallystick_gateway.calls.x402 import ANONYMOUS, claimed_principal
 from tallystick_gateway.customers.call_history import CallHistory
@@ -36,7 +37,6 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.http import customer, status
 from tallystick_gateway.http.admin import AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy, is_for_console
-from tallystick_gateway.http.exchange import Disconnected, Exchange
 from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
 from tallystick_gateway.isolation.memory import Allocation, size_of
 from tallystick_gateway.routing.plan import Caller, Plan

@@ -8,11 +8,11 @@ from typing import Final
 from tallystick import AccessDenied, CaptureSource, LimitRow, TallystickError
 from tallystick_gateway import refusals
 from tallystick_gateway.apis.json_codec import Json, dumps
+from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.payer import Payer, read_limits, read_mandate
 from tallystick_gateway.calls.service import Service
 from tallystick_gateway.customers.call_history import Call, CallHistory, views
 from tallystick_gateway.errors import ApiError
-from tallystick_gateway.http.exchange import Exchange
 
 PATHS: Final = re.compile("/v1/(balance|calls|calls/([0-9]{1,19})/receipt)")
 _NS_PER_S: Final = 1_000_000_000

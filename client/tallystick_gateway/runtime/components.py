@@ -17,7 +17,7 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.billing.pricing import Quotes, RateCards
 from tallystick_gateway.calls.service import Service
 from tallystick_gateway.calls.x402 import X402
-from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.monitor import Housekeeping
 from tallystick_gateway.monitoring.live_status import Publisher

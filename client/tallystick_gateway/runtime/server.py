@@ -27,9 +27,9 @@ import uvloop
 from tallystick import ConnectionFailed
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
+from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
 from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http.app import Application
-from tallystick_gateway.http.connection_limits import Connection, IdleConnections
 from tallystick_gateway.runtime.components import open_service
 from tallystick_gateway.runtime.supervisor import (
     LISTEN_ADVICE,

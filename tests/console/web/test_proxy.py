@@ -22,8 +22,8 @@ from tallystick_console.errors import PageError
 from tallystick_console.web import app, login_pages
 from tallystick_console.web.site import Site, Visit
 from tallystick_gateway import Gateway
+from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.http.console_proxy import client_address
-from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.settings import Console, Stripe
 
 NGINX = """

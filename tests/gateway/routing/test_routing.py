@@ -17,7 +17,7 @@ from tests.gateway.fake_hub import Hub
 from tallystick import AccessDenied, AsyncClient, NameKind, Quote, Reserve
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
-from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.providers import Members
 

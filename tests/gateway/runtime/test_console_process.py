@@ -20,10 +20,10 @@ from yarl import URL
 
 from tallystick import ConfigurationError
 from tallystick_gateway import ApiKeys, Gateway, limits
+from tallystick_gateway.asgi.connection_limits import IdleConnections
+from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.http import console_proxy
-from tallystick_gateway.http.connection_limits import IdleConnections
 from tallystick_gateway.http.console_proxy import client_address, network_of
-from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.monitoring import live_status
 from tallystick_gateway.runtime import supervisor

@@ -12,7 +12,7 @@ from sqlalchemy import func, select
 from tests.gateway import postgresql
 
 from tallystick_gateway import ApiKeys, limits
-from tallystick_gateway.customers.shared_state import SharedState
+from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE

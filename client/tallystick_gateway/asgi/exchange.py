@@ -9,9 +9,9 @@ from starlette.datastructures import Headers, QueryParams
 from starlette.types import Receive, Scope
 
 from tallystick_gateway import limits, refusals
-from tallystick_gateway.calls.responder import Responder
+from tallystick_gateway.asgi.connection_limits import CONNECTION
+from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.errors import ApiError, invalid_request
-from tallystick_gateway.http.connection_limits import CONNECTION
 from tallystick_gateway.isolation.memory import Allocation
 
 if TYPE_CHECKING:

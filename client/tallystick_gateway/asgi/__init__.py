@@ -1,0 +1,1 @@
+"""One HTTP connection, request and response, below all endpoints."""
