@@ -12,16 +12,17 @@ from tallystick_gateway import limits
 from tallystick_gateway.errors import log_bug
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+Job = Callable[[], Awaitable[object]]
 
 
-def start(stack: AsyncExitStack, job: Callable[[], Awaitable[object]]) -> None:
+def start(stack: AsyncExitStack, job: Job) -> None:
     """Supervises a job in a task of its own until `stack` closes."""
     task = asyncio.create_task(supervise(job))
     stack.push_async_callback(asyncio.wait, [task])
     stack.callback(task.cancel)
 
 
-async def supervise(job: Callable[[], Awaitable[object]]) -> None:
+async def supervise(job: Job) -> None:
     """Runs a job until it returns, or until the current task is cancelled."""
     while True:
         # In a task of its own, so that a cancellation of something that it awaits is a failure.
@@ -32,7 +33,7 @@ async def supervise(job: Callable[[], Awaitable[object]]) -> None:
         await asyncio.sleep(limits.RESTART_TASK_S)
 
 
-async def repeat(job: Callable[[], Awaitable[object]], every_s: float, after_s: float = 0) -> None:
+async def repeat(job: Job, every_s: float, after_s: float = 0) -> None:
     """Runs a job after `after_s`, and again `every_s` after each run, until it is cancelled.
 
     A run that fails is logged. A run that returns a float lengthens the next pause to that.

@@ -16,6 +16,7 @@ TallystickError
 ├── Throttled                a signer has used up its own quota on the ledger
 ├── PaymentRefused           an x402 payment does not pay for the call
 └── ApiError                 what a client gets instead of a response
+    ├── PaymentRequired      a 402, with its x402 offers
     └── UpstreamError        the model server refused or failed the call
         └── MemoryBusy       other calls hold the memory that its response needs
 """
@@ -46,6 +47,7 @@ __all__ = [
     "NameTaken",
     "NotFound",
     "PaymentRefused",
+    "PaymentRequired",
     "Throttled",
     "UpstreamError",
     "drop_frames",
@@ -199,6 +201,16 @@ class ApiError(TallystickError):
     def body(self) -> dict[str, object]:
         error = {"message": self.message, "type": self.type, "param": self.param, "code": self.code}
         return {"error": error}
+
+
+class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
+    """An HTTP 402 error. `accepts` lists the x402 offers with which the client can pay for the
+    call.
+    """
+
+    def __init__(self, error: ApiError, accepts: list[dict[str, object]]) -> None:
+        super().__init__(error.status, error.code, error.message)
+        self.accepts = accepts
 
 
 class UpstreamError(ApiError):

@@ -43,8 +43,10 @@ from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
 from tallystick_gateway.apis.json_codec import as_object
-from tallystick_gateway.billing.holds import Charge
+from tallystick_gateway.billing.hold import Charge
+from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
+from tallystick_gateway.calls.settle import settle
 from tallystick_gateway.errors import (
     ApiError,
     DatabaseUnavailable,
@@ -54,13 +56,11 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.routing.plan import Caller
 from tallystick_gateway.runtime import replicas
-from tallystick_gateway.runtime.components import open_service
+from tallystick_gateway.runtime.components import Components, open_components
 from tallystick_gateway.settings import Settings
 
 if TYPE_CHECKING:
     from starlette.requests import Request
-
-    from tallystick_gateway.calls.service import Service
 
 DIRECTORY_VARIABLE: Final = "TALLYSTICK_GATEWAY"
 _CHAT: Final = "acompletion"  # LiteLLM's name for /v1/chat/completions
@@ -147,7 +147,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         super().__init__()
         self._directory = directory
         self._stack = AsyncExitStack()
-        self._opened: Service | None = None
+        self._opened: Components | None = None
         self._calls: dict[str, _Call] = {}  # whose responses have not begun
         self._by_task: WeakKeyDictionary[asyncio.Task[Any], str] = WeakKeyDictionary()
         self._ending: set[asyncio.Task[Charge]] = set()
@@ -162,7 +162,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         replicas.prepare(Path(directory))
         settings = Settings.load(directory).model_copy(update={"x402": False})
         async with AsyncExitStack() as stack:
-            self._opened = await open_service(stack, settings)
+            self._opened = await open_components(stack, settings)
             self._stack = stack.pop_all()
 
     async def async_close_proxy(self) -> None:
@@ -175,7 +175,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
 
     def user(self, api_key: str) -> dict[str, object]:
         """Like `find_user`, but blocks while it asks the database."""
-        found = self._opened and self._opened.state.keys.payer(api_key)
+        found = self._opened and self._opened.keys.payer(api_key)
         if not found:
             raise HTTPException(401, refusals.unauthorized().message)
         return {"api_key": api_key, "key_alias": found[0]}
@@ -242,7 +242,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         if self._opened is not None:
             headers = {
                 "hold": call.paid.hold.id.hex(),
-                "cost": self._opened.format_amount(charge.amount),
+                "cost": self._opened.amounts.format(charge.amount),
             }
             if charge.receipt is not None:
                 headers["receipt"] = str(charge.receipt.sequence)
@@ -314,7 +314,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         """
         if self._opened is None:
             raise refusals.ledger_unreachable()
-        service, caller = self._opened, await self._caller(hashed_key)
+        stages, caller = self._opened, await self._caller(hashed_key)
         if caller.key is not None and caller.key.regions:  # LiteLLM chooses the deployment
             raise refusals.forbidden(
                 "provider_not_allowed",
@@ -327,10 +327,12 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         if given.get("extra_body"):
             raise request_allowlist.unsupported("extra_body", "Send its fields at the top level.")
         # LiteLLM calls its own deployments, so the providers that joined a hub must not be paid.
-        plan = service.plan(CHAT, dict(given), {}, caller, is_own_only=True)
+        plan = stages.parser.parse_for_own_models(CHAT, dict(given), caller)
         if plan.request.prompt.files and plan.request.is_stream:  # if cancelled, it has no count
             raise request_allowlist.unsupported("stream", "Send PDFs without it.")
-        paid = await service.open(plan)
+        with stages.metrics.hold.time():
+            await stages.router.route(plan)
+            paid = await stages.reserver.reserve(plan)
         request = paid.request
         for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):
             data.pop(name, None)
@@ -347,7 +349,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
 
     async def _caller(self, hashed_key: str) -> Caller:
         try:
-            caller = self._opened and await self._opened.authenticate(hashed_key, is_hash=True)
+            caller = self._opened and await self._opened.authenticator.find(hashed_key)
         except DatabaseUnavailable as error:
             raise refusals.database_unavailable() from error
         if not caller:
@@ -387,12 +389,12 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
 
 
 async def _settle(call: _Call) -> Charge:
-    paid, used = call.paid, None
-    if call.is_unrecorded:
-        used = paid.hold.recorded
-    elif call.has_delivered and (paid.tracker.has_output or paid.tracker.prompt):
-        used = await paid.estimator.used(paid.tracker)
-    return await paid.settle(used)
+    ending, tracker = Ending.COMPLETE if call.has_delivered else Ending.FAILED, call.paid.tracker
+    outcome = Outcome(
+        Ending.UNRECORDED if call.is_unrecorded else ending,
+        is_empty=not (tracker.has_output or tracker.prompt),
+    )
+    return (await settle(call.paid, outcome)).charge
 
 
 def _name_in(data: dict[str, Any]) -> str:

@@ -16,21 +16,26 @@ from tallystick import (
     ClaimOpen,
     FundsHeld,
     FundsRefused,
+    IdConflict,
+    InvalidEnvelope,
     KeyRefused,
     LimitExceeded,
     MandateNotFound,
     MandateRefused,
+    RecordRefused,
     TallystickError,
+    TooLate,
     UnknownKey,
     Unpriced,
 )
-from tallystick_gateway.billing.holds import PAYMENT_FAILED
 from tallystick_gateway.errors import (
     ApiError,
     DatabaseUnavailable,
     FundsBusy,
     JournalFull,
+    PaymentRefused,
     Throttled,
+    drop_frames,
 )
 
 SPEND_KEY_REVOKED: Final = "The SPEND key that signs this API key's payments was revoked."
@@ -48,6 +53,15 @@ _EXPIRED: Final = {
     "it with `tallystick zone renew`.",
 }
 _RETRY_SOON: Final = {"Retry-After": "1"}
+# After these errors, an x402 payment certainly holds no money for this call.
+PAYMENT_FAILED: Final = (
+    PaymentRefused,
+    RecordRefused,
+    UnknownKey,
+    TooLate,
+    IdConflict,
+    InvalidEnvelope,
+)
 
 
 def unauthorized() -> ApiError:
@@ -130,6 +144,29 @@ def payment_required(code: str, message: str) -> ApiError:
 def mandate_ends_too_soon() -> ApiError:
     message = f"This API key's mandate expires before this call's hold would. {_RENEW}"
     return payment_required("not_permitted", message)
+
+
+def too_many_abandoned(retry_after_s: float) -> ApiError:
+    message = (
+        "Too many of your requests disconnected and left output unpaid. Increase your client's "
+        "timeout, or let responses finish."
+    )
+    return rate_limited(message, retry_after_s, "too_many_abandoned")
+
+
+def for_call(error: TallystickError, *, has_lagged: bool, is_x402: bool = False) -> ApiError:
+    """Returns what a client gets for any error before its call is sent. `has_lagged` if the
+    gateway's own delay can explain a timeout.
+    """
+    if isinstance(error, ApiError):
+        refusal = error
+    else:
+        refusal = for_hold(error, is_x402=is_x402)
+        refusal.reason = str(error)
+        if refusal.code == "payments_unavailable" and has_lagged:
+            refusal = overloaded()
+    drop_frames(error)
+    return refusal
 
 
 def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:

@@ -35,12 +35,13 @@ from tallystick_demo.data import load_usage
 from tallystick_gateway import ApiKeys, Payer, Settings, issue_api_key
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
+from tallystick_gateway.billing.hold import Charge
 from tallystick_gateway.billing.hold_journal import Journal, Used
-from tallystick_gateway.billing.holds import Charge, Holds
+from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.routing.catalog import Catalog, Upstream
-from tallystick_gateway.runtime.components import own_provider
 
 _CALLS: Final = 2_000
 _DAYS: Final = 30
@@ -74,7 +75,7 @@ class _Traffic:
 
     async def write(self, settings: Settings, behind_ns: memoryview) -> None:
         client, keys = self._client, ApiKeys(self._place.gateway)
-        catalog = Catalog(client, *await own_provider(client, settings))
+        catalog = Catalog(await ProviderRegistry.open(client, settings), settings)
         await catalog.load(settings, Members(keys.database).all())
         self._payers = await asyncio.to_thread(_add_customers, self._place, keys)
         calls = _plan([*self._payers], [*catalog.upstreams])
@@ -87,7 +88,7 @@ class _Traffic:
             if batch and not rest and days_left in {1, 4, 6}:
                 call, charge = max(zip(batch, charges, strict=True), key=lambda x: x[1].amount)
                 await self._correct(call, charge, is_refund=days_left == 6)
-        await self._holds.close()
+        await self._holds.settlement.close()
 
     async def _fund(self, name: str, calls: list[_Call]) -> None:
         """Issues a little more than a customer will spend, or several times as much."""

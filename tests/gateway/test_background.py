@@ -6,8 +6,10 @@ from contextlib import AsyncExitStack, closing
 import pytest
 
 from tallystick_gateway import ApiKeys, background, limits
-from tallystick_gateway.customers.key_cache import SharedState
+from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.database import Database
 
 
 @pytest.fixture(autouse=True)
@@ -40,10 +42,12 @@ def test_a_blocking_job_is_restarted_until_it_returns():
     assert divisors == [1]
 
 
-async def test_api_keys_are_rejected_after_database_polling_crashes(tmp_path):
-    with closing(SharedState(ApiKeys(tmp_path), is_shared=False)) as state:
-        state._changes = lambda: 1 / 0
+async def test_api_keys_are_rejected_after_database_polling_crashes(tmp_path, monkeypatch):
+    keys = ApiKeys(tmp_path)
+    with closing(AsyncDatabase(keys.database, is_shared=False)) as database:
+        cache = KeyCache(keys, database)
+        monkeypatch.setattr(Database, "connect", lambda _: 1 / 0)
         with pytest.raises(ZeroDivisionError):
-            await state.poll_forever()
+            await cache.poll()
         with pytest.raises(DatabaseUnavailable):
-            await state.find_key("")
+            await cache.find("")

@@ -108,7 +108,7 @@ def test_three_shards_cover_all_thorough_tests(repository_root):
     assert set(re.findall(r"^    (\d)\) step", script, re.MULTILINE)) == set(map(str, sizes))
 
 
-@pytest.mark.parametrize("folder", ["ageing", "console", "gateway", "hostile", "top_up"])
+@pytest.mark.parametrize("folder", ["ageing", "console", "gateway", "hostile", "gateway/top_up"])
 def test_every_part_has_the_tests_of_money_and_access(repository_root, folder):
     assert (repository_root / "tests" / folder).is_dir()
     assert all(parts.includes(x, f"tests/{folder}/test_new.py::test") for x in range(parts.COUNT))

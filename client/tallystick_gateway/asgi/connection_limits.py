@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from tallystick_gateway import limits
+from tallystick_gateway import background, limits
 from tallystick_gateway.apis.json_codec import dumps
 from tallystick_gateway.errors import ApiError
 
@@ -75,13 +75,14 @@ class IdleConnections:
         self._used.pop(connection, None)
 
     async def expire(self) -> None:
-        """Closes connections that have been idle for too long. Runs until the task is cancelled."""
-        while True:
-            await asyncio.sleep(limits.IDLE_TIMEOUT_S / 15)
-            oldest = asyncio.get_running_loop().time() - limits.IDLE_TIMEOUT_S
-            for connection, since in [*self._unused.items(), *self._used.items()]:
-                if since < oldest:
-                    self._close(connection)
+        """Closes connections that have been idle for too long, until the task is cancelled."""
+        await background.repeat(self._close_idle, limits.IDLE_TIMEOUT_S / 15)
+
+    async def _close_idle(self) -> None:
+        oldest = asyncio.get_running_loop().time() - limits.IDLE_TIMEOUT_S
+        for connection, since in [*self._unused.items(), *self._used.items()]:
+            if since < oldest:
+                self._close(connection)
 
     def _close(self, connection: "Connection") -> None:
         self.remove(connection)

@@ -2,8 +2,8 @@
 
 import asyncio
 import re
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING
 
 from starlette.datastructures import Headers, QueryParams
 from starlette.types import Receive, Scope
@@ -14,21 +14,20 @@ from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.isolation.memory import Allocation
 
-if TYPE_CHECKING:
-    from tallystick_gateway.calls.relay import Relay
-
 
 class Disconnected(Exception):  # noqa: N818 - not an error of the gateway
     """The client disconnected before sending its whole request."""
 
 
 class Exchange:
+    on_disconnect: Callable[[], None] | None
+
     def __init__(self, scope: Scope, receive: Receive, responder: Responder) -> None:
         self.scope = scope
         self.headers = Headers(scope=scope)
         self.receive = receive
         self.responder = responder
-        self.relay: Relay | None = None
+        self.on_disconnect = None
         self.has_left = False
 
     def query(self, name: str) -> str:
@@ -80,11 +79,11 @@ class Exchange:
         raise ApiError(413, "request_too_large", f"The request body exceeds {limit:,} bytes.")
 
     async def watch(self) -> None:
-        """Waits until the HTTP exchange ends or the client disconnects, and then notifies the
-        call's `relay`.
+        """Waits until the HTTP exchange ends or the client disconnects, and then calls
+        `on_disconnect`.
         """
         while (await self.receive())["type"] != "http.disconnect":
             pass
         self.has_left = True
-        if self.relay is not None:
-            self.relay.client_left()
+        if self.on_disconnect is not None:
+            self.on_disconnect()

@@ -26,7 +26,7 @@ class Responder:
     def __init__(self, send: Send, metrics: Metrics) -> None:
         self.headers: dict[str, str] = {}
         self.has_started = False
-        self._send = send
+        self.send = send
         self._metrics = metrics
         self._has_ended = False
         self._writes = 0  # in progress; keep-alives come from a task of their own
@@ -73,7 +73,7 @@ class Responder:
                 for start in range(0, len(data) or 1, limits.SMALL_BUFFER_BYTES):
                     end = start + limits.SMALL_BUFFER_BYTES
                     part = {"body": data[start:end], "more_body": end < len(data) or not is_last}
-                    await self._send({"type": "http.response.body", **part})
+                    await self.send({"type": "http.response.body", **part})
             finally:
                 self._writes -= 1
 
@@ -82,4 +82,4 @@ class Responder:
             self.has_started = True
             self._metrics.responded(status)
             pairs = [(k.encode(), v.encode()) for k, v in {**headers, **self.headers}.items()]
-            await self._send({"type": "http.response.start", "status": status, "headers": pairs})
+            await self.send({"type": "http.response.start", "status": status, "headers": pairs})

@@ -3,6 +3,8 @@
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from enum import Flag, auto
+from typing import Final
 
 from tallystick import (
     AccountId,
@@ -18,20 +20,35 @@ from tallystick import (
 )
 from tallystick_gateway import limits
 
+ANONYMOUS: Final = PrincipalId(bytes(16))  # an x402 caller that has not named its principal
+
+
+class ProviderState(Flag):
+    """Why a provider does not sell. Several reasons can apply at once."""
+
+    SELLING = 0
+    FROZEN = auto()  # its account could not be paid at the last check
+    SUSPENDED = auto()  # its arrears exceed the hub's threshold
+    REMOVED = auto()
+    KEY_REVOKED = auto()  # so only the provider can end its holds
+    OVERCHARGED = auto()  # it has itself captured more than a call cost
+
 
 @dataclass(eq=False, slots=True)
 class Payee:
-    """A provider's account, with its METER key.
-
-    `is_own` for the gateway's own provider. `has_left` once another provider has revoked the key,
-    and `has_overcharged` once it has itself captured more than a call cost.
-    """
+    """A provider's account, with its METER key. `is_own` for the gateway's own provider."""
 
     account: AccountId
     signer: Signer
     is_own: bool = True
-    has_left: bool = False
-    has_overcharged: bool = False
+    state: ProviderState = ProviderState.SELLING
+
+    @property
+    def has_left(self) -> bool:
+        return ProviderState.KEY_REVOKED in self.state
+
+    def mark(self, reason: ProviderState, *, applies: bool) -> None:
+        self.state = self.state | reason if applies else self.state & ~reason
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,10 +19,12 @@ from weakref import WeakKeyDictionary
 from tallystick import AccountId, AsyncClient, MandateId, MandateRow, TallystickError, TimestampNs
 from tallystick.statements._renewals import replaces
 from tallystick_gateway import limits
-from tallystick_gateway.billing.holds import Hold, Holds
+from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.hold import Hold
+from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.customers.key_cache import SharedState
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import KnownMandates, mandate_uses
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -91,10 +93,14 @@ class _Received:
 
 
 class Mandates:
-    def __init__(self, state: SharedState, holds: Holds) -> None:
-        self._state = state
+    def __init__(
+        self, client: AsyncClient, holds: Holds, keys: ApiKeys, database: AsyncDatabase
+    ) -> None:
+        self._client = client
         self._holds = holds
-        self._known = KnownMandates(state.keys.database)
+        self._keys = keys
+        self._database = database
+        self._known = KnownMandates(database.blocking)
         self._received: defaultdict[AccountId, _Received] = defaultdict(_Received)
         self._searches: WeakKeyDictionary[BaseException, asyncio.Task[Payer]] = WeakKeyDictionary()
 
@@ -126,7 +132,7 @@ class Mandates:
         Returns the payer, and the last known state of the successor or else of the mandate. Those
         given after the monotonic time `since` may be missed.
         """
-        run, known, client = self._state.run, self._known, self._holds.client
+        run, known, client = self._database.run, self._known, self._client
         if (first := payer.mandate_to(payee)) is None:
             return payer, None
         given = await self._received[payee.account].read(client, payee, payer.account, since)
@@ -136,7 +142,7 @@ class Mandates:
         current, latest = await run(partial(self._decide, payer, payee, mandate, row, given))
         if current != first:
             move = partial(_move, payee, first, current)
-            await run(partial(self._state.keys.replace_payer, payer, move))
+            await run(partial(self._keys.replace_payer, payer, move))
             _LOG.info("The mandate %s has replaced %s.", current.hex(), first.hex())
         return payer.under(current, payee), latest
 
@@ -159,7 +165,7 @@ class Mandates:
             known.note_successor(mandate, new)
         elif old and find_repeat(old, given, {}, now_ns):
             uses, own = (
-                mandate_uses(self._state.keys.database, payer, payee),
+                mandate_uses(self._database.blocking, payer, payee),
                 payer.mandate_to(payee),
             )
             others = {each: is_used for each, is_used in uses.items() if each not in {own, mandate}}

@@ -9,9 +9,8 @@ from tallystick import Meter, TallystickError, Usage
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.billing.hold import Charge, Hold, NoHold
 from tallystick_gateway.billing.hold_journal import Used
-from tallystick_gateway.billing.holds import Charge, Hold
-from tallystick_gateway.billing.no_hold import NoHold
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.upstreams.estimates import Estimator
 
@@ -19,7 +18,7 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 
 
 class PaidCall:
-    """A model call whose funds are on hold. `settle` must be called exactly once.
+    """A model call whose funds are on hold. `charge` must be called exactly once.
 
     `tracker` has the usage so far, and `estimator` completes what the server has not counted.
     """
@@ -69,7 +68,7 @@ class PaidCall:
                 if not headroom:
                     return False
                 headroom //= 4
-        except TallystickError:  # a rate card with a gap; `settle` reports it
+        except TallystickError:  # a rate card with a gap; `charge` reports it
             return False
         self._held_prompt = usage.input_length
         self._held_output = tracker.output_tokens + headroom
@@ -90,7 +89,7 @@ class PaidCall:
             self.hold.record(tracker.used())
             self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
 
-    async def settle(self, used: Used | None) -> Charge:
+    async def charge(self, used: Used | None) -> Charge:
         """Charges for the call's usage, and releases the rest of its hold. If the usage is None,
         the call is free.
         """

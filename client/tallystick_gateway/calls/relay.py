@@ -1,27 +1,19 @@
-"""Relays one paid call's response from a model server to a client, and charges for the call no
-matter how it ends.
+"""Stage 5: sends a call to one model server, and relays the response to the client.
 
     client ──request──▶ hold ────▶ model server
            ◀──events─── journal ◀── events         usage is journaled before it is delivered
            ◀──the end── charge ◀─── final usage
 
-| how the call ends | charge |
-|---|---|
-| the response is complete | the server's usage |
-| the server or the gateway fails before any output was delivered | nothing |
-| they fail later | what was delivered |
-| the client disconnects before any output | the prompt, if the request reached the server |
-| it disconnects later | the final usage if that arrives in time, else what was delivered |
-| it disconnects while a cache discount is at stake | see `stopped_call.py` |
-| the usage outgrows a hold that cannot grow | the hold at most; the response is cut off |
-
-A relay is one attempt. If its server fails before the first token, the client has seen nothing of
-it, and the application can try the next upstream.
+A relay is one attempt. `run` returns how it ended, and after the charge `finish` sends the end of
+the response. If the server fails while the attempt is tentative, the client has seen nothing of it,
+and the next upstream can be tried.
 """
 
 import asyncio
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum, IntEnum, auto
 from math import inf
 from typing import Final
 
@@ -31,10 +23,12 @@ from tallystick_gateway.apis.base import Summary
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.apis.upstream_errors import broke_off
 from tallystick_gateway.asgi.responder import Responder
+from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.hold import Charge
 from tallystick_gateway.billing.hold_journal import Used
-from tallystick_gateway.billing.holds import Charge
+from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway.calls.settle import Settled
 from tallystick_gateway.calls.stopped_call import StoppedCall
 from tallystick_gateway.errors import (
     ApiError,
@@ -46,6 +40,9 @@ from tallystick_gateway.errors import (
     log_failure,
     malformed_response,
 )
+from tallystick_gateway.isolation.fairness import LoopMonitor
+from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.routing.plan import Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
 from tallystick_gateway.upstreams.body import UpstreamBody
@@ -56,19 +53,47 @@ _BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, o
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 
 
+class _Progress(IntEnum):
+    """How far an attempt has come. It only moves forward."""
+
+    TENTATIVE = auto()  # another upstream can still take over, so events are held back
+    COMMITTED = auto()  # this is the last attempt
+    GENERATING = auto()  # the first token has arrived
+    DELIVERING = auto()  # the client has received output
+
+
+class _Client(Enum):
+    RECEIVING = auto()
+    CUT_OFF = auto()  # the usage has outgrown a hold that cannot grow
+    DISCONNECTED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class RelayContext:
+    """What all relays of a worker share."""
+
+    upstreams: Upstreams
+    conversations: Conversations
+    monitor: LoopMonitor
+    amounts: Amounts
+    metrics: Metrics
+
+
 class Relay:
+    """`stopped` is set if the response is read on after a disconnect."""
+
     def __init__(
         self,
-        service: Service,
-        upstreams: Upstreams,
+        context: RelayContext,
         call: PaidCall,
         plan: Plan,
         responder: Responder,
+        on_abandoned: Callable[[], None],
         previous: "Relay | None" = None,
     ) -> None:
         """Creates the relay for the plan's current upstream. `previous` is the failed attempt."""
-        self._service = service
-        self._upstreams = upstreams
+        self.stopped: StoppedCall | None = None
+        self._context = context
         self._call = call
         self._plan = plan
         self._caller = plan.caller
@@ -79,54 +104,58 @@ class Relay:
         self._reader = call.request.api.reader(call.request, call.tracker)
         self._attempt = Attempt()
         self._body: UpstreamBody | None = None
-        self._stopped: StoppedCall | None = None
-        self._on_abandoned: Callable[[], None] | None = None  # until it is called
-        self._is_json = False  # whether the upstream response is a body instead of a stream
+        self._on_abandoned: Callable[[], None] | None = on_abandoned  # until it is called
         self._preamble = bytearray()  # events before the first token
         self._error: ApiError | None = None
-        self._has_delivered = self._has_left = self._is_cut = self._is_unrecorded = False
+        self._progress = _Progress.TENTATIVE
+        self._client = _Client.RECEIVING
         self._loop = asyncio.get_running_loop()
         self._started_at = self._read_at = self._loop.time()
         self.written_at: float = self._read_at if previous is None else previous.written_at
-        self._may_fall_back = plan.may_fall_back
         # Without a stream, a server may take long before its headers, but not after them.
         self._silent_since = self._started_at if call.request.streams_upstream else inf
-        self._has_first_token = False
         self._deadline: asyncio.Timeout | None = None  # set while the upstream is being read
         self._timer: asyncio.TimerHandle | None = None
         self._keep_alive: asyncio.Task[None] | None = None
+
+    @property
+    def _has_left(self) -> bool:
+        return self._client is _Client.DISCONNECTED
 
     def client_left(self) -> None:
         """Handles a client disconnect. Generation stops only when the connection to the model
         server is closed.
         """
-        if self._has_left:
+        before, self._client = self._client, _Client.DISCONNECTED
+        if before is _Client.DISCONNECTED:
             return
-        self._has_left = True
         self._responder.abandon()
-        if not self._request.route.finish_abandoned and not self._read_on():
-            self._drain(is_useful=self._has_delivered)
+        if self._request.route.finish_abandoned:
+            return
+        if before is _Client.CUT_OFF or not self._read_on():
+            self._drain(is_useful=self._progress is _Progress.DELIVERING)
 
     def _read_on(self) -> bool:
         """Starts to wait for the usage if the charge depends on it, and returns whether."""
-        is_running = self._deadline is not None and self._attempt.was_sent and not self._is_cut
+        is_running = self._deadline is not None and self._attempt.was_sent
         is_unknown = self._request.api.generates and not self._tracker.knows_cache_hit
         if not (is_running and is_unknown and self._upstream.waits_for_usage):
             return False
-        stopped = StoppedCall(self._call, has_delivered=self._has_delivered)
+        has_delivered = self._progress is _Progress.DELIVERING
+        stopped = StoppedCall(self._call, has_delivered=has_delivered)
         if not stopped.needs_usage:
             return False
-        self._stopped = stopped
+        self.stopped = stopped
         self._stop_reading(stopped.timeout_s)
-        if not self._has_delivered:
-            self._count_abandoned()
+        if not has_delivered:
+            self.count_abandoned()
         return True
 
-    def _count_abandoned(self) -> None:
+    def count_abandoned(self) -> None:
         if self._on_abandoned is not None:
             self._on_abandoned()
             self._on_abandoned = None
-            self._service.metrics.abandoned.labels(self._request.model).inc()
+            self._context.metrics.abandoned.labels(self._request.model).inc()
 
     def abort(self, error: ApiError) -> None:
         """Ends the call immediately, treating it as a failure of the model server or the
@@ -136,76 +165,72 @@ class Relay:
             self._error = self._error or error
             self._stop_reading(0)
 
-    async def run(self, on_abandoned: Callable[[], None]) -> bool:
-        """Relays the response, and settles the hold.
-
-        Calls `on_abandoned` if the client disconnects before any output, or leaves output unpaid.
-
-        Returns:
-            False if the attempt failed and another upstream may be tried. Then nothing was sent:
-            call `send_failure` if there is no further attempt.
-        """
-        self._on_abandoned = on_abandoned
+    async def run(self) -> Outcome:
+        """Relays the response except for its end. Call `close` afterwards."""
         if self._caller.payment is not None:
             self._responder.headers["payment-response"] = self._caller.payment.response
-        if not self._may_fall_back:
+        if not self._plan.may_fall_back:
             self._commit()
         self._watch()
         self._upstream.health.running += 1
         try:
-            await self._read()
+            ending = await self._read()
             self._judge_upstream()
             if isinstance(self._error, MemoryBusy) and self._error.is_callers:
                 self._commit()  # or more servers would work unpaid
-                self._count_abandoned()
+                self.count_abandoned()
             if self._body is not None and not self._reader.is_done:
                 self._body.response.close()
-            used = await self._usage()
         except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
             log_bug(error)
-            self._error, used = refusals.internal_error(), self._call.hold.recorded
-        try:
-            charge = await self._call.settle(used)
-            has_failed = isinstance(self._error, UpstreamError) and not self._error.is_about_request
-            if has_failed and self._may_fall_back and used is None and not self._has_left:
-                self._give_way()
-                return False
-            await self._finish(used, charge)
-            return True
-        finally:
-            self._upstream.health.running -= 1
-            if self._timer is not None:
-                self._timer.cancel()
-            if self._body is not None:
-                self._body.close()
+            self._error, ending = refusals.internal_error(), Ending.UNRECORDED
+        tracker = self._tracker
+        return Outcome(
+            ending,
+            was_sent=self._attempt.was_sent,
+            has_delivered=self._progress is _Progress.DELIVERING,
+            is_empty=self._request.api.generates and not (tracker.has_output or tracker.prompt),
+            has_read_on=self.stopped is not None,
+            is_json=self._body is not None and self._body.is_json,
+        )
 
-    def _give_way(self) -> None:
-        """Prepares for the next attempt, and frees what this one has read."""
-        if isinstance(self._error, UpstreamError) and self._error.needs_other_account:
+    def close(self) -> None:
+        self._upstream.health.running -= 1
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._body is not None:
+            self._body.close()
+
+    def give_way(self) -> bool:
+        """Prepares for the next attempt if this one has failed and may be replaced, and returns
+        whether. Then nothing was sent: call `finish` if there is no further attempt.
+        """
+        error = self._error
+        if not isinstance(error, UpstreamError) or error.is_about_request:
+            return False
+        if self._progress is not _Progress.TENTATIVE or self._client is _Client.DISCONNECTED:
+            return False
+        if error.needs_other_account:
             self._plan.allow_another_attempt()
         self._reader = self._request.api.reader(self._request, self._tracker)
         self._preamble.clear()
         self._tracker.unknown_fields.clear()
-
-    async def send_failure(self, instead: ApiError | None) -> None:
-        """Sends the error of this failed attempt, or another one in its place."""
-        self._error = instead or self._error
-        await self._finish(None, Charge())
+        return True
 
     def _commit(self) -> None:
         """Makes this attempt the last one, and names it in the response's headers."""
-        self._may_fall_back = False
+        self._progress = max(self._progress, _Progress.COMMITTED)
         self._plan.commit()
         if self._request.id:
             self._responder.headers["x-tallystick-hold"] = self._request.id
         self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
 
     def _note_first_token(self) -> None:
-        self._has_first_token = True
+        self._progress = _Progress.GENERATING
         self._commit()
         self._upstream.health.measured(self._loop.time() - self._started_at)
         if self._plan.conversation:
-            self._service.state.note_conversation(self._plan.conversation, self._upstream.id)
+            self._context.conversations.note(self._plan.conversation, self._upstream.id)
 
     def _judge_upstream(self) -> None:
         """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway says
@@ -215,7 +240,7 @@ class Relay:
         if self._reader.is_complete:
             outcome = "served"
             health.succeeded()
-            if not self._has_first_token:  # as with embeddings
+            if self._progress < _Progress.GENERATING:  # as with embeddings
                 health.measured(self._loop.time() - self._started_at)
         elif isinstance(error, UpstreamError) and not self._has_left:
             outcome = "refused" if error.is_refusal or error.status < 500 else "failed"
@@ -224,23 +249,23 @@ class Relay:
             elif error.is_denial:  # for alerts only, because a request can provoke one
                 outcome = "failed"
         if outcome:
-            self._service.metrics.attempts.labels(self._upstream.provider.name, outcome).inc()
+            self._context.metrics.attempts.labels(self._upstream.provider.name, outcome).inc()
 
-    async def _read(self) -> None:
+    async def _read(self) -> Ending:
         """Reads the model server's response until it ends or is stopped, and records any error."""
         if self._has_left or self._error is not None:
-            return
+            return Ending.STOPPED if self._error is None else Ending.FAILED
         try:
             async with asyncio.timeout(None) as self._deadline:
-                response = await self._upstreams.call(self._request, self._attempt)
-                self._body = self._upstreams.body_of(self._request, response)
+                response = await self._context.upstreams.call(self._request, self._attempt)
+                self._body = self._context.upstreams.body_of(self._request, response)
                 self._reader.parse = self._body.parse
                 await self._read_response(self._body)
                 if not (self._reader.is_complete or self._has_stopped_usage):
                     raise broke_off()
         except JournalFull:
             self._error, self._reader.is_complete = refusals.journal_full(), False
-            self._is_unrecorded = True
+            return Ending.UNRECORDED
         except RecursionError:
             self._error, self._reader.is_complete = malformed_response(), False
         except ApiError as error:
@@ -256,10 +281,12 @@ class Relay:
             self._deadline = None
         if self._reader.is_complete:
             self._error = None  # at most the final usage or the last event is missing
+            return Ending.COMPLETE
+        return Ending.STOPPED if self._error is None else Ending.FAILED
 
     @property
     def _has_stopped_usage(self) -> bool:
-        return self._stopped is not None and self._tracker.knows_cache_hit
+        return self.stopped is not None and self._tracker.knows_cache_hit
 
     async def _read_response(self, body: UpstreamBody) -> None:
         """Reads the model server's response as JSON or as server-sent events, without relying on
@@ -270,8 +297,8 @@ class Relay:
             if not self._request.streams_upstream:  # its headers or blanks show that it is alive
                 self._silent_since = self._loop.time()
             data = data[-1_024:] + await body.read()
-        self._is_json = data.lstrip(_BLANK).startswith((b"{", b"["))
-        if self._is_json:
+        body.is_json = data.lstrip(_BLANK).startswith((b"{", b"["))
+        if body.is_json:
             await self._read_events([await body.read_all(data.lstrip(_BLANK))], reader.read_body)
             return
         size = 0
@@ -281,13 +308,13 @@ class Relay:
                 await self._read_events(events, reader.read_event)
                 if self._tracker.chunks != chunks and self._request.share is not None:
                     self._request.share.note_output()
-            size = 0 if self._has_delivered else size + len(data)
+            size = 0 if self._progress is _Progress.DELIVERING else size + len(data)
             if size > limits.MAX_RESPONSE_BYTES or self._tracker.is_runaway:
                 raise malformed_response()
             if reader.is_done or self._has_stopped_usage:
                 return
-            if self._stopped is not None and await self._stopped.is_estimate_lower():
-                self._stop_reading(self._stopped.drain_s)
+            if self.stopped is not None and await self.stopped.is_estimate_lower():
+                self._stop_reading(self.stopped.drain_s)
             data = await body.read()
 
     async def _read_events(self, events: list[bytes], read: Callable[[bytes], bytes]) -> None:
@@ -295,7 +322,7 @@ class Relay:
         write.
         """
         reader, tracker, call = self._reader, self._tracker, self._call
-        is_delivering = self._request.is_stream and not (self._has_left or self._is_cut)
+        is_delivering = self._request.is_stream and self._client is _Client.RECEIVING
         ready: list[bytes] = []
         chunks, pings = tracker.chunks, reader.pings
         try:
@@ -304,7 +331,9 @@ class Relay:
                 if is_delivering and tracker.chunks != chunks:
                     chunks = tracker.chunks
                     if not call.is_within_hold and not await call.grow_hold():
-                        self._is_cut, is_delivering = True, False
+                        is_delivering = False
+                        if self._client is _Client.RECEIVING:
+                            self._client = _Client.CUT_OFF
                         reader.cut()
                         self._drain(is_useful=True)
                 if is_delivering:
@@ -319,28 +348,30 @@ class Relay:
             self._read_at = self._loop.time()
 
     async def _deliver(self, events: bytes) -> None:
-        if not self._has_first_token and self._tracker.has_output:
+        if self._progress < _Progress.GENERATING and self._tracker.has_output:
             self._note_first_token()
         if not self._request.is_stream or self._has_left:
             return
-        if self._tracker.has_output and (events or not self._has_delivered):
+        if self._tracker.has_output and (events or self._progress < _Progress.DELIVERING):
             self._call.record()
-            self._has_delivered = True
+            self._progress = _Progress.DELIVERING
         elif self._holds_back and len(self._preamble) < limits.MAX_PREAMBLE_BYTES:
             self._preamble += events
             return
         elif not events:
             return
-        elif self._may_fall_back:
+        elif self._progress is _Progress.TENTATIVE:
             self._commit()
         await self._write(events)
 
     @property
     def _holds_back(self) -> bool:
-        return self._may_fall_back or not self._responder.has_started
+        return self._progress is _Progress.TENTATIVE or not self._responder.has_started
 
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
-        if not self._may_fall_back:  # else it is a keep-alive, which belongs to no attempt
+        if (
+            self._progress > _Progress.TENTATIVE
+        ):  # else it is a keep-alive, which belongs to no attempt
             events, self._preamble = bytes(self._preamble) + events, bytearray()
         self.written_at = self._loop.time()
         await self._responder.write(events, is_last=is_last)
@@ -349,34 +380,15 @@ class Relay:
         if not self._responder.is_blocked:  # or it could end up inside an event
             await self._write(self._request.api.keep_alive)
 
-    async def _usage(self) -> Used | None:
-        """Returns the usage to charge for the call, or None if there is nothing to charge."""
-        tracker, estimator = self._tracker, self._call.estimator
-        if self._is_unrecorded:
-            return self._call.hold.recorded
-        if self._reader.is_complete and not (tracker.has_output or tracker.prompt):
-            return None if self._request.api.generates else await estimator.used(tracker)
-        if self._stopped is not None and (self._has_delivered or self._error is None):
-            used = await self._stopped.used(is_complete=self._reader.is_complete)
-            if used.is_estimate and self._stopped.has_unpaid_output:
-                self._count_abandoned()
-            return used
-        if self._reader.is_complete or self._has_delivered:
-            # A server that left the usage out of a JSON response would do so again.
-            return await estimator.used(tracker, may_probe=not self._is_json)
-        if self._error is not None or not self._attempt.was_sent:
-            return None
-        self._count_abandoned()
-        return await estimator.prompt_only(tracker)
-
-    async def _finish(self, used: Used | None, charge: Charge) -> None:
-        """Sends the end of the response, or the error."""
+    async def finish(self, settled: Settled, instead: ApiError | None = None) -> None:
+        """Sends the end of the response, or the attempt's error, or another error `instead`."""
         if self._has_left:
             return
         self._commit()
         if self._body is not None:
             self._body.release_provider()
-        reader, responder, error = self._reader, self._responder, self._error
+        reader, responder, used, charge = self._reader, self._responder, *settled[:2]
+        error = refusals.internal_error() if settled.has_failed else instead or self._error
         summary = self._summary(used, charge)
         if error is not None:
             log_failure(error, f"{self._request.model} at {self._upstream.provider.name}")
@@ -387,7 +399,7 @@ class Relay:
                 responder.headers["payment-response"] = self._caller.payment.settlement(
                     charge.amount
                 )
-        if self._is_cut:
+        if self._client is _Client.CUT_OFF:
             message = (
                 "The response was cut off because its cost exceeded your balance, spending limit "
                 "or payment."
@@ -400,14 +412,14 @@ class Relay:
             share = 1.0 if used is None else self._call.paid_share(used, charge)
             await responder.json(200, reader.response_body(summary, share))
         elif responder.has_started or (reader.failed_in_stream and self._request.is_stream):
-            self._service.metrics.stream_errors.labels(self._request.model).inc()
+            self._context.metrics.stream_errors.labels(self._request.model).inc()
             await self._write(reader.fail_stream(error, summary.details), is_last=True)
         else:
             body = dumps(self._request.api.error_body(error))
             await responder.json(error.status, body, error.headers)
 
     def _summary(self, used: Used | None, charge: Charge) -> Summary:
-        cost = self._service.format_amount(charge.amount)
+        cost = self._context.amounts.format(charge.amount)
         details: Json = {"hold": self._request.id or None, "cost": cost}
         details["receipt"] = None if charge.receipt is None else charge.receipt.sequence
         details["provider"] = self._upstream.provider.name
@@ -428,9 +440,9 @@ class Relay:
             deadline.reschedule(min(self._loop.time() + delay_s, deadline.when() or inf))
 
     def _network_error(self, error: BaseException) -> ApiError:
-        if isinstance(error, TimeoutError) and self._service.monitor.has_lagged:
+        if isinstance(error, TimeoutError) and self._context.monitor.has_lagged:
             return refusals.overloaded()
-        unreachable = self._upstreams.unreachable(self._request.route, error)
+        unreachable = self._context.upstreams.unreachable(self._request.route, error)
         return unreachable if self._body is None else broke_off()
 
     def _watch(self) -> None:
@@ -445,7 +457,7 @@ class Relay:
             self.abort(UpstreamError(504, "upstream_timeout", message))
         elif now >= due[1]:
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
-        if self._may_fall_back and not (self._has_left or self._reader.has_begun):
+        if self._progress is _Progress.TENTATIVE and not (self._has_left or self._reader.has_begun):
             timeout_s = self._request.route.first_token_timeout_s
             due.append(min(self._silent_since, now) + timeout_s)
             if now >= due[-1]:

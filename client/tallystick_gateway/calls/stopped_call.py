@@ -105,5 +105,5 @@ class StoppedCall:
     def _cost(self, usage: Usage) -> int:
         try:
             return self._call.hold.cost(usage)
-        except TallystickError:  # a rate card with a gap; `settle` reports it
+        except TallystickError:  # a rate card with a gap; `charge` reports it
             return 0

@@ -2,7 +2,6 @@
 
 import asyncio
 import hmac
-import re
 import time
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
@@ -11,6 +10,7 @@ from pydantic import StrictInt
 
 from tallystick import (
     AccountId,
+    AsyncClient,
     InvalidArgument,
     MandateId,
     PrincipalId,
@@ -21,10 +21,10 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick_gateway import refusals
-from tallystick_gateway.api_keys import Restrictions, hash_of
+from tallystick_gateway.api_keys import ApiKeys, Restrictions, hash_of
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway.billing.amounts import Amounts
 from tallystick_gateway.customers.administration import (
     Administration,
     copy_key,
@@ -45,6 +45,7 @@ from tallystick_gateway.errors import (
     invalid_request,
 )
 from tallystick_gateway.hub.providers import Id, Members, ProviderFile
+from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.customers import account_of
 from tallystick_gateway.store.encryption import from_environment
@@ -53,9 +54,8 @@ from tallystick_gateway.top_up import TopUps, new_batch_id
 from tallystick_gateway.top_up.service import require_outside_source
 
 TOKEN_VARIABLE: Final = "TALLYSTICK_GATEWAY_ADMIN_TOKEN"  # noqa: S105 - its name
-_PATH: Final = re.compile(r"/admin/v1/([a-z]+)(?:/([\w.-]{1,64}))?(/[a-z]+)?", re.ASCII)
 _S = TypeVar("_S", bound=Section)
-_Endpoint = Callable[[Exchange, str], Awaitable[Json]]
+AdminEndpoint = Callable[[Exchange, str], Awaitable[Json]]
 
 
 class _NewCustomer(Restrictions):
@@ -97,44 +97,26 @@ class _NewLink(Section):
 
 
 class AdminApi:
-    def __init__(self, service: Service) -> None:
+    """Each endpoint takes the name in its path, if any, and returns the response's body."""
+
+    def __init__(
+        self, client: AsyncClient, keys: ApiKeys, catalog: Catalog, amounts: Amounts
+    ) -> None:
         """Raises ConfigurationError if the token is too short."""
         token = from_environment(TOKEN_VARIABLE)
         self.is_enabled = bool(token)
         self._token_hash = hash_of(token)
-        self._service = service
-        self._keys = service.state.keys
-        self._endpoints: dict[str, _Endpoint] = {
-            "GET customers": self._list_customers,
-            "POST customers": self._add_customer,
-            "GET keys": self._list_keys,
-            "POST keys": self._add_key,
-            "GET keys/NAME": self._get_key,
-            "PATCH keys/NAME": self._change_key,
-            "DELETE keys/NAME": self._revoke_key,
-            "POST keys/NAME/rotate": self._rotate_key,
-            "GET providers": self._list_providers,
-            "POST providers": self._add_provider,
-            "DELETE providers/NAME": self._remove_provider,
-            "GET credits": self._list_credits,
-            "POST credits": self._add_credit,
-            "POST codes": self._add_codes,
-            "POST links": self._add_link,
-        }
+        self._client = client
+        self._keys = keys
+        self._catalog = catalog
+        self._amounts = amounts
 
-    async def handle(self, exchange: Exchange) -> None:
+    async def serve(self, endpoint: AdminEndpoint, exchange: Exchange, name: str = "") -> None:
+        """Checks the token, and sends what an endpoint returns."""
         scheme, _, token = exchange.headers.get("authorization", "").partition(" ")
         is_valid = hmac.compare_digest(hash_of(token.strip()), self._token_hash)
         if not (self.is_enabled and is_valid and scheme.lower() == "bearer"):
             raise ApiError(401, "invalid_admin_token", "This admin token is not valid.")
-        path = _PATH.fullmatch(exchange.scope["path"])
-        kind, name, action = path.groups("") if path else ("", "", "")
-        endpoint = self._endpoints.get(
-            f"{exchange.scope['method']} {kind}{name and '/NAME'}{action}"
-        )
-        if endpoint is None:
-            known = ", ".join(each.replace(" ", " /admin/v1/") for each in self._endpoints)
-            raise ApiError(404, "unknown_url", f"Unknown method or path. Expected {known}.")
         exchange.responder.headers["cache-control"] = "no-store"
         try:
             with exchange.keep_open():
@@ -147,29 +129,29 @@ class AdminApi:
 
     @property
     def _administration(self) -> Administration:
-        return Administration(self._service.holds.client, self._keys, self._service.settings)
+        return Administration(self._client, self._keys, self._catalog.settings)
 
     async def _body(self, exchange: Exchange, kind: type[_S]) -> _S:
-        data = await exchange.body(self._service.settings.max_body_bytes)
+        data = await exchange.body(self._catalog.settings.max_body_bytes)
         return validate_settings(kind, parse_request(data, JsonLimits()), "Invalid request")
 
-    async def _list_customers(self, exchange: Exchange, _: str) -> Json:
+    async def list_customers(self, exchange: Exchange, _: str) -> Json:
         size = exchange.number("limit", 100, 1_000)
         return _page(await self._administration.customers(_cursor(exchange), size), "account", size)
 
-    async def _add_customer(self, exchange: Exchange, _: str) -> Json:
-        given, settings = await self._body(exchange, _NewCustomer), self._service.settings
+    async def add_customer(self, exchange: Exchange, _: str) -> Json:
+        given, settings = await self._body(exchange, _NewCustomer), self._catalog.settings
         if settings.register_key is None:
             raise ConfigurationError(
                 "Adding customers needs register_key in the gateway's settings."
             )
         try:
-            daily_limit = self._service.read_amount(given.daily_limit)
+            daily_limit = self._amounts.read(given.daily_limit)
         except InvalidArgument as error:
             raise invalid_request("daily_limit", f"Invalid daily_limit: {error.message}") from None
         customer = await self._administration.add_customer(
             given.name,
-            load_signer(settings.file(settings.register_key), self._service.holds.client.genesis),
+            load_signer(settings.file(settings.register_key), self._client.genesis),
             daily_limit,
             zone=given.zone,
             restrictions=_restrictions(given),
@@ -178,12 +160,12 @@ class AdminApi:
         ids = {"name": given.name, "principal": principal.hex(), "account": customer.account.hex()}
         return ids | {"api_key": customer.api_key, "owner_key_file": customer.owner.encode()}
 
-    async def _list_keys(self, exchange: Exchange, _: str) -> Json:
+    async def list_keys(self, exchange: Exchange, _: str) -> Json:
         size = exchange.number("limit", 100, 1_000)
         keys = await asyncio.to_thread(self._keys.page, _cursor(exchange), size)
         return _page([*map(describe_key, keys)], "name", size)
 
-    async def _add_key(self, exchange: Exchange, _: str) -> Json:
+    async def add_key(self, exchange: Exchange, _: str) -> Json:
         given = await self._body(exchange, _NewKey)
         name, restrictions = given.name, _restrictions(given)
         if given.like and not (given.mandates or given.customer):
@@ -198,11 +180,11 @@ class AdminApi:
             raise invalid_request("like", "Pass either `like`, or both `mandates` and `customer`.")
         return {"name": name, "api_key": secret}
 
-    async def _get_key(self, _: Exchange, name: str) -> Json:
+    async def get_key(self, _: Exchange, name: str) -> Json:
         return describe_key(await asyncio.to_thread(self._keys.get, name))
 
-    async def _change_key(self, exchange: Exchange, name: str) -> Json:
-        given, settings = await self._body(exchange, _KeyChange), self._service.settings
+    async def change_key(self, exchange: Exchange, name: str) -> Json:
+        given, settings = await self._body(exchange, _KeyChange), self._catalog.settings
         if given.discount is not None:
             arguments = self._keys, settings, name, given.discount, _restrictions(given)
             await asyncio.to_thread(set_discount, *arguments)
@@ -210,28 +192,28 @@ class AdminApi:
             await asyncio.to_thread(self._keys.restrict, name, _restrictions(given))
         )
 
-    async def _revoke_key(self, _: Exchange, name: str) -> Json:
+    async def revoke_key(self, _: Exchange, name: str) -> Json:
         return describe_key(await self._administration.revoke(name))
 
-    async def _rotate_key(self, _: Exchange, name: str) -> Json:
+    async def rotate_key(self, _: Exchange, name: str) -> Json:
         return {"name": name, "api_key": await asyncio.to_thread(self._keys.rotate, name)}
 
-    async def _list_providers(self, _: Exchange, __: str) -> Json:
+    async def list_providers(self, _: Exchange, __: str) -> Json:
         return {"object": "list", "data": await self._administration.providers()}
 
-    async def _add_provider(self, exchange: Exchange, _: str) -> Json:
+    async def add_provider(self, exchange: Exchange, _: str) -> Json:
         file = await self._body(exchange, ProviderFile)
         await self._administration.add_provider(file)
         return {"name": file.name, "account": file.account}
 
-    async def _remove_provider(self, _: Exchange, name: str) -> Json:
+    async def remove_provider(self, _: Exchange, name: str) -> Json:
         await asyncio.to_thread(Members(self._keys.database).remove, name)
         return {"name": name}
 
     @property
     def _top_ups(self) -> TopUps:
         try:
-            return TopUps(self._service.holds.client, self._keys.database, self._service.settings)
+            return TopUps(self._client, self._keys.database, self._catalog.settings)
         except TallystickError as error:  # after a 400, a backend would drop a paid payment
             raise ApiError(503, "no_float", error.message, headers={"retry-after": "30"}) from None
 
@@ -241,7 +223,7 @@ class AdminApi:
             raise NotFound(f"Customer {customer[:64]!r} not found. Expected a name or account id.")
         return account
 
-    async def _list_credits(self, exchange: Exchange, _: str) -> Json:
+    async def list_credits(self, exchange: Exchange, _: str) -> Json:
         top_ups, size = self._top_ups, exchange.number("limit", 100, 1_000)
         customer, before = exchange.query("account"), exchange.number("cursor", 0, 2**63 - 1)
         account = await self._account(customer) if customer else None
@@ -249,14 +231,14 @@ class AdminApi:
         items = [top_ups.describe(x) | {"cursor": str(x.created_at_ns)} for x in found]
         return _page(items, "cursor", size)
 
-    async def _add_credit(self, exchange: Exchange, _: str) -> Json:
+    async def add_credit(self, exchange: Exchange, _: str) -> Json:
         given, top_ups = await self._body(exchange, _NewCredit), self._top_ups
         require_outside_source(given.source)
         account, amount = await self._account(given.account), top_ups.read_amount(given.amount)
         credit = await top_ups.credit(given.source, given.payment_id, account, amount, given.note)
         return top_ups.describe(credit) | {"is_new": credit.is_new}
 
-    async def _add_codes(self, exchange: Exchange, _: str) -> Json:
+    async def add_codes(self, exchange: Exchange, _: str) -> Json:
         given, top_ups = await self._body(exchange, _NewCodes), self._top_ups
         amount, batch_id = top_ups.read_amount(given.amount), given.batch_id or new_batch_id()
         codes = await top_ups.create_codes(
@@ -264,8 +246,8 @@ class AdminApi:
         )
         return {"batch_id": batch_id, "codes": codes}
 
-    async def _add_link(self, exchange: Exchange, _: str) -> Json:
-        given, settings = await self._body(exchange, _NewLink), self._service.settings
+    async def add_link(self, exchange: Exchange, _: str) -> Json:
+        given, settings = await self._body(exchange, _NewLink), self._catalog.settings
         database, origin = self._keys.database, origin_of(settings)
         arguments = database, settings, given.role, given.provider or ""
         login = await asyncio.to_thread(staff_login, *arguments)

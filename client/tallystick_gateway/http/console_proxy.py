@@ -58,8 +58,9 @@ class ConsoleProxy:
     async def close(self) -> None:
         await self._session.close()
 
-    async def handle(self, exchange: Exchange, send: Send) -> None:
+    async def handle(self, exchange: Exchange, _: str = "") -> None:
         """Serves a request for which `is_for_console` is true."""
+        send = exchange.responder.send
         scope, client = exchange.scope, client_address(exchange, self._proxies)
         if scope["path"] == "/":
             await RedirectResponse(self._home)(scope, exchange.receive, send)

@@ -13,6 +13,7 @@ from typing import Final
 from tallystick import (
     AccessDenied,
     AccountId,
+    AsyncClient,
     CardId,
     ConnectionFailed,
     NoLeader,
@@ -22,58 +23,67 @@ from tallystick import (
 from tallystick.statements._restores import Restore, restore_since
 from tallystick.statements.commission import Position, Totals, advance
 from tallystick_gateway import background, limits
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.errors import DatabaseUnavailable, NotFound, log_bug
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.commission_progress import Progress
 from tallystick_gateway.hub.providers import Member, Members
+from tallystick_gateway.hub.registry import Provider, ProviderRegistry
+from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring.live_status import write_removal
-from tallystick_gateway.monitoring.watchdog import Watchdog
-from tallystick_gateway.routing.catalog import Provider
+from tallystick_gateway.store.async_database import AsyncDatabase
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _STEP_PAGES: Final = 10  # of history, after which the progress is stored
 _MAX_BEHIND_S: Final = 600.0  # how long a provider can put off its commission by making records
+_Job = Callable[[Provider], Awaitable[None]]
 
 
-class Housekeeping:
-    def __init__(self, service: Service, *, collects: bool, publishes: bool) -> None:
-        """`collects` is for one worker of each replica, and `publishes` for one of them all."""
-        self._service = service
-        self._client = service.holds.client
-        self._state = service.state
-        self._collects = collects
-        self._publishes = publishes
+class ProviderMonitor:
+    def __init__(
+        self,
+        client: AsyncClient,
+        database: AsyncDatabase,
+        providers: ProviderRegistry,
+        amounts: Amounts,
+        metrics: Metrics,
+        max_arrears: int,
+    ) -> None:
+        self._client = client
+        self._database = database
+        self._providers = providers
+        self._amounts = amounts
+        self._metrics = metrics
+        self._max_arrears = max_arrears
+        self._members = Members(database.blocking)
         self._collecting: set[AccountId] = set()
-        self._watchdog = Watchdog(service) if collects else None
         self._problems: dict[tuple[str, object], str] = {}
 
     async def start(self) -> None:
         """Finds the providers that have left, before any call is routed."""
-        providers = self._service.catalog.providers.values()
-        await asyncio.gather(*(self._try(self._check_key, each) for each in providers))
+        await asyncio.gather(*(self._try(self._check_key, each) for each in self._providers))
 
-    async def run(self) -> None:
-        jobs = [(self._check_key, limits.PROVIDER_CHECK_S), (self._cards, limits.CARD_CHECK_S)]
-        if self._collects:
-            jobs.append((self._collect, limits.COMMISSION_EVERY_S))
+    async def run(self, *, collects: bool, publishes: bool) -> None:
+        """`collects` is for one worker of each replica, and `publishes` for one of them all."""
+        jobs: dict[_Job, float] = {
+            self._check_key: limits.PROVIDER_CHECK_S,
+            partial(self._cards, publishes=publishes): limits.CARD_CHECK_S,
+            **({self._collect: limits.COMMISSION_EVERY_S} if collects else {}),
+        }
+        running: dict[tuple[_Job, Provider], asyncio.Task[None]] = {}
+
+        async def start_round(job: _Job) -> None:
+            # Each provider has a task of its own, so that none delays the others.
+            for each in self._providers:
+                if (job, each) not in running or running[job, each].done():
+                    running[job, each] = tasks.create_task(self._try(job, each))
+
         async with asyncio.TaskGroup() as tasks:
-            for job, every_s in jobs:
-                tasks.create_task(self._repeat(job, every_s))
-            if self._watchdog is not None:
-                tasks.create_task(background.supervise(self._watchdog.run))
+            for job, every_s in jobs.items():
+                tasks.create_task(background.repeat(partial(start_round, job), every_s))
 
-    async def _repeat(self, job: Callable[[Provider], Awaitable[None]], every_s: float) -> None:
-        """Runs a job for each provider in a task of its own, so that none delays the others."""
-        running: dict[Provider, asyncio.Task[None]] = {}
-        async with asyncio.TaskGroup() as tasks:
-            while True:
-                for each in self._service.catalog.providers.values():
-                    if each not in running or running[each].done():
-                        running[each] = tasks.create_task(self._try(job, each))
-                await asyncio.sleep(every_s)
-
-    async def _try(self, job: Callable[[Provider], Awaitable[None]], provider: Provider) -> None:
+    async def _try(self, job: _Job, provider: Provider) -> None:
         try:
             await job(provider)
         except (ConnectionFailed, NoLeader, DatabaseUnavailable):
@@ -100,37 +110,37 @@ class Housekeeping:
                 await self._read_account(provider)
             except AccessDenied:
                 # A skewed clock denies any key. Then the hub's own is denied too, which raises.
-                await self._client.accounts.get(self._service.catalog.own.payee.account)
+                await self._client.accounts.get(self._providers.own.payee.account)
                 try:
                     await self._read_account(provider)
                 except AccessDenied:
-                    payee.has_left = provider.member is member  # else it may have a new key
-        if (payee.has_left or payee.has_overcharged) and not member.is_removed:
+                    if provider.member is member:  # else it may have a new key
+                        payee.state |= ProviderState.KEY_REVOKED
+        if (payee.has_left or ProviderState.OVERCHARGED in payee.state) and not provider.is_removed:
             reason = "has revoked its key" if payee.has_left else "has overcharged a customer"
             with suppress(NotFound):  # another worker was faster
-                members = Members(self._state.keys.database)
-                await self._state.run(partial(members.remove, provider.name, member.file))
+                await self._database.run(partial(self._members.remove, provider.name, member.file))
                 _LOG.warning("The provider %s is removed: it %s.", provider.name, reason)
-                database = self._state.keys.database
-                await self._state.run(partial(write_removal, database, provider.name, reason))
+                database = self._database.blocking
+                await self._database.run(partial(write_removal, database, provider.name, reason))
 
     async def _read_account(self, provider: Provider) -> None:
         row = await self._client.accounts.get(provider.payee.account, signer=provider.payee.signer)
-        provider.is_frozen = row is None or row.is_frozen
+        provider.payee.mark(ProviderState.FROZEN, applies=row is None or row.is_frozen)
 
     async def _collect(self, provider: Provider) -> None:
-        member, service, account = provider.member, self._service, provider.payee.account
+        member, account = provider.member, provider.payee.account
         fee_card = member and member.file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
         if provider.payee.has_left and account in self._collecting:
             self._collecting.remove(account)  # nothing can be collected any more
-            service.metrics.arrears.labels(provider.name).set(0)
+            self._metrics.arrears.labels(provider.name).set(0)
         if not (member and card):
             return
         totals = await self._catch_up(provider, member, card.row.card)
         if provider.payee.has_left:
             return
-        own = service.catalog.own.payee.account
+        own = self._providers.own.payee.account
         result = await collect(self._client, own, provider.payee, card, totals)
         if result and result.arrears and not result.amount:  # a renewal can have come between
             result = await collect(self._client, own, provider.payee, card, totals)
@@ -139,22 +149,22 @@ class Housekeeping:
         if result.amount:
             totals = await self._catch_up(provider, member, card.row.card)
         self._collecting.add(account)
-        service.metrics.arrears.labels(provider.name).set(result.arrears)
+        self._metrics.arrears.labels(provider.name).set(result.arrears)
         problem = result.reason and f"the commission is in arrears, because {result.reason}."
         self._report(provider, "arrears", problem)
         record = partial(
-            Members(self._state.keys.database).record,
+            self._members.record,
             member.file.account,
             totals,
             result.arrears,
-            is_suspended=result.arrears > service.read_amount(service.settings.max_arrears),
+            is_suspended=result.arrears > self._max_arrears,
         )
-        await self._state.run(record)
+        await self._database.run(record)
 
     async def _catch_up(self, provider: Provider, member: Member, fee_card: CardId) -> Totals:
         """Returns a provider's current totals, and stores the progress after each step."""
-        database, name = self._state.keys.database, f"commission {member.file.account}"
-        stored = await self._state.run(partial(database.read_document, name))
+        database, name = self._database.blocking, f"commission {member.file.account}"
+        stored = await self._database.run(partial(database.read_document, name))
         progress = Progress.decode(stored) if stored else Progress(Position(member.totals))
         if provider.payee.has_left and not progress.position.sequence:
             return progress.position.totals  # they could never be recomputed
@@ -175,7 +185,7 @@ class Housekeeping:
                 continue
             else:
                 progress = progress.at(position)
-            await self._state.run(partial(database.write_document, name, progress.encode()))
+            await self._database.run(partial(database.write_document, name, progress.encode()))
         return progress.position.totals
 
     async def _rewind(self, member: Member, progress: Progress, restore: Restore) -> Progress:
@@ -185,16 +195,16 @@ class Housekeeping:
                 "The ledger was restored, so the totals of %s are recomputed. They were %s routed "
                 "and %s collected.",
                 member.file.name,
-                *map(self._service.format_amount, (old.routed, old.collected)),
+                *map(self._amounts.format, (old.routed, old.collected)),
             )
-            record = partial(Members(self._state.keys.database).record, is_suspended=False)
-            await self._state.run(partial(record, member.file.account, new, 0))
+            record = partial(self._members.record, is_suspended=False)
+            await self._database.run(partial(record, member.file.account, new, 0))
         return rewound
 
     async def _suspend(self, provider: Provider, member: Member, totals: Totals) -> None:
         self._report(provider, "arrears", "suspended: its history grows faster than it is read.")
-        record = partial(Members(self._state.keys.database).record, is_suspended=True)
-        await self._state.run(partial(record, member.file.account, totals, member.arrears))
+        record = partial(self._members.record, is_suspended=True)
+        await self._database.run(partial(record, member.file.account, totals, member.arrears))
 
     async def _step(
         self, provider: Provider, fee_card: CardId, at: Position
@@ -215,18 +225,17 @@ class Housekeeping:
             await asyncio.sleep(time.monotonic() - started_at)  # calls get half of the time
         return at, is_current
 
-    async def _cards(self, provider: Provider) -> None:
-        quotes, database = provider.quotes, self._state.keys.database
+    async def _cards(self, provider: Provider, *, publishes: bool) -> None:
+        quotes, database = provider.quotes, self._database.blocking
         if quotes is None or quotes.has_cards is not None or not provider.is_selling:
             return
-        providers = self._service.catalog.providers.values()
-        count = sum(each.quotes.count for each in providers if each.quotes)
+        count = sum(each.quotes.count for each in self._providers if each.quotes)
         is_needed = count > limits.MAX_QUOTES_PER_WEEK
         name = f"cards {provider.payee.account.hex()}"
-        stored = await self._state.run(partial(database.read_document, name)) or []
+        stored = await self._database.run(partial(database.read_document, name)) or []
         cards = [CardId(bytes.fromhex(each)) for each in stored]
         try:
-            await quotes.use_cards(cards, is_needed=is_needed, publishes=self._publishes)
+            await quotes.use_cards(cards, is_needed=is_needed, publishes=publishes)
         finally:
             if (changed := [each.hex() for each in cards]) != stored:
-                await self._state.run(partial(database.write_document, name, changed))
+                await self._database.run(partial(database.write_document, name, changed))

@@ -213,9 +213,8 @@ class LoopMonitor:
         """Whether the event loop lagged in any of the recent samples."""
         return max(self._lags) > limits.MAX_LAG_S
 
-    async def run(self) -> None:
-        """Measures the event loop's lag periodically, until the task is cancelled."""
-        while True:
-            due = time.monotonic() + limits.LAG_SAMPLE_S
-            await asyncio.sleep(limits.LAG_SAMPLE_S)
-            self._lags.append(time.monotonic() - due)
+    async def sample(self) -> None:
+        """Measures by how much a short sleep is late."""
+        due = time.monotonic() + limits.LAG_SAMPLE_S
+        await asyncio.sleep(limits.LAG_SAMPLE_S)
+        self._lags.append(time.monotonic() - due)

@@ -12,6 +12,7 @@ from typing import Final
 
 from tallystick import (
     AccessDenied,
+    AsyncClient,
     ConnectionFailed,
     KeyRow,
     NoLeader,
@@ -22,13 +23,14 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.statements import _expiries as expiries
 from tallystick.statements._expiries import DAY_NS, Expiry
-from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payer, read_limits
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway.calls.mandates import Mandates
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.hub.commission import fee_mandates
-from tallystick_gateway.routing.catalog import Provider
-from tallystick_gateway.settings import TopUp
+from tallystick_gateway.hub.registry import Provider, ProviderRegistry
+from tallystick_gateway.settings import Settings, TopUp
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import parent_names
 
 EVERY_S: Final = 30.0
@@ -54,112 +56,141 @@ class Kind(StrEnum):
 Found = AsyncIterator[tuple[Kind, Expiry]]
 
 
-async def of_gateway(service: Service) -> Found:
-    """Yields the gateway's own keys, its providers' keys and mandates, zones, and the float."""
-    client, settings, own = service.holds.client, service.settings, service.catalog.own
-    for file in filter(None, (settings.key, settings.price_key if own.quotes else None)):
-        signer = client.signer if file == settings.key else _load(service, file)
-        yield Kind.GATEWAY_KEY, await _key(service, signer, client.signer, str(settings.file(file)))
-    for zone in filter(None, await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))):
-        yield Kind.ZONE, expiries.zone_expiry(zone)
-    parts = [_of_provider(service, each) for each in service.catalog.providers.values()]
-    for part in (*parts, *([_of_float(service, settings.top_up)] if settings.top_up else [])):
-        with suppress(AccessDenied):  # its key was reported first
-            async for each in part:
-                yield each
+class ExpiryScan:
+    def __init__(
+        self,
+        client: AsyncClient,
+        settings: Settings,
+        providers: ProviderRegistry,
+        keys: ApiKeys,
+        database: AsyncDatabase,
+        mandates: Mandates,
+    ) -> None:
+        self._client = client
+        self._settings = settings
+        self._providers = providers
+        self._keys = keys
+        self._database = database
+        self._mandates = mandates
 
+    async def of_gateway(self) -> Found:
+        """Yields the gateway's own keys, its providers' keys and mandates, zones, and the float."""
+        client, settings, own = self._client, self._settings, self._providers.own
+        for file in filter(None, (settings.key, settings.price_key if own.quotes else None)):
+            signer = client.signer if file == settings.key else self._load(file)
+            yield Kind.GATEWAY_KEY, await self._key(signer, client.signer, str(settings.file(file)))
+        for zone in filter(
+            None, await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))
+        ):
+            yield Kind.ZONE, expiries.zone_expiry(zone)
+        parts = [self._of_provider(each) for each in self._providers]
+        for part in (*parts, *([self._of_float(settings.top_up)] if settings.top_up else [])):
+            with suppress(AccessDenied):  # its key was reported first
+                async for each in part:
+                    yield each
 
-async def of_customers(service: Service) -> Found:
-    """Yields the API keys, and the mandates, SPEND keys and grants that pay for their calls."""
-    keys, run, after, started_at = service.state.keys, service.state.run, "", time.monotonic()
+    async def of_customers(self) -> Found:
+        """Yields the API keys, and the mandates, SPEND keys and grants that pay for their calls."""
+        keys, run, after, started_at = self._keys, self._database.run, "", time.monotonic()
 
-    def read(name: str) -> tuple[ApiKey, Payer]:
-        return keys.get(name), keys.payer_of(name)
+        def read(name: str) -> tuple[ApiKey, Payer]:
+            return keys.get(name), keys.payer_of(name)
 
-    while True:
-        try:
-            if not (names := await run(partial(parent_names, keys.database, after, _PAGE_KEYS))):
-                return
-            for name in names:
-                # Its SPEND key was revoked, or its row is gone or damaged. Its calls report that.
-                with suppress(AccessDenied, ConfigurationError):
-                    key, payer = await run(partial(read, name))
-                    async for each in _of_api_key(service, key, payer, started_at):
-                        yield each
-                after = name
-                await asyncio.sleep(KEY_PAUSE_S)
-        except (ConnectionFailed, NoLeader, Overloaded, DatabaseUnavailable):
-            await asyncio.sleep(EVERY_S)  # other checks report the outage; this one keeps its place
+        while True:
+            try:
+                if not (
+                    names := await run(partial(parent_names, keys.database, after, _PAGE_KEYS))
+                ):
+                    return
+                for name in names:
+                    # Its SPEND key was revoked, or its row is gone or damaged. Its calls say so.
+                    with suppress(AccessDenied, ConfigurationError):
+                        key, payer = await run(partial(read, name))
+                        async for each in self._of_api_key(key, payer, started_at):
+                            yield each
+                    after = name
+                    await asyncio.sleep(KEY_PAUSE_S)
+            except (ConnectionFailed, NoLeader, Overloaded, DatabaseUnavailable):
+                await asyncio.sleep(
+                    EVERY_S
+                )  # other checks report the outage; this one keeps its place
 
+    async def _of_api_key(self, key: ApiKey, payer: Payer, since: float) -> Found:
+        if not key.is_valid:
+            return
+        client, now_ns, name = self._client, time.time_ns(), f"API key {key.name}"
+        advice = f"Run `tallystick gateway restrict {key.name} --expires DATE`."
+        notice_ns = expiries.notice_ns((key.expires_at - key.made_at) * 10**9)
+        yield Kind.API_KEY, Expiry(f"The {name}", advice, key.expires_at * 10**9, notice_ns)
+        for provider in [each for each in self._providers if each.is_selling]:
+            _, row = await self._mandates.update(payer, provider.payee, since)
+            subject = f"The mandate of the {name} to {provider.name}"
+            attach = f"Run `tallystick gateway attach {key.name} --mandate ID` with a new one."
+            if row is None and payer.mandate_to(provider.payee):
+                yield Kind.MANDATE, Expiry(subject, f"{attach} Or revoke the key.", _ENDED_NS)
+            elif row and not row.is_over(now_ns - _LAPSED_NS):
+                advice = attach if row.is_over(now_ns) else ""
+                yield Kind.MANDATE, expiries.mandate_expiry(row, subject, advice)
+        if signer := payer.signer:
+            advice = f"Run `tallystick gateway attach {key.name} --spend-key FILE` with a new key."
+            for own in filter(
+                None, await client.rows.get(KeyRow, [signer.public_key], signer=signer)
+            ):
+                yield Kind.KEY, Expiry(f"The SPEND key of the {name}", advice, own.until_ns)
+            for grant in await client.grants(signer=signer):
+                if grant.terms.grantee == payer.principal and grant.terms.is_live(now_ns):
+                    yield Kind.GRANT, expiries.grant_expiry(grant)
 
-async def _of_api_key(service: Service, key: ApiKey, payer: Payer, since: float) -> Found:
-    if not key.is_valid:
-        return
-    client, now_ns, name = service.holds.client, time.time_ns(), f"API key {key.name}"
-    advice = f"Run `tallystick gateway restrict {key.name} --expires DATE`."
-    notice_ns = expiries.notice_ns((key.expires_at - key.made_at) * 10**9)
-    yield Kind.API_KEY, Expiry(f"The {name}", advice, key.expires_at * 10**9, notice_ns)
-    for provider in [each for each in service.catalog.providers.values() if each.is_selling]:
-        _, row = await service.mandates.update(payer, provider.payee, since)
-        subject = f"The mandate of the {name} to {provider.name}"
-        attach = f"Run `tallystick gateway attach {key.name} --mandate ID` with a new one."
-        if row is None and payer.mandate_to(provider.payee):
-            yield Kind.MANDATE, Expiry(subject, f"{attach} Or revoke the key.", _ENDED_NS)
-        elif row and not row.is_over(now_ns - _LAPSED_NS):
-            advice = attach if row.is_over(now_ns) else ""
-            yield Kind.MANDATE, expiries.mandate_expiry(row, subject, advice)
-    if signer := payer.signer:
-        advice = f"Run `tallystick gateway attach {key.name} --spend-key FILE` with a new key."
-        for own in filter(None, await client.rows.get(KeyRow, [signer.public_key], signer=signer)):
-            yield Kind.KEY, Expiry(f"The SPEND key of the {name}", advice, own.until_ns)
-        for grant in await client.grants(signer=signer):
-            if grant.terms.grantee == payer.principal and grant.terms.is_live(now_ns):
-                yield Kind.GRANT, expiries.grant_expiry(grant)
+    async def _of_provider(self, provider: Provider) -> Found:
+        if provider.member is None or provider.is_removed:
+            return
+        file, payee, now_ns = provider.member.file, provider.payee, time.time_ns()
+        for seed in filter(None, (file.meter_key, file.price_key)):
+            key = await self._key(file.signer(seed), payee.signer, f"of {file.name}")
+            yield (
+                Kind.GATEWAY_KEY,
+                replace(key, advice="The provider runs `tallystick gateway join`."),
+            )
+        if file.fee_card_id:
+            subject = f"The commission mandate of {file.name}"
+            advice = f"The provider runs `tallystick gateway renew {file.name}.provider.json`."
+            given = await self._client.mandates(signer=payee.signer)
+            rows = fee_mandates(given, payee.account, file.fee_card_id)
+            found = [
+                expiries.mandate_expiry(x, subject, advice) for x in rows if not x.is_over(now_ns)
+            ]
+            best = max(found, key=lambda x: (not x.problem(now_ns), x.left), default=None)
+            yield Kind.COMMISSION, best or Expiry(subject, advice, _ENDED_NS)
 
+    async def _of_float(self, top_up: TopUp) -> Found:
+        client, signer, now_ns = self._client, self._load(top_up.key), time.time_ns()
+        advice = "Its owner runs `tallystick top-up init --new-key --daily AMOUNT`."
+        key = await self._key(signer, signer, "of the float")
+        yield Kind.GATEWAY_KEY, replace(key, advice=advice)
+        if account := await client.accounts.get(top_up.account, signer=signer):
+            rows = await read_limits(client, signer, account, [])
+            for row in rows:
+                left, subject = row.amount - row.used_at(now_ns), "The float's spending limit"
+                yield Kind.FLOAT_LIMIT, Expiry(subject, advice, left=left, total=row.amount)
+            # With less than its daily limit, it could run out within a day.
+            total = max(1, min((row.amount for row in rows), default=0))
+            subject = "The float's balance, as a share of its daily limit,"
+            advice = f"Refill it: `tallystick issue {top_up.account} AMOUNT`."
+            yield (
+                Kind.FLOAT,
+                Expiry(subject, advice, left=account.available, total=total, last_part=1),
+            )
 
-async def _of_provider(service: Service, provider: Provider) -> Found:
-    if provider.member is None or provider.member.is_removed:
-        return
-    file, payee, now_ns = provider.member.file, provider.payee, time.time_ns()
-    for seed in filter(None, (file.meter_key, file.price_key)):
-        key = await _key(service, file.signer(seed), payee.signer, f"of {file.name}")
-        yield Kind.GATEWAY_KEY, replace(key, advice="The provider runs `tallystick gateway join`.")
-    if file.fee_card_id:
-        subject = f"The commission mandate of {file.name}"
-        advice = f"The provider runs `tallystick gateway renew {file.name}.provider.json`."
-        given = await service.holds.client.mandates(signer=payee.signer)
-        rows = fee_mandates(given, payee.account, file.fee_card_id)
-        found = [expiries.mandate_expiry(x, subject, advice) for x in rows if not x.is_over(now_ns)]
-        best = max(found, key=lambda x: (not x.problem(now_ns), x.left), default=None)
-        yield Kind.COMMISSION, best or Expiry(subject, advice, _ENDED_NS)
+    async def _key(self, key: Signer, reader: Signer, name: str) -> Expiry:
+        read = partial(self._client.rows.get, KeyRow, [key.public_key])
+        for _ in range(2):
+            with suppress(AccessDenied):
+                if row := (await read(signer=reader))[0]:
+                    return expiries.key_expiry(row, name)
+            await read()  # a skewed clock denies the gateway's own key too, which raises
+        return Expiry(
+            f"The key {name}", f"Its owner runs `tallystick key renew {name}`.", _ENDED_NS
+        )
 
-
-async def _of_float(service: Service, top_up: TopUp) -> Found:
-    client, signer, now_ns = service.holds.client, _load(service, top_up.key), time.time_ns()
-    advice = "Its owner runs `tallystick top-up init --new-key --daily AMOUNT`."
-    key = await _key(service, signer, signer, "of the float")
-    yield Kind.GATEWAY_KEY, replace(key, advice=advice)
-    if account := await client.accounts.get(top_up.account, signer=signer):
-        rows = await read_limits(client, signer, account, [])
-        for row in rows:
-            left, subject = row.amount - row.used_at(now_ns), "The float's spending limit"
-            yield Kind.FLOAT_LIMIT, Expiry(subject, advice, left=left, total=row.amount)
-        # With less than its daily limit, it could run out within a day.
-        total = max(1, min((row.amount for row in rows), default=0))
-        subject = "The float's balance, as a share of its daily limit,"
-        advice = f"Refill it: `tallystick issue {top_up.account} AMOUNT`."
-        yield Kind.FLOAT, Expiry(subject, advice, left=account.available, total=total, last_part=1)
-
-
-async def _key(service: Service, key: Signer, reader: Signer, name: str) -> Expiry:
-    read = partial(service.holds.client.rows.get, KeyRow, [key.public_key])
-    for _ in range(2):
-        with suppress(AccessDenied):
-            if row := (await read(signer=reader))[0]:
-                return expiries.key_expiry(row, name)
-        await read()  # a skewed clock denies the gateway's own key too, which raises
-    return Expiry(f"The key {name}", f"Its owner runs `tallystick key renew {name}`.", _ENDED_NS)
-
-
-def _load(service: Service, file: Path) -> Signer:
-    return load_signer(service.settings.file(file), service.holds.client.genesis)
+    def _load(self, file: Path) -> Signer:
+        return load_signer(self._settings.file(file), self._client.genesis)

@@ -12,13 +12,16 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from tallystick import TallystickError
+from tallystick import AsyncClient, TallystickError
 from tallystick.statements._expiries import DAY_NS, Expiry
 from tallystick.statements._restores import restore_since
 from tallystick.texts.timestamps import format_instant
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway import background
+from tallystick_gateway.hub.registry import ProviderRegistry
+from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan, live_status
-from tallystick_gateway.monitoring.expiry_scan import Found, Kind
+from tallystick_gateway.monitoring.expiry_scan import ExpiryScan, Found, Kind
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.payments import backlog
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -52,22 +55,33 @@ _Check = Callable[[Findings], Awaitable[None]]
 
 
 class Watchdog:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self._database = service.state.keys.database
+    def __init__(
+        self,
+        client: AsyncClient,
+        database: AsyncDatabase,
+        providers: ProviderRegistry,
+        scan: ExpiryScan,
+        metrics: Metrics,
+        *,
+        has_console: bool,
+    ) -> None:
+        self._client = client
+        self._database = database
+        self._providers = providers
+        self._metrics = metrics
+        self._lost_calls_command = "console lost-calls" if has_console else "reconcile"
         self._checks: dict[str, _Check] = {
             "top-ups": self._top_ups,
             "removed providers": self._removals,
             "restores": self._restores,
-            "the gateway's expiries": partial(self._scan, expiry_scan.of_gateway),
-            "the customers' expiries": partial(self._scan, expiry_scan.of_customers),
+            "the gateway's expiries": partial(self._scan, scan.of_gateway),
+            "the customers' expiries": partial(self._scan, scan.of_customers),
         }
         # Of each check, the last complete run and the current one.
         self._findings = {name: [Findings()] for name in self._checks}
         self._failures: dict[str, str] = {}
         self._logged_ns: dict[str, int] = {}
         self._has_news = asyncio.Event()
-        metrics = service.metrics
         metrics.checks_failing.set_function(lambda: len(self._failures))
         for kind in Kind:
             metrics.renewals_due.labels(kind).set_function(partial(self._count, kind))
@@ -75,31 +89,31 @@ class Watchdog:
             metrics.amount_left.labels(kind).set_function(partial(self._ratio, kind))
 
     async def run(self) -> None:
-        await asyncio.sleep(START_AFTER_S)
-        async with asyncio.TaskGroup() as tasks:
-            for name in self._checks:
-                tasks.create_task(self._repeat(name))
-            while await self._has_news.wait():
-                self._has_news.clear()
-                await self._report()
+        checks = (partial(self._check, name) for name in self._checks)
+        await asyncio.gather(
+            *(background.repeat(each, expiry_scan.EVERY_S, START_AFTER_S) for each in checks),
+            background.repeat(self._report, 0),
+        )
 
-    async def _repeat(self, name: str) -> None:
-        while True:
-            started_at, found, rest_s = time.monotonic(), Findings(), 0.0
-            self._findings[name] = [self._findings[name][0], found]
-            try:
-                await self._checks[name](found)
-            except TallystickError as error:
-                self._failures[name] = f"Cannot check {name}: {error.details}"
-            else:
-                self._findings[name] = [found]
-                self._failures.pop(name, None)
-                rest_s = _REST_FACTOR * (time.monotonic() - started_at)
-            self._has_news.set()
-            await asyncio.sleep(max(expiry_scan.EVERY_S, rest_s))
+    async def _check(self, name: str) -> float:
+        """Runs one check, and returns how long to pause at least."""
+        started_at, found, rest_s = time.monotonic(), Findings(), 0.0
+        self._findings[name] = [self._findings[name][0], found]
+        try:
+            await self._checks[name](found)
+        except TallystickError as error:
+            self._failures[name] = f"Cannot check {name}: {error.details}"
+        else:
+            self._findings[name] = [found]
+            self._failures.pop(name, None)
+            rest_s = _REST_FACTOR * (time.monotonic() - started_at)
+        self._has_news.set()
+        return rest_s
 
     async def _report(self) -> None:
-        """Publishes the problems, and logs each of them once a day."""
+        """Waits for a check, publishes the problems, and logs each of them once a day."""
+        await self._has_news.wait()
+        self._has_news.clear()
         now_ns, problems = time.time_ns(), dict(self._failures)
         for kind in (None, *Kind):
             problems |= self._due(kind)
@@ -109,9 +123,9 @@ class Watchdog:
         for subject in (each for each in problems if each not in logged):
             _LOG.warning("%s", problems[subject])
         self._logged_ns = dict.fromkeys(problems, now_ns) | logged
-        publish = partial(live_status.write_problems, self._database, [*problems.values()])
+        publish = partial(live_status.write_problems, self._database.blocking, [*problems.values()])
         with suppress(TallystickError):  # the poll reports an outage
-            await self._service.state.run(publish)
+            await self._database.run(publish)
 
     def _all(self) -> Iterator[Findings]:
         return (each for runs in self._findings.values() for each in runs)
@@ -129,13 +143,13 @@ class Watchdog:
     def _ratio(self, kind: Kind) -> float:
         return max(0, min(each.ratios[kind] for each in self._all()))
 
-    async def _scan(self, scan: Callable[[Service], Found], found: Findings) -> None:
-        async for kind, expiry in scan(self._service):
+    async def _scan(self, scan: Callable[[], Found], found: Findings) -> None:
+        async for kind, expiry in scan():
             found.add(kind, expiry, time.time_ns())
 
     async def _top_ups(self, found: Findings) -> None:
-        metrics, advice = self._service.metrics, "`tallystick top-up list` shows why."
-        waiting = await self._service.state.run(partial(backlog, self._database))
+        metrics, advice = self._metrics, "`tallystick top-up list` shows why."
+        waiting = await self._database.run(partial(backlog, self._database.blocking))
         failed = waiting.failed_count + waiting.held_count
         metrics.top_ups_pending.set(waiting.pending_count)
         metrics.top_up_wait.set(waiting.oldest_pending_s)
@@ -146,17 +160,19 @@ class Watchdog:
             found.note("Top-ups that failed or are held for review:", f"{failed:,}. {advice}")
 
     async def _removals(self, found: Findings) -> None:
-        removals = await self._service.state.run(partial(live_status.read_removals, self._database))
-        selling = {x.name for x in self._service.catalog.providers.values() if x.is_selling}
+        removals = await self._database.run(
+            partial(live_status.read_removals, self._database.blocking)
+        )
+        selling = {x.name for x in self._providers if x.is_selling}
         for name in removals.keys() - selling:
             found.note(f"The provider {name}", f"was removed: it {removals[name]}.")
-        self._service.metrics.providers_removed.set(len(found.due[None]))
+        self._metrics.providers_removed.set(len(found.due[None]))
 
     async def _restores(self, found: Findings) -> None:
-        if restore := await restore_since(self._service.holds.client, 0):
-            self._service.metrics.restored_at.set(restore.epoch / 1e9)
+        if restore := await restore_since(self._client, 0):
+            self._metrics.restored_at.set(restore.epoch / 1e9)
             if time.time_ns() < restore.epoch + 4 * DAY_NS:  # a decision is valid for three days
-                command = "console lost-calls" if self._service.settings.console else "reconcile"
+                command = self._lost_calls_command
                 subject = (
                     f"The ledger was restored as decided on {format_instant(restore.epoch)} UTC."
                 )

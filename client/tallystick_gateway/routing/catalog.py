@@ -1,52 +1,24 @@
-"""What a gateway sells: its providers, and the upstreams of each model.
-
-The gateway's own account and keys are its first provider. Upstreams come from `gateway.toml` and
-from the files of the providers that have joined.
+"""What a gateway sells: the upstreams of each model, from `gateway.toml` and from the files of the
+providers that have joined.
 """
 
+import asyncio
 import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tallystick import AccountId, AsyncClient, ConnectionFailed, TallystickError, UnitId
-from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.billing.pricing import Quotes, RateCards, RoutePrices
+from tallystick import ConnectionFailed, TallystickError
+from tallystick_gateway.billing.pricing import RoutePrices
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.providers import Member
+from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.routing.health import Health
 from tallystick_gateway.settings import Route, Settings
+from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _SET_BY_HUB: Final = ("answer_timeout_s", "finish_abandoned", "first_token_timeout_s", "tokenizer")
-
-
-@dataclass(eq=False, slots=True)
-class Provider:
-    """A provider of a running gateway.
-
-    Attributes:
-        name: Its name for clients.
-        payee: Its account and METER key.
-        cards: Its published prices.
-        quotes: Signs the prices of routes; None if the gateway has no PRICE key of it.
-        member: What the database says about it; None for the gateway's own provider.
-        is_frozen: Whether its account could not be paid at the last check.
-    """
-
-    name: str
-    payee: Payee
-    cards: RateCards
-    quotes: Quotes | None = None
-    member: Member | None = None
-    is_frozen: bool = False
-
-    @property
-    def is_selling(self) -> bool:
-        is_barred = self.member is not None and (self.member.is_suspended or self.member.is_removed)
-        return not (
-            is_barred or self.is_frozen or self.payee.has_left or self.payee.has_overcharged
-        )
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -59,6 +31,7 @@ class Upstream:
     region: str | None
     prices: RoutePrices | None
     health: Health
+    tokenizer: Tokenizer | None
 
     @property
     def sold_as(self) -> str:
@@ -68,6 +41,11 @@ class Upstream:
     def waits_for_usage(self) -> bool:
         chosen = self.route.wait_for_usage
         return self.provider.payee.is_own if chosen is None else chosen
+
+    @property
+    def joined_provider(self) -> str:
+        """The provider's name; empty for the gateway's own."""
+        return "" if self.provider.payee.is_own else self.provider.name
 
     @property
     def id(self) -> str:
@@ -84,22 +62,17 @@ class Model:
 
 
 class Catalog:
-    """A gateway's providers by account, including removed ones, and its models by name."""
+    """A gateway's models by name. `settings` has the routes as they were last loaded."""
 
-    def __init__(self, client: AsyncClient, own: Provider, unit: UnitId) -> None:
-        self.own = own
-        self.providers: dict[AccountId, Provider] = {own.payee.account: own}
+    def __init__(self, providers: ProviderRegistry, settings: Settings) -> None:
+        self.settings = settings
         self.models: dict[str, Model] = {}
-        self._client = client
-        self._unit = unit
+        self._providers = providers
+        self._tokenizers: dict[str | None, Tokenizer] = {}
 
     @property
     def upstreams(self) -> Iterator[Upstream]:
         return (each for model in self.models.values() for each in model.upstreams)
-
-    def is_suspended(self, name: str) -> bool:
-        members = [each.member for each in [*self.providers.values()] if each.name == name]
-        return any(each.is_suspended and not each.is_removed for each in members if each)
 
     def is_unhealthy(self, name: str) -> bool:
         """Whether any upstream of a provider is unhealthy."""
@@ -110,46 +83,34 @@ class Catalog:
         invalid is logged and left out, so that it cannot stop the hub.
 
         Raises:
-            ConfigurationError, InvalidArgument: A name or a price in the settings is invalid.
+            ConfigurationError, InvalidArgument: A secret, tokenizer, name or price is invalid.
             TallystickError: The ledger does not answer.
         """
-        joined = [self._provider(member, settings.unit) for member in members]
-        sellers = [self.own, *(x for x in joined if x.member and not x.member.is_removed)]
+        for route in (x for each in settings.routes.values() for x in (each, *each.upstreams)):
+            _ = route.secret
+            if (name := route.tokenizer) and name not in self._tokenizers:
+                loaded = await asyncio.to_thread(Tokenizer.load, name, settings.directory)
+                self._tokenizers[name] = loaded
+        sellers = self._providers.update(members)
         known = {(each.model, each.id): each.health for each in self.upstreams}
         models = {name: Model(route.order) for name, route in settings.routes.items()}
         for model, route, provider in _listed(settings, sellers):
             prices = RoutePrices.of(route.sold_as or model, route.prices)
             home = settings.region if provider.member is None else provider.member.file.region
             health = known.get((model, f"{provider.name} {route.upstream}")) or Health()
-            upstream = Upstream(model, route, provider, route.region or home, prices, health)
+            region, tokenizer = route.region or home, self._tokenizers.get(route.tokenizer)
+            upstream = Upstream(model, route, provider, region, prices, health, tokenizer)
             models.setdefault(model, Model()).upstreams.append(upstream)
         for provider in sellers:
             try:
                 await _load_prices(provider, models)
             except TallystickError as error:
-                if provider is self.own or error.retryable or isinstance(error, ConnectionFailed):
+                if provider.payee.is_own or error.retryable or isinstance(error, ConnectionFailed):
                     raise
                 _LOG.error("The provider %s is left out: %s", provider.name, error)
                 for each in models.values():
                     each.upstreams = [x for x in each.upstreams if x.provider is not provider]
-        self.models = models
-
-    def _provider(self, member: Member, symbol: str) -> Provider:
-        file, client = member.file, self._client
-        signer, provider = file.signer(file.meter_key), self.providers.get(file.account_id)
-        if provider is None:
-            payee = Payee(file.account_id, signer, is_own=False)
-            provider = Provider(file.name, payee, RateCards(client, signer.principal, self._unit))
-            self.providers[file.account_id] = provider
-        before = provider.member and provider.member.file
-        if provider.member and provider.member.is_removed and not member.is_removed:  # added again
-            provider.payee.has_left = provider.payee.has_overcharged = False
-        if before and before.meter_key != file.meter_key:
-            provider.payee.signer, provider.payee.has_left = signer, False
-        if file.price_key and file.price_key != (before and before.price_key):
-            provider.quotes = Quotes(client, file.signer(file.price_key), self._unit, symbol)
-        provider.name, provider.member = file.name, member
-        return provider
+        self.models, self.settings = models, settings
 
 
 def _listed(settings: Settings, sellers: list[Provider]) -> Iterator[tuple[str, Route, Provider]]:

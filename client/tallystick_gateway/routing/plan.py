@@ -19,7 +19,8 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.apis.base import Api, Request, generated_text
 from tallystick_gateway.apis.json_codec import Json, objects_in
-from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.billing.payer import ANONYMOUS, Payer
+from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.errors import ApiError, drop_frames
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.preferences import FIELD, read_preferences
@@ -72,6 +73,19 @@ class Caller:
     def has_price_at(self, upstream: Upstream) -> bool:
         """Whether the caller's discount, if it has one, can apply. A rate card has none."""
         return upstream.prices is not None or not (self.payer and self.payer.discount)
+
+    async def pricing_at(self, upstream: Upstream) -> Pricing:
+        """Returns an upstream's prices from its route, or from the provider's rate card if the
+        route has none or the caller is anonymous.
+        """
+        prices, quotes = upstream.prices, upstream.provider.quotes
+        if prices is None or quotes is None or self.principal == ANONYMOUS:
+            return await upstream.provider.cards.pricing(upstream.sold_as)
+        if self.payer is None:
+            return quotes.pricing(prices, self.principal, is_single=True)
+        discount = self.payer.discount
+        by_card = None if discount else quotes.card_pricing(prices)
+        return by_card or quotes.pricing(prices, self.principal, discount)
 
 
 class Plan:
@@ -189,8 +203,7 @@ class Plan:
             message = "This API key's discount cannot apply, because a rate card prices this model."
             raise refusals.forbidden("discount_not_applicable", f"{message} Ask the seller.")
         if not (selling := [each for each in found if each.provider.is_selling]):
-            members = [each.provider.member for each in found]
-            raise refusals.no_provider(is_suspended=any(x.is_suspended for x in members if x))
+            raise refusals.no_provider(is_suspended=any(x.provider.is_suspended for x in found))
         return selling
 
     def _parse_first(self) -> None:

@@ -1,34 +1,53 @@
-"""Creates a worker's components, and connects them."""
+"""Creates a worker's components, connects them, and starts their periodic tasks."""
 
 import asyncio
 import logging
 import os
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
-from tallystick import AsyncClient, UnitId, read_key_file
+from tallystick import AsyncClient, InvalidArgument
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.amounts import Amounts
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
-from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.billing.pricing import Quotes, RateCards
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway.calls.authenticate import Authenticator
+from tallystick_gateway.calls.funds import Funds
+from tallystick_gateway.calls.mandates import Mandates
+from tallystick_gateway.calls.parse import RequestParser
+from tallystick_gateway.calls.pipeline import Pipeline
+from tallystick_gateway.calls.relay import RelayContext
+from tallystick_gateway.calls.reserve import Reserver
+from tallystick_gateway.calls.route import Router
 from tallystick_gateway.calls.x402 import X402
-from tallystick_gateway.customers.key_cache import SharedState
-from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.hub.monitor import Housekeeping
-from tallystick_gateway.monitoring.live_status import Publisher
-from tallystick_gateway.routing.catalog import Catalog, Provider
+from tallystick_gateway.customers.key_cache import KeyCache
+from tallystick_gateway.customers.rate_limits import KeyRateLimits
+from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.http.admin import AdminApi
+from tallystick_gateway.http.console_proxy import ConsoleProxy
+from tallystick_gateway.http.count_tokens import TokenCounter
+from tallystick_gateway.http.customer import CustomerApi
+from tallystick_gateway.http.models import ModelsApi
+from tallystick_gateway.http.routes import HttpRoute, route_table
+from tallystick_gateway.http.status import StatusApi
+from tallystick_gateway.hub.monitor import ProviderMonitor
+from tallystick_gateway.hub.registry import ProviderRegistry
+from tallystick_gateway.isolation.budgets import WorkerBudgets
+from tallystick_gateway.monitoring.expiry_scan import ExpiryScan
+from tallystick_gateway.monitoring.publisher import Publisher
+from tallystick_gateway.monitoring.watchdog import Watchdog
+from tallystick_gateway.routing.catalog import Catalog
+from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.runtime.recovery import recover
 from tallystick_gateway.runtime.reload import Reloader
-from tallystick_gateway.runtime.supervisor import (
-    Worker,
-)
+from tallystick_gateway.runtime.supervisor import Worker
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store import leases
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import journal_path, lock_directory
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE
@@ -38,26 +57,164 @@ from tallystick_gateway.upstreams.client import Upstreams
 _LOG: Final = logging.getLogger("tallystick.gateway")
 # From this rules version on, a refusal by a limit says whether holds are the cause.
 _LIMITS_REPORT_HOLDS: Final = 3
+_PRUNE_EVERY_S: Final = 60
 _ALONE: Final = Worker()
 
 
-async def open_service(
+class Components:
+    """One worker's components. Each gets those that it uses, and none gets this object."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        client: AsyncClient,
+        keys: ApiKeys,
+        providers: ProviderRegistry,
+        upstreams: Upstreams | None,
+        worker: Worker,
+        rules_version: int,
+    ) -> None:
+        self.client, self.keys, self.providers = client, keys, providers
+        self.metrics = metrics.Metrics()
+        self.budgets = budgets = WorkerBudgets(settings)
+        self.amounts = amounts = Amounts(client, settings.unit)
+        self.catalog = Catalog(providers, settings)
+        is_shared = keys.database.is_remote or worker.count > 1
+        self.database = database = AsyncDatabase(keys.database, is_shared=is_shared)
+        self.key_cache = KeyCache(keys, database)
+        self.conversations = Conversations(database)
+        reports_holds = rules_version >= _LIMITS_REPORT_HOLDS
+        self.queue = WaitQueue(limits_report_holds=reports_holds, is_shared=is_shared)
+        journal = Journal(journal_path(settings.directory, worker.index))
+        self.holds = holds = Holds(client, journal, self.queue)
+        self.mandates = Mandates(client, holds, keys, database)
+        x402 = X402(client, providers.unit, holds, journal, database) if settings.x402 else None
+        funds = Funds(client, holds, self.mandates, amounts)
+        self.authenticator = Authenticator(self.key_cache, accepts_x402=settings.x402)
+        self.parser = RequestParser(self.catalog, amounts, budgets.cpu, x402)
+        self.router = Router(KeyRateLimits(database), self.conversations, budgets.monitor)
+        self.reserver = Reserver(funds, x402, upstreams, budgets.monitor, self.metrics)
+
+    def create_pipeline(self, upstreams: Upstreams) -> Pipeline:
+        budgets, settings = self.budgets, self.catalog.settings
+        relaying = RelayContext(
+            upstreams, self.conversations, budgets.monitor, self.amounts, self.metrics
+        )
+        stages = self.authenticator, self.parser, self.router, self.reserver
+        return Pipeline(*stages, relaying, budgets, settings.max_abandoned)
+
+    def create_routes(
+        self, pipeline: Pipeline, upstreams: Upstreams, console: ConsoleProxy | None
+    ) -> list[HttpRoute]:
+        authenticator, catalog, amounts = self.authenticator, self.catalog, self.amounts
+        budgets, ledger = self.budgets, self.holds.health
+        return route_table(
+            pipeline,
+            TokenCounter(authenticator, pipeline, self.router, upstreams, budgets),
+            ModelsApi(authenticator, catalog, upstreams, ledger, amounts, budgets),
+            CustomerApi(authenticator, self.client, self.providers, amounts, budgets.slots),
+            StatusApi(catalog, upstreams, ledger, self.holds.journal, self.database, budgets),
+            AdminApi(self.client, self.keys, catalog, amounts),
+            console,
+        )
+
+    def label_metrics(self) -> None:
+        """Adds the series of the models and providers that were just loaded."""
+        self.metrics.add_models(self.catalog.models)
+        for name in {each.name for each in self.providers}:
+            is_suspended = partial(self.providers.is_suspended, name)
+            self.metrics.add_provider(name, is_suspended, partial(self.catalog.is_unhealthy, name))
+
+
+async def open_components(
     stack: AsyncExitStack,
     settings: Settings,
     upstreams: Upstreams | None = None,
     worker: Worker = _ALONE,
     *,
     releases: bool = False,
-) -> Service:
+) -> Components:
     """Starts the gateway's components other than the HTTP server, and settles the holds that an
     earlier process left open.
 
-    `stack` closes it, after the pending charges. `upstreams` is asked for token counts; None if
+    `stack` closes them, after the pending charges. `upstreams` is asked for token counts; None if
     another program calls the model servers. `releases` is `Gateway`'s `releases_strangers`.
 
     Raises:
         ConfigurationError, TallystickError: See `Gateway`.
     """
+    parts = await _connect(stack, settings, upstreams, worker, releases=releases)
+    client, database, providers, holds = parts.client, parts.database, parts.providers, parts.holds
+    try:
+        max_arrears = parts.amounts.read(settings.max_arrears)
+    except InvalidArgument as error:
+        raise ConfigurationError(f"Invalid max_arrears: {error.message}") from error
+    is_main = worker.index == 0
+    reloader = Reloader(
+        parts.catalog,
+        database,
+        parts.key_cache,
+        parts.label_metrics,
+        worker.file_settings,
+        syncs_replicas=is_main and database.blocking.is_remote,
+    )
+    await reloader.start()
+    jobs: list[background.Job] = []
+    if settings.console and upstreams:
+        publisher = Publisher(
+            database, providers, parts.catalog, upstreams, holds, parts.metrics, worker.index
+        )
+        stack.push_async_callback(publisher.close)  # after the last charges
+        jobs.append(publisher.run)
+    stack.push_async_callback(holds.settlement.close)
+    await recover(
+        client,
+        holds,
+        providers.payees,
+        database.blocking,
+        is_first=worker.is_first,
+        releases=releases,
+    )
+    _add_gauges(parts)
+    if settings.metrics is not None and worker.socket is None:
+        stack.enter_context(metrics.serving(settings.metrics, parts.metrics.registry))
+    monitor = ProviderMonitor(
+        client, database, providers, parts.amounts, parts.metrics, max_arrears
+    )
+    await monitor.start()
+    publishes = is_main and not replicas.is_replica(settings.directory)
+    jobs.append(partial(monitor.run, collects=is_main, publishes=publishes))
+    if is_main:
+        scan = ExpiryScan(client, settings, providers, parts.keys, database, parts.mandates)
+        has_console = settings.console is not None
+        jobs.append(
+            Watchdog(client, database, providers, scan, parts.metrics, has_console=has_console).run
+        )
+    if is_main and settings.top_up and upstreams and settings.console is None:  # else the console
+        jobs.append(TopUps(client, database.blocking, settings).retry_forever)
+    for job in jobs:
+        background.start(stack, job)
+    for job, every_s in (
+        (reloader.check, limits.RELOAD_EVERY_S),
+        (parts.key_cache.poll, limits.RELOAD_EVERY_S),
+        (parts.conversations.write_batch, limits.CONVERSATION_BATCH_S),
+        (holds.renew_due, limits.HOLD_LIFE_S / 8),
+        (partial(_prune, database), _PRUNE_EVERY_S),
+        (parts.budgets.monitor.sample, 0),
+    ):
+        background.start(stack, partial(background.repeat, job, every_s, every_s))
+    return parts
+
+
+async def _connect(
+    stack: AsyncExitStack,
+    settings: Settings,
+    upstreams: Upstreams | None,
+    worker: Worker,
+    *,
+    releases: bool,
+) -> Components:
+    """Opens the directory, the database and the connection to the ledger."""
     directory = settings.directory
     if worker.socket is None:
         stack.callback(os.close, lock_directory(directory, was_moved=releases))
@@ -70,76 +227,40 @@ async def open_service(
             read_deadline_s=limits.RESERVE_DEADLINE_S,
         )
     )
-    own, unit = await own_provider(client, settings)
-    await asyncio.to_thread(database.bind, own.payee.account.hex())
+    providers = await ProviderRegistry.open(client, settings)
+    await asyncio.to_thread(database.bind, providers.own.payee.account.hex())
     if os.environ.get(SECRET_VARIABLE) and (directory / SECRET_FILE).exists():
         _LOG.warning("The file `secret` is still in use. Run `tallystick gateway rotate-secret`.")
     keys = await asyncio.to_thread(ApiKeys, directory, database=database)
-    state = SharedState(keys, is_shared=database.is_remote or worker.count > 1)
-    stack.callback(state.close)
-    await state.poll()
-    reports_holds = (await client.status()).rules_version >= _LIMITS_REPORT_HOLDS
-    queue = WaitQueue(limits_report_holds=reports_holds, is_shared=state.is_shared)
-    journal = Journal(journal_path(directory, worker.index))
-    holds = Holds(client, journal, queue)
-    x402 = X402(client.ledger_id, unit) if settings.x402 else None
-    service = Service(settings, state, Catalog(client, own, unit), holds, upstreams, x402)
-    syncs = database.is_remote and worker.index == 0
-    reloader = Reloader(service, worker.file_settings, syncs_replicas=syncs)
-    await reloader.start()
-    publisher = settings.console and upstreams and Publisher(service, upstreams, worker.index)
-    if publisher:
-        stack.push_async_callback(publisher.close)  # after the last charges
-    stack.push_async_callback(holds.close)
-    await recover(service, is_first=worker.is_first, releases=releases)
-    _add_gauges(service, queue)
-    if settings.metrics is not None and worker.socket is None:
-        stack.enter_context(metrics.serving(settings.metrics, service.metrics.registry))
-    publishes = worker.index == 0 and not replicas.is_replica(directory)
-    housekeeping = Housekeeping(service, collects=worker.index == 0, publishes=publishes)
-    await housekeeping.start()
-    jobs = (
-        reloader.run,
-        service.monitor.run,
-        housekeeping.run,
-        *([publisher.run] if publisher else []),
+    rules_version = (await client.status()).rules_version
+    parts = Components(settings, client, keys, providers, upstreams, worker, rules_version)
+    stack.callback(parts.database.close)
+    await parts.key_cache.refresh()
+    return parts
+
+
+async def _prune(database: AsyncDatabase) -> None:
+    with suppress(DatabaseUnavailable):  # the poll reports an outage
+        await database.run(partial(leases.prune, database.blocking))
+
+
+def _add_gauges(parts: Components) -> None:
+    gauge, holds, database, budgets = (
+        parts.metrics.gauge,
+        parts.holds,
+        parts.database,
+        parts.budgets,
     )
-    for job in (*jobs, state.poll_forever, state.write_conversations):
-        background.start(stack, job)
-    if settings.top_up and upstreams and settings.console is None and worker.index == 0:
-        background.start(stack, partial(_retry_top_ups, service))  # else the console does
-    return service
-
-
-def _add_gauges(service: Service, queue: WaitQueue) -> None:
-    gauge, holds, state = service.metrics.gauge, service.holds, service.state
-    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
+    gauge("calls", "Calls that are running", lambda: budgets.slots.in_use)
+    gauge("buffered_bytes", "Memory of requests and responses", lambda: budgets.memory.used_bytes)
+    gauge("overloaded", "1 while overloaded", lambda: budgets.is_overloaded)
+    gauge("waiting", "Calls that wait for money", lambda: parts.queue.waiting)
     gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
-    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
+    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.health.is_unreachable)
     gauge(
         "database_away",
         "1 while the database is unreachable or read-only",
-        lambda: state.is_unreachable or state.is_read_only,
+        lambda: database.is_unreachable or database.is_read_only,
     )
-    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
+    gauge("uncharged", "Calls that were not charged", lambda: holds.settlement.uncharged)
     gauge("journal_full", "1 while the journal cannot be written", lambda: holds.journal.is_full)
-
-
-async def _retry_top_ups(service: Service) -> None:
-    database = service.state.keys.database
-    await TopUps(service.holds.client, database, service.settings).retry_forever()
-
-
-async def own_provider(client: AsyncClient, settings: Settings) -> tuple[Provider, UnitId]:
-    row = await client.accounts.get(settings.account)
-    if row is None or row.owner != client.principal:
-        raise ConfigurationError(
-            f"The key {settings.key} does not belong to the owner of {settings.account}.",
-            advice="Run `tallystick gateway init`, which creates an account and a key for it.",
-        )
-    cards = RateCards(client, client.principal, row.unit)
-    own = Provider(settings.name, Payee(row.account, client.signer), cards)
-    if settings.price_key and (settings.quoted_names or settings.file(settings.price_key).exists()):
-        signer = read_key_file(settings.file(settings.price_key)).signer(client.principal)
-        own.quotes = Quotes(client, signer, row.unit, settings.unit)
-    return own, row.unit

@@ -4,25 +4,33 @@ from contextlib import suppress
 
 from tallystick import AccessDenied, AsyncClient, HoldId
 from tallystick_gateway.billing.hold_journal import Journal
+from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.calls.service import Service
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import other_journals
 
 
-async def recover(service: Service, *, is_first: bool, releases: bool) -> None:
+async def recover(
+    client: AsyncClient,
+    holds: Holds,
+    payees: list[Payee],
+    database: Database,
+    *,
+    is_first: bool,
+    releases: bool,
+) -> None:
     """Ends the holds that earlier processes left open.
 
     The first worker takes over all journals of the directory. With SQLite, no other machine can
     have holds on the accounts, so it also releases those that are in no journal.
     """
-    holds, journal = service.holds, service.holds.journal
-    payees = [each.payee for each in service.catalog.providers.values()]
-    others = other_journals(service.settings.directory) if is_first else []
+    journal = holds.journal
+    others = other_journals(database.directory) if is_first else []
     orphans = {}
-    if is_first and not service.state.keys.database.is_remote:
+    if is_first and not database.is_remote:
         known = {hold for each in (journal, *map(Journal, others)) for hold in each.open_holds}
-        orphans = await _find_orphans(holds.client, payees, known)
+        orphans = await _find_orphans(client, payees, known)
     if orphans and journal.is_new and not releases:
         raise ConfigurationError(
             f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
@@ -33,7 +41,7 @@ async def recover(service: Service, *, is_first: bool, releases: bool) -> None:
     journal.compact()
     for path in others:
         journal.adopt(path)
-    holds.recover(payees, orphans)
+    holds.settlement.recover(payees, orphans)
 
 
 async def _find_orphans(

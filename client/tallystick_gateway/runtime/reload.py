@@ -7,17 +7,19 @@ An invalid file changes nothing, and is logged.
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from tallystick import TallystickError
-from tallystick_gateway import limits
-from tallystick_gateway.calls.service import Service
+from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.hub.providers import Member, Members
+from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
+from tallystick_gateway.store.async_database import AsyncDatabase
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _RETRY_EVERY: Final = 10  # checks; a missing name can be registered without a change of the file
@@ -26,23 +28,35 @@ _RETRY_EVERY: Final = 10  # checks; a missing name can be registered without a c
 class Reloader:
     """Watches a gateway's settings file for changes."""
 
-    def __init__(self, service: Service, applied: Settings | None, *, syncs_replicas: bool) -> None:
-        """`applied` is what the file said when the service's settings were read, if that was
+    def __init__(
+        self,
+        catalog: Catalog,
+        database: AsyncDatabase,
+        keys: KeyCache,
+        on_load: Callable[[], None],
+        applied: Settings | None,
+        *,
+        syncs_replicas: bool,
+    ) -> None:
+        """`applied` is what the file said when the catalog's settings were read, if that was
         earlier. `syncs_replicas` is for the one worker that exchanges the settings with the
         database.
         """
-        self._service = service
-        self._state = service.state
+        self._catalog = catalog
+        self._database = database
+        self._keys = keys
+        self._on_load = on_load
+        self._checks = 0
         self._members: list[Member] = []
         self._providers_revision = self._synced_revision = -1
         self._syncs = syncs_replicas
-        self._directory = service.settings.directory
+        self._directory = catalog.settings.directory
         self._stamp = self._file_stamp()
         self._problem = ""
         self._applied = applied
 
     async def start(self) -> None:
-        """Configures the service for the first time."""
+        """Loads the catalog for the first time."""
         await self._load()
         if self._applied is not None:
             await self._reload()
@@ -52,50 +66,50 @@ class Reloader:
         await self._sync()
 
     async def _load(self) -> None:
-        """Configures the service with the providers in the database."""
-        revision = self._state.providers_revision
-        self._members = await self._state.run(Members(self._state.keys.database).all)
-        await self._service.configure(self._service.settings, self._members)
+        """Loads the catalog with the providers in the database."""
+        revision = self._keys.providers_revision
+        self._members = await self._database.run(Members(self._database.blocking).all)
+        await self._catalog.load(self._catalog.settings, self._members)
+        self._on_load()
         self._providers_revision = revision
 
     async def _sync(self) -> None:
         """Gives the settings to the replicas, or in a replica fetches them."""
-        database, revision = self._state.keys.database, self._state.revision
+        database, revision = self._database.blocking, self._keys.revision
         if self._syncs and replicas.is_replica(self._directory):
             if revision != self._synced_revision:
-                await self._state.run(partial(replicas.fetch, database))
+                await self._database.run(partial(replicas.fetch, database))
         elif self._syncs and self._synced_revision < 0:
-            await self._state.run(partial(replicas.publish, database, self._service.settings))
+            await self._database.run(partial(replicas.publish, database, self._catalog.settings))
         self._synced_revision = revision
 
-    async def run(self) -> None:
-        checks = 0
-        while True:
-            await asyncio.sleep(limits.RELOAD_EVERY_S)
-            checks += 1
-            try:
-                await self._sync()
-                if self._providers_revision != self._state.providers_revision:
-                    await self._load()
-            except DatabaseUnavailable:
-                pass  # already logged
-            except TallystickError as error:
-                if checks % _RETRY_EVERY == 0:
-                    _LOG.error("Changes in the database are not applied: %s", error)
-            except Exception as error:  # noqa: BLE001 - later changes must still apply
-                log_bug(error)
-            stamp = self._file_stamp()
-            if stamp != self._stamp or (self._problem and checks % _RETRY_EVERY == 0):
-                self._stamp = stamp
-                await self._reload()
+    async def check(self) -> None:
+        """Applies what has changed in the database or the file."""
+        self._checks += 1
+        try:
+            await self._sync()
+            if self._providers_revision != self._keys.providers_revision:
+                await self._load()
+        except DatabaseUnavailable:
+            pass  # already logged
+        except TallystickError as error:
+            if self._checks % _RETRY_EVERY == 0:
+                _LOG.error("Changes in the database are not applied: %s", error)
+        except Exception as error:  # noqa: BLE001 - later changes must still apply
+            log_bug(error)
+        stamp = self._file_stamp()
+        if stamp != self._stamp or (self._problem and self._checks % _RETRY_EVERY == 0):
+            self._stamp = stamp
+            await self._reload()
 
     async def _reload(self) -> None:
         try:
             loaded = await asyncio.to_thread(Settings.load, self._directory)
-            running, before = self._service.settings, self._applied or self._service.settings
+            running, before = self._catalog.settings, self._applied or self._catalog.settings
             routes = _with_changes(running.routes, before.routes, loaded.routes)
             changed = running.model_copy(update={"routes": routes})
-            await self._service.configure(changed, self._members)
+            await self._catalog.load(changed, self._members)
+            self._on_load()
         except TallystickError as error:
             if str(error) != self._problem:
                 _LOG.error("The changes to %s are not applied: %s", FILE_NAME, error)

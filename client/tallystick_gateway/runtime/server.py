@@ -30,7 +30,8 @@ from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
 from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http.app import Application
-from tallystick_gateway.runtime.components import open_service
+from tallystick_gateway.http.console_proxy import ConsoleProxy
+from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.runtime.supervisor import (
     LISTEN_ADVICE,
     StartMessage,
@@ -86,20 +87,24 @@ class Gateway:
             console = None
             if settings.console is not None and worker.socket is None:
                 console = await stack.enter_async_context(open_console(settings))
-            service = await open_service(stack, settings, upstreams, worker, releases=releases)
-            application = Application(
-                service, upstreams, console.path if console else worker.console
-            )
-            stack.push_async_callback(application.close)
+            parts = await open_components(stack, settings, upstreams, worker, releases=releases)
+            proxy = None
+            if path := console.path if console else worker.console:
+                proxy = ConsoleProxy(path, settings.console)
+                stack.push_async_callback(proxy.close)
+            pipeline = parts.create_pipeline(upstreams)
+            stack.push_async_callback(pipeline.close)
+            routes = parts.create_routes(pipeline, upstreams, proxy)
+            application = Application(routes, settings.cors_origins, parts.metrics)
             idle = IdleConnections(_idle_capacity(self.settings))
             background.start(stack, idle.expire)
-            server = _Server(self.settings, application, idle)
+            server = _Server(self.settings, application, idle, pipeline.abort_calls)
             self.url = server.start(worker.socket)
             stack.push_async_callback(server.stop)
             if console is not None:
                 console.start(self.url)
             if worker.socket is not None:
-                scraped = metrics.serving("127.0.0.1:0", service.metrics.registry)
+                scraped = metrics.serving("127.0.0.1:0", parts.metrics.registry)
                 notify_ready(stack.enter_context(scraped) if settings.metrics else 0)
             self._stack = stack.pop_all()
         return self
@@ -199,7 +204,13 @@ def _idle_capacity(settings: Settings) -> int:
 class _Server(uvicorn.Server):
     """The web server, without signal handlers of its own."""
 
-    def __init__(self, settings: Settings, app: Application, idle: IdleConnections) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        app: Application,
+        idle: IdleConnections,
+        abort_calls: Callable[[], None],
+    ) -> None:
         config = uvicorn.Config(
             app,
             access_log=False,
@@ -217,7 +228,7 @@ class _Server(uvicorn.Server):
         super().__init__(config)
         self._address = settings.listen
         self._stop_after_s = settings.stop_after_s
-        self._application = app
+        self._abort_calls = abort_calls
         self._serving: asyncio.Task[None] | None = None
 
     @contextmanager
@@ -242,5 +253,5 @@ class _Server(uvicorn.Server):
         self.should_exit = True
         if self._serving is not None:
             await asyncio.wait([self._serving], timeout=self._stop_after_s)
-            self._application.abort_calls()
+            self._abort_calls()
             await self._serving

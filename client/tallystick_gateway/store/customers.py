@@ -39,7 +39,7 @@ def search(database: Database, text: str, start: int, size: int) -> list[bytes]:
 
 
 def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
-    ids, found = (each.hex() for each in accounts), {}
+    ids, found = (each.hex() for each in accounts), dict[bytes, str]()
     with database.connect() as connection:
         while part := [*islice(ids, _IDS_PER_QUERY)]:
             rows = connection.execute(select(CUSTOMERS).where(CUSTOMERS.c.account.in_(part)))

@@ -24,6 +24,7 @@ class UpstreamBody:
 
     def __init__(self, response: aiohttp.ClientResponse, share: Share) -> None:
         self.response = response
+        self.is_json = False  # a body instead of a stream, once its start has been read
         self._share = share
         self._allocation = Allocation(share.memory, share.weights)
         self._parser = EventParser()

@@ -38,7 +38,7 @@ def test_operator_page_shows_outages_and_uncharged_calls(tmp_path):
             file.write(f"\n[console]\nnode_metrics = {[x.metrics for x in layout.nodes]}\n")
         database = ApiKeys(tmp_path / "gateway").database
         call = live_status.Uncharged(86_400, "ab" * 16, "cd" * 16, 25 * 10**7, "<i>m", "too late")
-        live_status._write_uncharged(database, {live_status._UNCHARGED + "1": astuple(call)})
+        live_status.write_uncharged(database, {live_status.UNCHARGED + "1": astuple(call)})
         with gateway(tmp_path) as (_, url):
             origin = url.removesuffix("/v1")
             link = Logins(database).create_link(origin, Login(Role.OPERATOR))

@@ -37,7 +37,7 @@ from tallystick import (
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_gateway import Gateway
-from tallystick_gateway.billing.holds import Holds
+from tallystick_gateway.calls.x402 import X402
 from tallystick_ledger.records import Capture, Release, Reserve
 
 ACCOUNT = "agent.token"
@@ -187,14 +187,14 @@ async def test_payment_already_submitted_by_the_agent_is_accepted_once(
 async def test_hold_is_released_if_the_ledger_response_is_lost(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    payment, submit = await agent.pay(gateway), Holds._submit
+    payment, submit = await agent.pay(gateway), X402._submit
 
-    async def lose(holds: Holds, payment: X402Payment, payee) -> NoReturn:
-        await submit(holds, payment, payee)
+    async def lose(x402: X402, payment: X402Payment, payee) -> NoReturn:
+        await submit(x402, payment, payee)
         raise ConnectionFailed("the answer is lost")
 
     with monkeypatch.context() as patched:
-        patched.setattr(Holds, "_submit", lose)
+        patched.setattr(X402, "_submit", lose)
         assert (await post(gateway, payment))[0] == 503
     assert place.sent(Reserve)
     await until(lambda: bool(place.sent(Release)))

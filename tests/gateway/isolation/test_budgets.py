@@ -16,8 +16,8 @@ from tests.gateway.routing.test_routing import chat, hub, served_by  # noqa: F40
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.apis.chunk_assembly import Assembly
 from tallystick_gateway.apis.request_allowlist import Builder
-from tallystick_gateway.calls import service
 from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.isolation import budgets as worker_budgets
 from tallystick_gateway.isolation.fairness import ParseBudget, Share
 from tallystick_gateway.isolation.memory import Allocation, MemoryBudget, size_of, size_when_parsed
 
@@ -29,7 +29,7 @@ ARRAYS = {"choices": [], "x": [[]] * 50_000}
 def memory(monkeypatch):
     """The gateway's budget, which gives one API key 3.5 MB."""
     budget = MemoryBudget(8 * MB)
-    monkeypatch.setattr(service, "MemoryBudget", lambda _: budget)
+    monkeypatch.setattr(worker_budgets, "MemoryBudget", lambda _: budget)
     yield budget
     assert budget.used_bytes == 0
 

@@ -17,9 +17,10 @@ from tests.gateway.fake_hub import Hub
 from tallystick import AccessDenied, AsyncClient, NameKind, Quote, Reserve
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
-from tallystick_gateway.customers.key_cache import SharedState
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.routing.conversations import Conversations
+from tallystick_gateway.store.async_database import AsyncDatabase
 
 thorough = pytest.mark.thorough
 LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]
@@ -482,15 +483,17 @@ async def test_a_ledger_outage_during_a_fallback_is_reported_as_such(place, hub,
 
 @thorough
 async def test_workers_share_conversation_affinity(place):
-    first, second = (SharedState(ApiKeys(place.directory), is_shared=True) for _ in range(2))
-    writer = asyncio.create_task(first.write_conversations())
-    first.note_conversation("one", "lab-b")
+    databases = [AsyncDatabase(ApiKeys(place.directory).database, is_shared=True) for _ in range(2)]
+    first, second = map(Conversations, databases)
+    writer = asyncio.create_task(first.write_batch())
+    first.note("one", "lab-b")
     async with asyncio.timeout(60):
         while await second.upstream_of("one") != "lab-b":
             pass
     assert await second.upstream_of("two") is None
     writer.cancel()
-    first.close(), second.close()
+    for each in databases:
+        each.close()
 
 
 @thorough

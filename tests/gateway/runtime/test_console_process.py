@@ -222,7 +222,7 @@ def test_only_the_latest_uncharged_calls_are_kept(tmp_path, monkeypatch):
     for index in range(3):
         monkeypatch.setattr(limits, "UNCHARGED_LIFE_S", 100 * (index + 1))
         call = index, "hold", "account", None, None, "reason"
-        live_status._write_uncharged(database, {f"{live_status._UNCHARGED}{index}": call})
+        live_status.write_uncharged(database, {f"{live_status.UNCHARGED}{index}": call})
     assert [each.time for each in live_status.read_uncharged(database)] == [2, 1]
 
 

@@ -12,8 +12,10 @@ from sqlalchemy import func, select
 from tests.gateway import postgresql
 
 from tallystick_gateway import ApiKeys, limits
-from tallystick_gateway.customers.key_cache import SharedState
+from tallystick_gateway.customers.key_cache import KeyCache
+from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE
 
@@ -40,8 +42,7 @@ def database(url, tmp_path, monkeypatch):
 
 @pytest.fixture
 def state(database):
-    keys = ApiKeys(database.directory, database=database)
-    with closing(SharedState(keys, is_shared=True)) as made:
+    with closing(AsyncDatabase(database, is_shared=True)) as made:
         yield made
 
 
@@ -76,24 +77,26 @@ def test_a_lost_replica_loses_its_lock(database):
 
 async def test_a_locked_counter_fails_only_its_own_api_key(state, url, caplog):
     locked, other = (SimpleNamespace(family=x, rate_limit=9) for x in "ab")
-    await state.rate_limit_wait_s(locked)
+    rates = KeyRateLimits(state)
+    await rates.count_call(locked)
     with psycopg.connect(url) as session:
         session.execute("SELECT * FROM leases FOR UPDATE")
         for _ in range(2):
             with pytest.raises(DatabaseUnavailable):
-                await state.rate_limit_wait_s(locked)
-        waiting = [asyncio.create_task(state.rate_limit_wait_s(locked)) for _ in range(6)]
-        assert await asyncio.create_task(state.rate_limit_wait_s(other)) == 0
+                await rates.count_call(locked)
+        waiting = [asyncio.create_task(rates.count_call(locked)) for _ in range(6)]
+        assert await asyncio.create_task(rates.count_call(other)) == 0
     await asyncio.gather(*waiting, return_exceptions=True)
-    assert await state.rate_limit_wait_s(locked) == 0
+    assert await rates.count_call(locked) == 0
     assert "A query failed" in caplog.text
 
 
 async def test_a_read_only_connection_is_reported_and_replaced(database, state, caplog):
+    cache = KeyCache(ApiKeys(database.directory, database=database), state)
     with database.connect() as connection:
         connection.exec_driver_sql("SET default_transaction_read_only = on")
     for expected in (True, False):
-        await state.poll()
+        await cache.refresh()
         assert state.is_read_only == expected
     assert "The database is read-only" in caplog.text
 

@@ -1,0 +1,202 @@
+"""The hold that pays for one call.
+
+    hold = await holds.reserve(payer, payee, pricing, amount)  # the most that it can cost
+    hold.record(used)                                          # before each write to the client
+    charge = await hold.settle(used)                           # captures it and releases the rest
+
+Nothing is served after the hold has expired, and no more is charged than it holds.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import Final
+
+from tallystick import (
+    AsyncClient,
+    HoldId,
+    Meter,
+    Receipt,
+    RecordRefused,
+    TallystickError,
+    Usage,
+)
+from tallystick.statements._charges import billed
+from tallystick_gateway import limits
+from tallystick_gateway.billing.hold_journal import Journal, Used
+from tallystick_gateway.billing.payer import Payee, Payer
+from tallystick_gateway.billing.pricing import Pricing
+from tallystick_gateway.billing.settlement import Settlement
+from tallystick_gateway.errors import JournalFull
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+
+
+@dataclass(frozen=True, slots=True)
+class Charge:
+    """What a call was charged.
+
+    Attributes:
+        amount: In minor units.
+        receipt: The CAPTURE's receipt; None for a free call, or if the ledger has not answered yet.
+        loss: What the usage cost beyond the hold, which the provider bears.
+    """
+
+    amount: int = 0
+    receipt: Receipt | None = None
+    loss: int = 0
+
+
+class Hold:
+    """The hold of one call. `settle` must be called exactly once.
+
+    `amount` is in minor units. In loop time, `renew_at` is when to extend its lifetime, and
+    `serve_until` when to stop serving if that has failed.
+    """
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        journal: Journal,
+        settlement: Settlement,
+        hold: HoldId,
+        parties: tuple[Payer, Payee],
+        pricing: Pricing,
+        at_ns: int,
+        amount: int,
+        on_settle: Callable[[HoldId], object],
+    ) -> None:
+        self.id = hold
+        self.payer, self.payee = parties
+        self.amount = amount
+        self.renew_at = self.serve_until = 0.0
+        self._client = client
+        self._journal = journal
+        self._settlement = settlement
+        self._on_settle = on_settle
+        self._pricing = pricing
+        self._created_at_ns = at_ns
+        # The smallest extension that was refused. A refusal is a record, so none is repeated.
+        self._refused = inf if self.payer.signer or self.payer.mandate else 0
+        self._most = inf if self.payee.is_own else limits.MAX_HOLD_FACTOR * amount
+
+    def cost(self, usage: Usage) -> int:
+        """Returns the price of a usage, in minor units."""
+        return self._pricing.bill(usage, self._created_at_ns)[0]
+
+    async def cover(self, usage: Usage) -> bool:
+        """Increases the hold if a usage costs more than the reserved amount. Returns whether the
+        hold now covers the cost.
+        """
+        return await self._grow_to(self.cost(usage))
+
+    async def _grow_to(self, amount: int) -> bool:
+        missing = amount - self.amount
+        if missing <= 0:
+            return True
+        if missing >= self._refused or amount > self._most:
+            return False
+        try:
+            await self.extend(missing, limits.RESERVE_DEADLINE_S)
+        except TallystickError as error:
+            self._refused = missing if isinstance(error, RecordRefused) else 0
+            _LOG.info("Cannot extend the hold %s: %s", self.id.hex(), error)
+            return False
+        self.amount += missing
+        self._refused -= missing
+        return True
+
+    async def extend(self, additional: int, deadline_s: float) -> None:
+        """Adds to the amount on the ledger, and renews the lifetime."""
+        serve_until = asyncio.get_running_loop().time() + limits.HOLD_LIFE_S * 7 / 8
+        await self._client.holds.extend(
+            self.id,
+            additional,
+            expires_in_s=limits.HOLD_LIFE_S,
+            under_mandate=self.payer.signer is None,
+            signer=self.payer.signer or self.payee.signer,
+            deadline_s=deadline_s,
+        )
+        self.serve_until = serve_until
+
+    def record(self, used: Used) -> None:
+        """Writes the usage so far to the journal on disk, so that it is charged even after a crash.
+
+        Raises:
+            JournalFull: It was not written. Serve no more.
+        """
+        self._journal.record(self.id, Used(self._pricing.fit(used.usage), used.source))
+
+    def record_more(self, output_tokens: int) -> None:
+        """Writes to the journal the estimated output produced since the last call to `record`."""
+        if Meter.OUTPUT in self._pricing.meters:
+            self._journal.record_more(self.id, output_tokens)
+
+    @property
+    def recorded(self) -> Used | None:
+        """The call's usage as last written to the journal."""
+        return self._journal.open_holds[self.id].used
+
+    async def settle(self, used: Used | None, model: str | None = None) -> Charge:
+        """Captures the cost of `used`, up to the hold's amount, and releases the rest. If `used` is
+        None, the call is free.
+        """
+        if used is not None:
+            entry = self._journal.open_holds[self.id]
+            entry.model = model
+            try:
+                amount, served = self._pricing.bill(used.usage, self._created_at_ns)
+            except TallystickError as error:  # a rate card with a gap in a finer meter or a band
+                self._settlement.count_uncharged(self.id, error)
+            else:
+                entry.cost = amount
+                with suppress(JournalFull):  # it is charged all the same
+                    self.record(used)
+                await self._grow_to(int(min(amount, self._most)))
+                capture = partial(
+                    self._client.holds.capture,
+                    self.id,
+                    amount,
+                    usage=served,
+                    source=used.source,
+                    final=True,
+                    signer=self.payee.signer,
+                    deadline_s=limits.END_DEADLINE_S,
+                )
+                receipt = await self._end(capture, amount)
+                return Charge(billed(amount, self.amount), receipt, max(0, amount - self.amount))
+        await self._end(None, 0)
+        return Charge()
+
+    def _end(
+        self, capture: Callable[[], Awaitable[Receipt]] | None, cost: int
+    ) -> Awaitable[Receipt | None]:
+        self._on_settle(self.id)
+        return self._settlement.end(self.id, self.payer, self.payee, capture, cost)
+
+
+class NoHold:
+    """Takes the place of a hold in a call to a free model, which needs no ledger or journal."""
+
+    id = b""
+    serve_until = inf
+    recorded = None
+
+    def cost(self, _: Usage) -> int:
+        return 0
+
+    async def cover(self, _: Usage) -> bool:
+        return True
+
+    def record(self, _: Used) -> None:
+        pass
+
+    def record_more(self, _: int) -> None:
+        pass
+
+    async def settle(self, _: Used | None, __: str) -> Charge:
+        return Charge()

@@ -1,0 +1,116 @@
+"""Knows whether the ledger answers, so that calls fail at once while it does not.
+
+One signer's trouble never marks the ledger as unreachable: only that signer is throttled.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from tallystick import (
+    AsyncClient,
+    ConnectionFailed,
+    NoLeader,
+    OutcomeUnknown,
+    Overloaded,
+    StorageFull,
+    TallystickError,
+)
+from tallystick_gateway import limits
+from tallystick_gateway.billing.payer import Payee
+from tallystick_gateway.errors import Throttled
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+
+
+class LedgerHealth:
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._reachable = asyncio.Event()
+        self._reachable.set()
+        self._probe: asyncio.Task[None] | None = None
+        self._throttled: dict[bytes, float] = {}  # until when, by principal or public key
+        self._quorum_check: asyncio.Task[bool] | None = None
+        self._quorum_valid_until_s = 0.0
+
+    @property
+    def is_unreachable(self) -> bool:
+        return not self._reachable.is_set()
+
+    def close(self) -> None:
+        if self._probe is not None:
+            self._probe.cancel()
+
+    async def pause(self, pause_s: float) -> None:
+        """Sleeps before a retry, but only until an unreachable ledger answers again."""
+        if self.is_unreachable:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._reachable.wait(), pause_s)
+        else:
+            await asyncio.sleep(pause_s)
+
+    async def has_quorum(self) -> bool:
+        """Asks the ledger. Callers share each check, because `/ready` is public."""
+        now_s, check = asyncio.get_running_loop().time(), self._quorum_check
+        if check is None or (check.done() and now_s >= self._quorum_valid_until_s):
+            check = self._quorum_check = asyncio.create_task(self._check_quorum())
+            self._quorum_valid_until_s = now_s + limits.PROBE_EVERY_S
+        return await asyncio.shield(check)
+
+    async def _check_quorum(self) -> bool:
+        try:
+            await self._client.status(linearizable=True, deadline_s=limits.PROBE_DEADLINE_S)
+        except TallystickError:
+            return False
+        return True
+
+    def admit(self, signer: bytes) -> None:
+        """Raises ConnectionFailed or Throttled if this signer's envelope should not be sent."""
+        if self.is_unreachable:
+            raise ConnectionFailed("The ledger is unreachable.")
+        left_s = self._throttled.get(signer, -inf) - asyncio.get_running_loop().time()
+        if left_s > 0:
+            raise Throttled(left_s)
+
+    def diagnose(
+        self, error: BaseException, customer: bytes | None = None, payee: Payee | None = None
+    ) -> None:
+        """Handles a failed envelope: throttles the customer if it exceeded its own quota, or checks
+        whether the ledger is available.
+
+        Raises:
+            Throttled: The error is about that customer's own quota.
+        """
+        is_quota = isinstance(error, Overloaded) and not isinstance(error, StorageFull)
+        if isinstance(error, Overloaded) and is_quota and customer is not None:
+            if len(self._throttled) >= limits.MAX_CACHE_ENTRIES:
+                self._throttled.clear()
+            self._throttled[customer] = asyncio.get_running_loop().time() + limits.THROTTLE_S
+            raise Throttled(max(limits.THROTTLE_S, error.retry_after_s)) from error
+        if isinstance(error, ConnectionFailed | NoLeader | OutcomeUnknown | Overloaded):
+            # A customer or a joined provider can cause the others, so the probe judges those.
+            is_own = customer is None and (payee is None or payee.is_own)
+            if is_own or isinstance(error, ConnectionFailed | NoLeader):
+                self._mark_unreachable(error)
+            if self._probe is None or self._probe.done():
+                self._probe = asyncio.create_task(self._probe_until_reachable())
+
+    def _mark_unreachable(self, error: BaseException) -> None:
+        if not self.is_unreachable:
+            self._reachable.clear()
+            _LOG.warning("The ledger does not answer: %s", error)
+
+    async def _probe_until_reachable(self) -> None:
+        while True:
+            if self.is_unreachable:
+                await asyncio.sleep(limits.PROBE_EVERY_S)
+            try:
+                await self._client.status(linearizable=True, deadline_s=limits.PROBE_DEADLINE_S)
+                break
+            except TallystickError as error:
+                self._mark_unreachable(error)
+        if self.is_unreachable:
+            self._reachable.set()
+            _LOG.warning("The ledger answers again.")

@@ -1,0 +1,228 @@
+"""Ends holds on the ledger: captures what a call cost, and releases the rest.
+
+Invariants:
+
+- A charge is retried until the ledger has answered, however long that takes. It runs in the
+  background, and a caller waits a limited time for the receipt.
+- A hold leaves the journal only when it has ended. After a crash, `recover` charges what the
+  journal recorded.
+- A worker ends only the holds in its own journal, so workers can share accounts. An open hold that
+  is in no journal is an orphan. It is released at startup, unless other machines may have it.
+"""
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from tallystick import (
+    AsyncClient,
+    HoldId,
+    HoldNotFound,
+    Quote,
+    Receipt,
+    RecordRefused,
+    TallystickError,
+    UnknownKey,
+    Unpriced,
+)
+from tallystick_gateway import limits
+from tallystick_gateway.billing.funds_wait_queue import WaitQueue
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
+from tallystick_gateway.billing.ledger_health import LedgerHealth
+from tallystick_gateway.billing.payer import Payee, Payer, ProviderState
+from tallystick_gateway.errors import JournalFull
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+_T = TypeVar("_T")
+_Capture = Callable[[], Awaitable[Receipt]]
+
+
+class Settlement:
+    """Ends one worker's holds. `uncharged` counts the calls whose charge the ledger rejected, and
+    `unreported` has the time, hold, journal entry and reason of the latest ones.
+    """
+
+    def __init__(
+        self, client: AsyncClient, journal: Journal, health: LedgerHealth, queue: WaitQueue
+    ) -> None:
+        self.uncharged = 0
+        self.unreported: deque[tuple[int, str, OpenHold, str]] = deque(maxlen=limits.MAX_UNCHARGED)
+        self._client = client
+        self._journal = journal
+        self._health = health
+        self._queue = queue
+        self._tasks: dict[asyncio.Task[Any], bool] = {}  # with whether `close` waits for it
+
+    async def end(
+        self, hold: HoldId, payer: Payer, payee: Payee, capture: _Capture | None, cost: int
+    ) -> Receipt | None:
+        """Captures or releases a hold, and returns the receipt if it arrives in a short time."""
+
+        async def end() -> Receipt | None:
+            receipt = await self._end_with_retries(hold, payee, capture)
+            self._queue.hold_ended(payer.account)
+            if receipt is None and not (payee.is_own or payee.has_left):
+                await self._check_captured(hold, payee, cost)
+            return receipt
+
+        task = self._spawn(end())
+        timeout_s = 0 if self._health.is_unreachable else limits.RECEIPT_WAIT_S
+        done, _ = await asyncio.wait([task], timeout=timeout_s)
+        return task.result() if done else None
+
+    def release_if_created(self, hold: HoldId, payee: Payee) -> None:
+        """Releases a journaled hold whose RESERVE has an unknown outcome."""
+        self._spawn(self._end_from_journal(hold, payee), delays_close=False)
+
+    async def _check_captured(self, hold: HoldId, payee: Payee, cost: int) -> None:
+        """Notices a provider that has captured a hold with its own key. The ledger allows that."""
+        with suppress(TallystickError):
+            (row,) = await self._client.holds.get([hold], signer=payee.signer)
+            if row is not None and row.captured > cost:
+                payee.state |= ProviderState.OVERCHARGED
+                said = payee.signer.name, row.captured, hold.hex(), cost
+                _LOG.error("The provider %s captured %d of the hold %s, which cost %d.", *said)
+
+    def count_uncharged(self, hold: HoldId, error: Exception) -> None:
+        self.uncharged += 1
+        entry = self._journal.open_holds[hold]
+        self.unreported.append((int(time.time()), hold.hex(), entry, str(error)))
+        _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
+
+    def recover(self, payees: Iterable[Payee], orphans: Mapping[HoldId, Payee]) -> None:
+        """Ends the holds in the journal, which an earlier process left open, and releases the
+        orphans. Call this method before the first `reserve`.
+        """
+        by_account = {journal_entry(payee).account: payee for payee in payees}
+        for hold, entry in [*self._journal.open_holds.items()]:
+            if payee := by_account.get(entry.account):
+                self._spawn(self._end_from_journal(hold, payee))
+            else:  # the database was restored from a backup without that provider
+                self.count_uncharged(hold, LookupError(f"no provider has account {entry.account}"))
+                self._journal.remove(hold)
+        for hold, payee in orphans.items():
+            with suppress(JournalFull):
+                self._journal.add(
+                    hold, journal_entry(payee)
+                )  # so that it cannot be an x402 payment
+            self._spawn(self._end_with_retries(hold, payee, None))
+
+    async def close(self) -> None:
+        """Waits for pending charges. Charges that take too long stay in the journal for the next
+        start.
+        """
+        if endings := [task for task, delays_close in self._tasks.items() if delays_close]:
+            await asyncio.wait(endings, timeout=limits.CLOSE_WAIT_S)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._health.close()
+        self._journal.close()
+
+    async def _end_from_journal(self, hold: HoldId, payee: Payee) -> None:
+        entry = self._journal.open_holds[hold]
+        if entry.is_unverified and not await self._is_unserved_payment(hold, payee, entry.until_ns):
+            self._journal.remove(hold)
+            return
+
+        async def capture(used: Used) -> Receipt:
+            charged = await self._client.holds.capture_usage(
+                hold,
+                used.usage,
+                source=used.source,
+                final=True,
+                quote=Quote.from_hex(entry.quote) if entry.quote else None,
+                signer=payee.signer,
+                deadline_s=limits.END_DEADLINE_S,
+            )
+            return charged.receipt
+
+        charge = None if entry.used is None else partial(capture, entry.used)
+        await self._end_with_retries(hold, payee, charge, entry.until_ns)
+
+    async def _end_with_retries(
+        self,
+        hold: HoldId,
+        payee: Payee,
+        capture: _Capture | None,
+        until_ns: int = 0,
+    ) -> Receipt | None:
+        """Captures or releases a hold, retrying without limit. Returns the capture's receipt.
+
+        A `capture` of None releases it. The ledger may still create the hold until `until_ns`.
+        """
+        pause_s, receipt = limits.FIRST_PAUSE_S, None
+        while True:
+            try:
+                if capture is None:
+                    await self._client.holds.release(
+                        hold, signer=payee.signer, deadline_s=limits.END_DEADLINE_S
+                    )
+                else:
+                    receipt = await capture()
+                break
+            except (RecordRefused, LookupError, Unpriced) as error:
+                may_appear = isinstance(error, HoldNotFound | LookupError)
+                if not may_appear or time.time_ns() > until_ns:
+                    if capture is None or await self._was_captured(hold, payee):
+                        break
+                    self.count_uncharged(hold, error)
+                    capture = None
+                    continue
+            except TallystickError as error:
+                if not payee.is_own and (isinstance(error, UnknownKey) or payee.has_left):
+                    payee.state |= (
+                        ProviderState.KEY_REVOKED
+                    )  # only the provider can end the hold now
+                    if capture is not None:
+                        self.count_uncharged(hold, error)
+                    break
+                self._health.diagnose(error, payee=payee)
+            await self._health.pause(pause_s)
+            pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
+        self._journal.remove(hold)
+        return receipt
+
+    async def _was_captured(self, hold: HoldId, payee: Payee) -> bool:
+        """Whether an earlier attempt or process has charged the hold."""
+        with suppress(TallystickError):
+            (row,) = await self._client.holds.get([hold], signer=payee.signer)
+            return row is not None and not row.is_open and row.captured > 0
+        return False
+
+    async def _is_unserved_payment(self, hold: HoldId, payee: Payee, until_ns: int) -> bool:
+        """Waits until an unverified x402 payment's hold appears on the ledger, or no longer can.
+
+        The payer only claims the id. A hold on another account is not this payment's, and neither
+        is one with an API key's tag, which another worker may be serving.
+        """
+        pause_s, holds = limits.FIRST_PAUSE_S, self._client.holds
+        while not payee.has_left:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
+            has_expired = time.time_ns() > until_ns
+            with suppress(TallystickError):
+                (row,) = await holds.get([hold], signer=payee.signer)
+                if row is not None and row.is_open and row.payee_account == payee.account:
+                    (terms,) = await holds.get_terms([hold], signer=payee.signer)
+                    return terms is None or not any(terms.end_user)
+                if has_expired:
+                    break
+        return False
+
+    def _spawn(
+        self, work: Coroutine[Any, Any, _T], *, delays_close: bool = True
+    ) -> "asyncio.Task[_T]":
+        task = asyncio.create_task(work)
+        self._tasks[task] = delays_close
+        task.add_done_callback(self._tasks.pop)
+        return task
+
+
+def journal_entry(payee: Payee, until_ns: int = 0, quote: str = "") -> OpenHold:
+    return OpenHold(until_ns, quote, account="" if payee.is_own else payee.account.hex())

@@ -1,0 +1,47 @@
+"""Stage 1: identifies the caller, from nothing but the request's headers."""
+
+from collections.abc import Mapping
+
+from tallystick_gateway import refusals
+from tallystick_gateway.api_keys import PREFIX, hash_of
+from tallystick_gateway.billing.payer import ANONYMOUS
+from tallystick_gateway.calls.x402 import PAYMENT_HEADER, claimed_principal
+from tallystick_gateway.customers.key_cache import KeyCache
+from tallystick_gateway.errors import ApiError
+from tallystick_gateway.routing.plan import Caller
+
+
+class Authenticator:
+    """Its methods raise DatabaseUnavailable if an API key cannot be checked."""
+
+    def __init__(self, keys: KeyCache, *, accepts_x402: bool) -> None:
+        self._keys = keys
+        self._accepts_x402 = accepts_x402
+
+    async def authenticate(self, headers: Mapping[str, str]) -> Caller:
+        """Returns the caller. Does not verify an x402 payment.
+
+        Raises:
+            ApiError: There is no valid API key, and x402 is off or not asked for.
+        """
+        scheme, _, bearer = headers.get("authorization", "").partition(" ")
+        keys = [bearer.strip() if scheme.lower() == "bearer" else scheme, headers.get("x-api-key")]
+        if self._accepts_x402 and PAYMENT_HEADER in headers:
+            return Caller("", ANONYMOUS)
+        for key in filter(None, keys):
+            if key.startswith(PREFIX) and (caller := await self.find(hash_of(key))):
+                return caller
+        principal = claimed_principal(keys[0] or keys[1] or "")
+        if not self._accepts_x402 or principal is None:
+            raise refusals.unauthorized()
+        return Caller("", principal)
+
+    async def find(self, key_hash: str) -> Caller | None:
+        """Returns the caller with this API key, or None. Raises ApiError if the key has expired."""
+        found = await self._keys.find(key_hash)
+        if found is None:
+            return None
+        key, payer = found
+        if not key.is_valid:
+            raise ApiError(401, "invalid_api_key", "This API key has expired.")
+        return Caller(key.name, payer.principal, payer, key)

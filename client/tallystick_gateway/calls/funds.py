@@ -1,0 +1,136 @@
+"""Fits a call's hold to what its payer can spend, or explains why none fits."""
+
+from weakref import WeakKeyDictionary
+
+from tallystick import (
+    AsyncClient,
+    CapExceeded,
+    FundsRefused,
+    LimitExceeded,
+    TallystickError,
+)
+from tallystick_gateway import limits, refusals
+from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
+from tallystick_gateway.billing.hold import Hold, NoHold
+from tallystick_gateway.billing.holds import Holds
+from tallystick_gateway.billing.payer import Allowance, Payee, Payer, read_allowance
+from tallystick_gateway.billing.pricing import Pricing
+from tallystick_gateway.calls.mandates import Mandates
+from tallystick_gateway.errors import (
+    ApiError,
+    FundsBusy,
+    drop_frames,
+)
+from tallystick_gateway.settings import FREE
+
+
+class Funds:
+    def __init__(
+        self, client: AsyncClient, holds: Holds, mandates: Mandates, amounts: Amounts
+    ) -> None:
+        self._client = client
+        self._holds = holds
+        self._mandates = mandates
+        self._amounts = amounts
+        self._allowances: WeakKeyDictionary[Exception, Allowance | None] = WeakKeyDictionary()
+
+    async def reserve(
+        self, request: Request, payer: Payer, payee: Payee, pricing: Pricing, prompt_tokens: int
+    ) -> Hold | NoHold:
+        """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
+        to fit the payer's funds. The gateway's own free models need no funds.
+        """
+        for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
+            amount = pricing.maximum(prompt_tokens, request.output_bound)
+            try:
+                return await self._mandates.reserve(payer, payee, pricing, amount)
+            except TallystickError as error:
+                drop_frames(error)
+                _raise_unless_shortage(error, payer, pricing)
+                if payee.is_own and _is_free(request, pricing):
+                    return NoHold()
+                allowance = await self._allowance(payer, payee, error)
+                is_busy = refusals.is_busy(error)
+                fit = 0
+                if allowance is not None:
+                    fit = _largest_cap(request, pricing, prompt_tokens, allowance.amount)
+                    if fit < limits.MIN_USEFUL_CAP and not is_busy:
+                        fit = _largest_cap(request, pricing, prompt_tokens, allowance.after_holds)
+                if not (request.is_cap_added and attempts_left and fit):
+                    raise self._shortage(error, request, amount, allowance, fit) from error
+                if fit == request.cap and is_busy:  # the money has come back, but too late
+                    raise
+                # If the refused cap seems to fit, the allowance was already outdated.
+                request.cap = fit if fit < request.cap else (fit + 1) // 2
+        raise FundsBusy
+
+    async def _allowance(
+        self, payer: Payer, payee: Payee, error: TallystickError
+    ) -> Allowance | None:
+        """Returns how much the payer can still reserve. Reads the ledger only once per rejection,
+        because rejections are cached and reused.
+        """
+        if payer.signer is None and isinstance(error, FundsRefused):
+            return None  # a mandate does not reveal the balance
+        if error not in self._allowances:
+            held = self._holds.held_for(payer.account)
+            self._allowances[error] = await read_allowance(self._client, payer, payee, held)
+        return self._allowances[error]
+
+    def _shortage(
+        self,
+        error: TallystickError,
+        request: Request,
+        amount: int,
+        allowance: Allowance | None,
+        fit: int,
+    ) -> ApiError:
+        """Returns the error for insufficient funds, with the amounts that the caller needs in order
+        to fix the problem.
+        """
+        refusal, field = refusals.for_hold(error), request.api.cap_field
+        sentences = [refusal.message, f"This call can cost up to {self._amounts.format(amount)}."]
+        if allowance is not None:
+            sentences.append(f"{allowance.source} is {self._amounts.format(allowance.amount)}.")
+        if request.api.generates and allowance is not None and not fit:
+            sentences.append(f"No {field} would fit: the prompt alone can cost more.")
+        elif request.api.generates:
+            lower = f"{field}={fit} would fit." if 0 < fit < request.cap else ""
+            sentences.append(lower or f"A lower {field} may fit.")
+        refusal.message = " ".join(sentences)
+        return refusal
+
+
+def _raise_unless_shortage(error: TallystickError, payer: Payer, pricing: Pricing) -> None:
+    """Raises the error of a refused hold, unless a smaller hold could succeed."""
+    if isinstance(error, CapExceeded) and pricing.quote and not pricing.is_redeemed:
+        raise refusals.quote_limit() from error
+    if error.code == "EXPIRY_INVALID" and payer.signer is None:
+        raise refusals.mandate_ends_too_soon() from error
+    is_shortage = isinstance(error, FundsRefused | LimitExceeded | FundsBusy)
+    if not (is_shortage or error.code == MANDATE_EXCEEDED):
+        raise error
+
+
+def _is_free(request: Request, pricing: Pricing) -> bool:
+    """Whether a model is free on every meter, at any length and time."""
+    if request.route.prices is not None:
+        return {*request.route.prices.values()} == {FREE}
+    card, model = pricing.card, pricing.terms.model
+    return card is not None and not any(x.price for x in card.lines if x.model == model)
+
+
+def _largest_cap(request: Request, pricing: Pricing, prompt_tokens: int, amount: int) -> int:
+    """Returns the largest output token limit, up to the request's own, whose hold fits within an
+    amount. Returns 0 if none fits.
+    """
+    low, high = 0, request.cap
+    while low < high:
+        cap = (low + high + 1) // 2
+        output = (cap + request.thinking_tokens) * request.choices
+        low, high = (
+            (cap, high) if pricing.maximum(prompt_tokens, output) <= amount else (low, cap - 1)
+        )
+    return low

@@ -1,0 +1,148 @@
+"""Stage 4: places a hold for a call's maximum cost, at the best upstream that can be paid."""
+
+import asyncio
+from weakref import WeakValueDictionary
+
+from tallystick import (
+    CardRefused,
+    FundsRefused,
+    RecordRefused,
+    TallystickError,
+    UnknownKey,
+)
+from tallystick_gateway import limits, refusals
+from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.hold import Hold, NoHold
+from tallystick_gateway.calls.funds import Funds
+from tallystick_gateway.calls.paid_call import PaidCall
+from tallystick_gateway.calls.route import NO_PRICES, exceeds_ceiling
+from tallystick_gateway.calls.x402 import X402
+from tallystick_gateway.errors import (
+    ApiError,
+    FundsBusy,
+    PaymentRequired,
+    drop_frames,
+)
+from tallystick_gateway.isolation.fairness import LoopMonitor
+from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.routing.plan import Caller, Plan
+from tallystick_gateway.upstreams.client import Upstreams
+from tallystick_gateway.upstreams.estimates import Estimator, new_tracker, size_prompt
+from tallystick_gateway.upstreams.tokenizer import Tokenizer
+
+
+class Reserver:
+    """`upstreams` is None if another program calls the model servers, and `x402` if that is off."""
+
+    def __init__(
+        self,
+        funds: Funds,
+        x402: X402 | None,
+        upstreams: Upstreams | None,
+        monitor: LoopMonitor,
+        metrics: Metrics,
+    ) -> None:
+        self._funds = funds
+        self._x402 = x402
+        self._upstreams = upstreams
+        self._monitor = monitor
+        self._metrics = metrics
+        self._encoding: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def reserve(self, plan: Plan) -> PaidCall:
+        """Returns the call with its hold. May lower the output token limit if the client set none.
+
+        Raises:
+            ApiError: The caller cannot pay, or no hold can be created now.
+        """
+        try:
+            return await self._reserve_best(plan)
+        except TallystickError as error:
+            is_x402, has_lagged = plan.caller.payer is None, self._monitor.has_lagged
+            refusal = refusals.for_call(error, is_x402=is_x402, has_lagged=has_lagged)
+        if refusal.status == 402:
+            raise PaymentRequired(refusal, await self._x402.offers(plan) if self._x402 else [])
+        raise refusal from None
+
+    async def _reserve_best(self, plan: Plan) -> PaidCall:
+        """Tries the candidates until one has a hold. If none has, raises the first one's error."""
+        if self._x402 is not None and plan.caller.payment is not None:
+            await self._x402.keep_paid_upstreams(plan, plan.caller.payment)
+        errors: list[TallystickError] = []
+        while plan.candidates and len(errors) < limits.MAX_ATTEMPTS:
+            try:
+                return await self._reserve_next(plan)
+            except TallystickError as error:
+                drop_frames(error)
+                errors.append(error)
+                if plan.caller.payer is None or not _may_differ_by_provider(error):
+                    break
+        raise errors[0]
+
+    async def _reserve_next(self, plan: Plan) -> PaidCall:
+        request = plan.take()
+        tokenizer = plan.upstream.tokenizer
+        bound, estimate = await self._size_prompt(request, tokenizer, plan.caller)
+        room = (request.route.context_length or 0) - estimate
+        if request.is_cap_added and room > 0:
+            request.cap = min(request.cap, room)
+        plan.first = plan.first or (plan.upstream, bound, request.output_bound)
+        hold = await self._hold(plan, bound)
+        request.id, plan.attempts = hold.id.hex(), plan.attempts + 1
+        if request.prompt.files and plan.upstream.provider.payee.is_own:
+            request.max_file_tokens = request.route.context_length or limits.MAX_FILE_TOKENS
+        estimator = Estimator(request, tokenizer, self._upstreams)
+        tracker = new_tracker(request, estimate)
+        return PaidCall(request, hold, tracker, estimator, self._metrics, bound)
+
+    async def _size_prompt(
+        self, request: Request, tokenizer: Tokenizer | None, caller: Caller
+    ) -> tuple[int, int]:
+        """Returns an upper bound on a prompt's token count, and an estimate of the count."""
+        if tokenizer is None:
+            return request.prompt_bound(), request.prompt_estimate()
+        async with self._encoding.setdefault(caller.family, asyncio.Lock()):  # one thread each
+            return await size_prompt(request, tokenizer)
+
+    async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold | NoHold:
+        request, caller, upstream = plan.request, plan.caller, plan.upstream
+        payee = upstream.provider.payee
+        if not upstream.provider.is_selling:  # since the request was parsed
+            raise refusals.no_provider()
+        if caller.payer is not None:
+            try:
+                pricing = await caller.pricing_at(upstream)
+                if exceeds_ceiling(
+                    pricing, request, plan.preferences.max_prices
+                ):  # since it was ranked
+                    raise refusals.no_price()
+                return await self._funds.reserve(
+                    request, caller.payer, payee, pricing, prompt_tokens
+                )
+            except CardRefused as error:  # the cached card has ended
+                if upstream.prices is not None and upstream.provider.quotes is not None:
+                    pricing = upstream.provider.quotes.pricing(upstream.prices, caller.principal)
+                elif plan.preferences.max_prices:  # the next card may be above the ceiling
+                    raise refusals.no_price() from error
+                else:
+                    at_ns = error.receipt.timestamp_ns
+                    pricing = await upstream.provider.cards.pricing_at(upstream.sold_as, at_ns)
+                return await self._funds.reserve(
+                    request, caller.payer, payee, pricing, prompt_tokens
+                )
+        if caller.payment is None or self._x402 is None:
+            message = "Missing payment. Send an API key, or pay by x402."
+            raise refusals.payment_required("payment_required", message)
+        pricing = await caller.pricing_at(upstream)
+        amount = pricing.maximum(prompt_tokens, request.output_bound)
+        return await self._x402.accept(caller.payment, payee, pricing, amount)
+
+
+def _may_differ_by_provider(error: TallystickError) -> bool:
+    """Whether another provider could get a hold after this error. Grants, limits, mandates and
+    prices all can name a provider.
+    """
+    if isinstance(error, ApiError):
+        waited = error.__cause__.__cause__ if isinstance(error.__cause__, FundsBusy) else None
+        return not isinstance(waited, FundsRefused)
+    return isinstance(error, (RecordRefused, UnknownKey, *NO_PRICES))

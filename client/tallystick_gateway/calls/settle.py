@@ -1,0 +1,53 @@
+"""Stage 6: counts what `outcome.py` says that a call pays for, and charges it to the hold."""
+
+from collections.abc import Callable
+from typing import NamedTuple, assert_never
+
+from tallystick_gateway.billing.hold import Charge
+from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.calls.outcome import Billable, Ending, Outcome, billable
+from tallystick_gateway.calls.paid_call import PaidCall
+from tallystick_gateway.calls.stopped_call import StoppedCall
+from tallystick_gateway.errors import log_bug
+
+
+class Settled(NamedTuple):
+    """What a call was charged. `used` is None if it was free. `has_failed` if counting the usage
+    met a bug.
+    """
+
+    used: Used | None = None
+    charge: Charge = Charge()
+    has_failed: bool = False
+
+
+async def settle(
+    call: PaidCall,
+    outcome: Outcome,
+    stopped: StoppedCall | None = None,
+    on_abandoned: Callable[[], None] = lambda: None,
+) -> Settled:
+    """Ends a call's hold. Calls `on_abandoned` if its client has left the server unpaid work."""
+    tracker, used = call.tracker, None
+    try:
+        match billable(outcome):
+            case Billable.NOTHING:
+                pass
+            case Billable.PROMPT:
+                on_abandoned()
+                used = await call.estimator.prompt_only(tracker)
+            case Billable.LOWER_OF_USAGE_AND_ESTIMATE if stopped is not None:
+                used = await stopped.used(is_complete=outcome.ending is Ending.COMPLETE)
+                if used.is_estimate and stopped.has_unpaid_output:
+                    on_abandoned()
+            case Billable.USAGE | Billable.LOWER_OF_USAGE_AND_ESTIMATE:
+                # A server that left the usage out of a JSON response would do so again.
+                used = await call.estimator.used(tracker, may_probe=not outcome.is_json)
+            case Billable.JOURNALED_USAGE:
+                used = call.hold.recorded
+            case other:
+                assert_never(other)
+    except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
+        log_bug(error)
+        return Settled(used := call.hold.recorded, await call.charge(used), has_failed=True)
+    return Settled(used, await call.charge(used))
