@@ -133,7 +133,6 @@ CATALOG_REFRESH_S: Final = 15.0
 CATALOG_STATUS_LIFE_S: Final = 1_200
 # The uncharged calls that are kept for the operator. The log has all of them.
 MAX_UNCHARGED: Final = 1_000
-UNCHARGED_LIFE_S: Final = 30 * 86_400
 
 # --- Counting
 

@@ -71,7 +71,9 @@ class _Traffic:
         self._payers: dict[str, Payer] = {}
         journal = Journal(clock.with_name("journal"))
         journal.compact()
-        self._holds = Holds(client, journal, WaitQueue(limits_report_holds=True, is_shared=False))
+        self._holds = Holds(
+            client, journal, WaitQueue(limits_report_holds=True, is_shared=False), _ignore
+        )
 
     async def write(self, settings: Settings, behind_ns: memoryview) -> None:
         client, keys = self._client, ApiKeys(self._place.gateway)
@@ -195,3 +197,7 @@ if __name__ == "__main__":
         main(*map(Path, sys.argv[1:]))
     except (TallystickError, ClusterError, OSError, KeyboardInterrupt) as error:
         sys.exit(str(error))
+
+
+async def _ignore(*_: object) -> None:
+    """Sample calls that could not be charged are not stored."""

@@ -3,7 +3,7 @@
 import asyncio
 import signal
 import subprocess
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -37,7 +37,7 @@ async def until_settled(client: AsyncClient, account: AccountId | str, owner: Si
 class Replica:
     """A gateway's supervisor, or its only process. It inherits the test's environment."""
 
-    def __init__(self, directory: Path, workers: int) -> None:
+    def __init__(self, directory: Path, workers: int, program: Sequence[str]) -> None:
         address, self._metrics = free_addresses(2)
         self.url = f"http://{address}/v1"
         self.directory = directory
@@ -45,7 +45,7 @@ class Replica:
         self._log = directory.with_name(f"{directory.name}.log")
         options = f"--dir . --workers {workers} --listen {address} --metrics {self._metrics}"
         with self._log.open("wb") as log:
-            command = [TALLYSTICK, "gateway", "run", *options.split()]
+            command = [*program, "gateway", "run", *options.split()]
             self.process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
 
     @property
@@ -114,10 +114,12 @@ class Replica:
 
 
 @asynccontextmanager
-async def replica(directory: Path, workers: int = 2) -> AsyncIterator[Replica]:
+async def replica(
+    directory: Path, workers: int = 2, program: Sequence[str] = (TALLYSTICK,)
+) -> AsyncIterator[Replica]:
     """Runs a gateway, and yields it once it serves. Creates the directory if necessary."""
     await asyncio.to_thread(directory.mkdir, exist_ok=True)
-    started = Replica(directory, workers)
+    started = Replica(directory, workers, program)
     try:
         await until(lambda: "Serving at" in started.log or started.process.poll() is not None)
         assert started.process.poll() is None, started.log

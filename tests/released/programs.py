@@ -90,6 +90,12 @@ def build_last() -> Program:
     return program
 
 
+def python_sources(commit: str) -> str:
+    """Returns a PYTHONPATH that runs a commit's Python code with this checkout's compiled core."""
+    folders = "client", "cluster", "ledger", "node", "proto"
+    return os.pathsep.join(str(_sources(commit) / each) for each in folders)
+
+
 def _compile_core(directory: Path) -> None:
     """Compiles in a copy of cargo's output, because cargo cannot tell the two cores apart."""
     target = directory / "core/target"

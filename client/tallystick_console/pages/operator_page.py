@@ -12,13 +12,14 @@ from tallystick_console.reports.operator_nodes import Nodes, read_gauges, read_n
 from tallystick_console.reports.refreshed import Refreshed
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.monitoring.live_status import (
+from tallystick_gateway.limits import MAX_UNCHARGED
+from tallystick_gateway.store import uncharged_calls
+from tallystick_gateway.store.logins import Role
+from tallystick_gateway.store.status import (
     read_problems,
-    read_uncharged,
     read_upstreams,
     read_workers,
 )
-from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
 
@@ -35,7 +36,7 @@ def health(console: Console, visit: Visit) -> Response:
         problems=read_problems(database) or [],
         upstreams=upstreams,
         workers=read_workers(database),
-        uncharged=read_uncharged(database),
+        uncharged=uncharged_calls.latest(database, MAX_UNCHARGED),
         providers={account.hex(): each.name for account, each in console.providers().items()},
     )
     return reading.reload(page)

@@ -10,7 +10,7 @@ from tallystick_console import limits
 from tallystick_console.console import Console
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.monitoring.live_status import read_offers
+from tallystick_gateway.store.status import read_offers
 
 PAGES: Final = Pages[Console]()
 _SNIPPETS: Final = {

@@ -12,7 +12,7 @@ from tallystick_console.pages.summaries import chart_of, selection_of, summarize
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
 from tallystick_gateway.hub.providers import Members
-from tallystick_gateway.monitoring import live_status
+from tallystick_gateway.store import status
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[Console]()
@@ -45,8 +45,8 @@ def earnings(console: Console, visit: Visit) -> Response:
         **_sales(console, visit),
         account=visit.attempt(lambda: console.ledger.accounts.get(account, signer=signer)),
         member=next((each for each in members if each.file.account_id == account), None),
-        upstreams=[x for x in live_status.read_upstreams(database) if x.account == account.hex()],
-        attempts=live_status.read_attempts(database).get(provider.name, {}),
+        upstreams=[x for x in status.read_upstreams(database) if x.account == account.hex()],
+        attempts=status.read_attempts(database).get(provider.name, {}),
     )
 
 

@@ -29,7 +29,7 @@ from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.billing.settlement import Settlement, journal_entry
+from tallystick_gateway.billing.settlement import Settlement, StoreUncharged, journal_entry
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _NS_PER_S: Final = 1_000_000_000
@@ -39,10 +39,16 @@ _NO_MANDATE: Final = MandateId(bytes(16))
 class Holds:
     """The holds of one worker's running calls."""
 
-    def __init__(self, client: AsyncClient, journal: Journal, queue: WaitQueue) -> None:
+    def __init__(
+        self,
+        client: AsyncClient,
+        journal: Journal,
+        queue: WaitQueue,
+        store_uncharged: StoreUncharged,
+    ) -> None:
         self.journal = journal
         self.health = LedgerHealth(client)
-        self.settlement = Settlement(client, journal, self.health, queue)
+        self.settlement = Settlement(client, journal, self.health, queue, store_uncharged)
         self._client = client
         self._queue = queue
         self._active: dict[HoldId, Hold] = {}

@@ -13,7 +13,6 @@ Invariants:
 import asyncio
 import logging
 import time
-from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -35,23 +34,30 @@ from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.billing.payer import Payee, Payer, ProviderState
-from tallystick_gateway.errors import JournalFull
+from tallystick_gateway.errors import DatabaseUnavailable, JournalFull
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _T = TypeVar("_T")
 _Capture = Callable[[], Awaitable[Receipt]]
+StoreUncharged = Callable[[HoldId, OpenHold, str], Awaitable[None]]
 
 
 class Settlement:
-    """Ends one worker's holds. `uncharged` counts the calls whose charge the ledger rejected, and
-    `unreported` has the time, hold, journal entry and reason of the latest ones.
+    """Ends one worker's holds. `uncharged` counts the calls whose charge the ledger rejected. Such
+    a call stays in the journal until `store_uncharged` has succeeded for it.
     """
 
     def __init__(
-        self, client: AsyncClient, journal: Journal, health: LedgerHealth, queue: WaitQueue
+        self,
+        client: AsyncClient,
+        journal: Journal,
+        health: LedgerHealth,
+        queue: WaitQueue,
+        store_uncharged: StoreUncharged,
     ) -> None:
         self.uncharged = 0
-        self.unreported: deque[tuple[int, str, OpenHold, str]] = deque(maxlen=limits.MAX_UNCHARGED)
+        self._store_uncharged = store_uncharged
+        self._reasons: dict[HoldId, str] = {}  # of the uncharged calls whose holds are still open
         self._client = client
         self._journal = journal
         self._health = health
@@ -90,8 +96,7 @@ class Settlement:
 
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
         self.uncharged += 1
-        entry = self._journal.open_holds[hold]
-        self.unreported.append((int(time.time()), hold.hex(), entry, str(error)))
+        self._reasons[hold] = str(error)
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
 
     def recover(self, payees: Iterable[Payee], orphans: Mapping[HoldId, Payee]) -> None:
@@ -104,7 +109,7 @@ class Settlement:
                 self._spawn(self._end_from_journal(hold, payee))
             else:  # the database was restored from a backup without that provider
                 self.count_uncharged(hold, LookupError(f"no provider has account {entry.account}"))
-                self._journal.remove(hold)
+                self._forget(hold)
         for hold, payee in orphans.items():
             with suppress(JournalFull):
                 self._journal.add(
@@ -116,8 +121,10 @@ class Settlement:
         """Waits for pending charges. Charges that take too long stay in the journal for the next
         start.
         """
-        if endings := [task for task, delays_close in self._tasks.items() if delays_close]:
-            await asyncio.wait(endings, timeout=limits.CLOSE_WAIT_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.CLOSE_WAIT_S):
+                while endings := [task for task, delays in self._tasks.items() if delays]:
+                    await asyncio.wait(endings)
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -185,8 +192,22 @@ class Settlement:
                 self._health.diagnose(error, payee=payee)
             await self._health.pause(pause_s)
             pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
-        self._journal.remove(hold)
+        self._forget(hold)
         return receipt
+
+    def _forget(self, hold: HoldId) -> None:
+        if hold in self._reasons:
+            self._spawn(self._store_and_forget(hold, self._reasons.pop(hold)))
+        else:
+            self._journal.remove(hold)
+
+    async def _store_and_forget(self, hold: HoldId, reason: str) -> None:
+        while True:
+            with suppress(DatabaseUnavailable):
+                await self._store_uncharged(hold, self._journal.open_holds[hold], reason)
+                break
+            await asyncio.sleep(limits.PROBE_EVERY_S)
+        self._journal.remove(hold)
 
     async def _was_captured(self, hold: HoldId, payee: Payee) -> bool:
         """Whether an earlier attempt or process has charged the hold."""

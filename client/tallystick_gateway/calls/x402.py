@@ -38,7 +38,7 @@ from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.billing.settlement import journal_entry
 from tallystick_gateway.errors import ApiError, DatabaseUnavailable, PaymentRefused
 from tallystick_gateway.routing.plan import Caller, Plan
-from tallystick_gateway.store import leases
+from tallystick_gateway.store import admission
 from tallystick_gateway.store.async_database import AsyncDatabase
 
 PAYMENT_HEADER: Final = "payment-signature"
@@ -130,17 +130,18 @@ class X402:
             TallystickError: As `Holds.reserve`, `AsyncClient.submit` and `Receipt.require_ok`.
         """
         _check_matches_offer(payment, pricing, amount)
-        database, claim = self._database, f"payment {payment.hold.hex()}"
+        database, claim = self._database, payment.hold.hex()
         life_s = int(min(payment.valid_until_ns / 1e9 - time.time(), _DAY_S) + limits.HOLD_LIFE_S)
-        count, _ = await database.run(partial(leases.count, database.blocking, claim, life_s))
-        if count != 1:
+        if not await database.run(
+            partial(admission.claim_payment, database.blocking, claim, life_s)
+        ):
             raise PaymentRefused(_IN_USE)
         try:
             receipt = await self._journal_and_submit(payment, payee, pricing)
         except TallystickError:
             if payment.hold not in self._journal.open_holds:  # else it is being released
                 with suppress(DatabaseUnavailable):  # the claim expires
-                    await database.run(partial(leases.delete, database.blocking, claim))
+                    await database.run(partial(admission.release_payment, database.blocking, claim))
             raise
         return self._holds.adopt(payment, payee, pricing, receipt)
 

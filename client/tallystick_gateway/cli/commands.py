@@ -15,11 +15,11 @@ from tallystick_gateway import setup
 from tallystick_gateway.cli import database, hub, keys, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub import joining
-from tallystick_gateway.monitoring.live_status import read_problems
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.runtime.server import run as run_gateway
 from tallystick_gateway.runtime.supervisor import LOG_FORMAT
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
+from tallystick_gateway.store.status import read_problems
 
 app = typer.Typer(
     no_args_is_help=True, help="Sell model servers through OpenAI's and Anthropic's APIs."

@@ -1,18 +1,36 @@
 """The commands for a gateway's database."""
 
+from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import JsonOption
-from tallystick.cli.support.output import Report
+from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
-from tallystick_gateway.store import maintenance
+from tallystick_gateway.store import maintenance, uncharged_calls
 from tallystick_gateway.store.database import Database
 
 app = typer.Typer()
+
+
+@app.command()
+def uncharged(
+    directory: Directory = DIRECTORY,
+    limit: Annotated[
+        int, typer.Option(min=1, max=10**9, help="The number of calls to list.")
+    ] = 100,
+    as_json: JsonOption = False,
+) -> None:
+    """List the calls that were served but not charged, newest first."""
+    found = uncharged_calls.latest(keys_in(directory).database, limit)
+    calls = [asdict(x) | {"amount": None if x.amount is None else str(x.amount)} for x in found]
+    names = "hold", "account", "model", "amount", "reason"
+    rows = [(moment(x["time"] * 10**9), *(x[name] or "-" for name in names)) for x in calls]
+    table = Table(("time", "hold", "provider's account", "model", "minor units>", "reason"), rows)
+    Report({"calls": calls}, f"{counted(len(calls), 'call')}.", table=table).print(as_json=as_json)
 
 
 @app.command()
@@ -21,7 +39,7 @@ def backup(
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Back up the API keys, customers, providers and top-ups. The gateway may be running."""
+    """Back up the API keys, customers, providers, top-ups and uncharged calls, at any time."""
     maintenance.back_up(keys_in(directory).database, file)
     headline = f"Wrote {file}. A restore also needs the database's secret: keep that elsewhere."
     Report({"file": str(file)}, headline).print(as_json=as_json)

@@ -12,8 +12,8 @@ from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
-from tallystick_gateway.store import leases
 from tallystick_gateway.store.async_database import NO_ANSWER, AsyncDatabase
+from tallystick_gateway.store.changes import changes_since
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 
@@ -66,7 +66,7 @@ class KeyCache:
             DatabaseUnavailable: It does not answer.
         """
         database = self._database
-        changes = partial(leases.changes_since, database.blocking, self.revision)
+        changes = partial(changes_since, database.blocking, self.revision)
         revision, providers, names = await self._poll(changes)
         if revision < self.revision or len(names) >= limits.MAX_CACHE_ENTRIES:
             self._cache.clear()

@@ -5,7 +5,7 @@ from typing import Final
 
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.store import leases
+from tallystick_gateway.store import admission
 from tallystick_gateway.store.async_database import AsyncDatabase
 
 _MINUTE_S: Final = 60
@@ -20,11 +20,11 @@ class KeyRateLimits:
 
     async def count_call(self, key: ApiKey) -> float:
         """Counts a call of a key with a rate limit. Returns 0, or how long the key must wait."""
-        name = f"calls {key.family}"
+        name = key.family
 
         def count() -> tuple[int, int]:
             try:
-                return leases.count(self._database.blocking, name, _MINUTE_S)
+                return admission.count_call(self._database.blocking, name, _MINUTE_S)
             except DatabaseUnavailable:  # not if it merely waited for a thread
                 self._failed_counters.add(name)
                 raise

@@ -31,8 +31,8 @@ from tallystick_gateway.hub.commission_progress import Progress
 from tallystick_gateway.hub.providers import Member, Members
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.metrics import Metrics
-from tallystick_gateway.monitoring.live_status import write_removal
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.status import write_removal
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _STEP_PAGES: Final = 10  # of history, after which the progress is stored

@@ -1,31 +1,22 @@
 """Publishes what only a running worker knows, for the console and for `gateway status`."""
 
 import asyncio
-import socket
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import asdict
 from functools import partial
 
 from tallystick import TallystickError
 from tallystick_gateway import background, limits
-from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
-from tallystick_gateway.monitoring.live_status import (
-    OFFERS,
-    SERVERS,
-    UNCHARGED,
-    WORKER,
-    write,
-    write_uncharged,
-)
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.offers import PricedUpstream, list_offers
 from tallystick_gateway.routing.plan import Caller
-from tallystick_gateway.store import leases
+from tallystick_gateway.store import status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.upstreams.client import Upstreams
 
@@ -50,25 +41,23 @@ class Publisher:
         self._holds = holds
         self._metrics = metrics
         self._index = index
-        self._name = f"{socket.gethostname()} #{index}"
-        # Replicas can share a host.
-        self._lease = WORKER + hash_of(f"{self._name} {database.blocking.directory.resolve()}")
-        self._published: dict[str, tuple[object, float]] = {}  # with when to renew it
+        self._published: dict[object, tuple[object, float]] = {}  # with when to renew it
         self._version: object = None
         self._refresh_at = 0.0
 
     async def run(self) -> None:
-        jobs = [self._publish_worker, self._publish_uncharged]
+        jobs = [self._publish_worker]
         jobs += [self._publish_catalog] if self._index == 0 else []
         await asyncio.gather(
             *(background.repeat(partial(self._try, x), limits.STATUS_EVERY_S) for x in jobs)
         )
 
     async def close(self) -> None:
-        """Publishes the last uncharged calls, and removes this worker from the list."""
+        """Removes this worker from the list."""
         with suppress(TallystickError):
-            await self._publish_uncharged()
-            await self._database.run(partial(leases.delete, self._database.blocking, self._lease))
+            await self._database.run(
+                partial(status.delete_worker, self._database.blocking, self._index)
+            )
 
     async def _try(self, job: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -76,14 +65,12 @@ class Publisher:
         except TallystickError:
             self._published.clear()  # the poll reports an outage, which may lose rows
 
-    async def _publish(self, name: str, content: object, life_s: int) -> None:
-        """Writes a lease if it has changed, or a quarter of its life has passed."""
-        before, renew_at = self._published.get(name, (None, 0.0))
+    async def _publish(self, write: Callable[..., None], life_s: int, *content: object) -> None:
+        """Writes content if it has changed, or a quarter of its life has passed."""
+        before, renew_at = self._published.get(write, (None, 0.0))
         if content != before or time.monotonic() > renew_at:
-            await self._database.run(
-                partial(write, self._database.blocking, {name: content}, life_s)
-            )
-            self._published[name] = content, time.monotonic() + life_s / 4
+            await self._database.run(partial(write, self._database.blocking, *content))
+            self._published[write] = content, time.monotonic() + life_s / 4
 
     async def _publish_worker(self) -> None:
         holds, health = self._holds, dict[str, list[float]]()
@@ -99,24 +86,13 @@ class Publisher:
             if sample.name.endswith("_total")
         ]
         state = {
-            "name": self._name,
             "is_ledger_unreachable": holds.health.is_unreachable,
             "is_journal_full": holds.journal.is_full,
             "ending": holds.ending,
+            "health": health,
+            "attempts": attempts,
         }
-        content = {"status": state, "health": health, "attempts": attempts}
-        await self._publish(self._lease, content, limits.WORKER_STATUS_LIFE_S)
-
-    async def _publish_uncharged(self) -> None:
-        pending, own = self._holds.settlement.unreported, self._providers.own.payee.account.hex()
-        if calls := [*pending]:
-            contents = {
-                UNCHARGED + hold: (at, hold, x.account or own, x.cost, x.model, reason)
-                for at, hold, x, reason in calls
-            }
-            await self._database.run(partial(write_uncharged, self._database.blocking, contents))
-            while pending and UNCHARGED + pending[0][1] in contents:
-                pending.popleft()
+        await self._publish(status.write_worker, limits.WORKER_STATUS_LIFE_S, self._index, state)
 
     async def _publish_catalog(self) -> None:
         catalog, anybody = self._catalog, Caller("", ANONYMOUS)
@@ -125,14 +101,23 @@ class Publisher:
             return
         models = await list_offers(catalog, self._upstreams, self._holds.health, anybody)
         offers = [_offer(each) for found in models.values() for each in found]
-        await self._publish(OFFERS, offers, limits.CATALOG_STATUS_LIFE_S)
+        await self._publish(status.write_offers, limits.CATALOG_STATUS_LIFE_S, offers)
         upstreams, served = [*catalog.upstreams], dict[tuple[str, str, str], list[str]]()
         probed = await self._upstreams.check(each.route for each in upstreams)
         for each in upstreams:
             server = each.provider.name, _account(each), each.route.upstream
             served.setdefault(server, []).append(each.model)
-        servers = [(*server, names, probed[server[2]].is_up) for server, names in served.items()]
-        await self._publish(SERVERS, servers, limits.CATALOG_STATUS_LIFE_S)
+        servers = [
+            {
+                "provider": name,
+                "account": account,
+                "url": url,
+                "models": x,
+                "is_up": probed[url].is_up,
+            }
+            for (name, account, url), x in served.items()
+        ]
+        await self._publish(status.write_servers, limits.CATALOG_STATUS_LIFE_S, servers)
         self._version, self._refresh_at = version, time.monotonic() + limits.CATALOG_REFRESH_S
 
 
@@ -140,9 +125,12 @@ def _account(upstream: Upstream) -> str:
     return upstream.provider.payee.account.hex()
 
 
-def _offer(offer: PricedUpstream) -> tuple[object, ...]:
-    """Returns the fields of an `Offer`."""
+def _offer(offer: PricedUpstream) -> status.Fields:
     upstream = offer.upstream
     prices = {meter.label: price for meter, price in (offer.prices or {}).items()} or None
     seller = upstream.provider.name, _account(upstream), upstream.region
-    return upstream.model, *seller, offer.context_length, upstream.route.max_output, prices
+    return asdict(
+        status.Offer(
+            upstream.model, *seller, offer.context_length, upstream.route.max_output, prices
+        )
+    )

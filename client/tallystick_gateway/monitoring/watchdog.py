@@ -19,8 +19,9 @@ from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
-from tallystick_gateway.monitoring import expiry_scan, live_status
+from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.expiry_scan import ExpiryScan, Found, Kind
+from tallystick_gateway.store import status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.payments import backlog
 
@@ -123,7 +124,7 @@ class Watchdog:
         for subject in (each for each in problems if each not in logged):
             _LOG.warning("%s", problems[subject])
         self._logged_ns = dict.fromkeys(problems, now_ns) | logged
-        publish = partial(live_status.write_problems, self._database.blocking, [*problems.values()])
+        publish = partial(status.write_problems, self._database.blocking, [*problems.values()])
         with suppress(TallystickError):  # the poll reports an outage
             await self._database.run(publish)
 
@@ -160,9 +161,7 @@ class Watchdog:
             found.note("Top-ups that failed or are held for review:", f"{failed:,}. {advice}")
 
     async def _removals(self, found: Findings) -> None:
-        removals = await self._database.run(
-            partial(live_status.read_removals, self._database.blocking)
-        )
+        removals = await self._database.run(partial(status.read_removals, self._database.blocking))
         selling = {x.name for x in self._providers if x.is_selling}
         for name in removals.keys() - selling:
             found.note(f"The provider {name}", f"was removed: it {removals[name]}.")

@@ -8,7 +8,7 @@ from functools import partial
 
 from tallystick_gateway import limits
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.store import leases
+from tallystick_gateway.store import conversations
 from tallystick_gateway.store.async_database import AsyncDatabase
 
 
@@ -23,7 +23,7 @@ class Conversations:
         database, known = self._database, [self._recent.get(conversation, ("", 0))]
         if database.is_shared and conversation not in self._unwritten:
             with suppress(DatabaseUnavailable):
-                read = partial(leases.read_conversation, database.blocking, conversation)
+                read = partial(conversations.read, database.blocking, conversation)
                 known.append(await database.run(read))
         upstream, until = max(known, key=lambda each: each[1])
         return upstream if until > time.time() else None
@@ -43,4 +43,4 @@ class Conversations:
         self._has_unwritten.clear()
         database, entries, self._unwritten = self._database, self._unwritten, {}
         with suppress(DatabaseUnavailable):
-            await database.run(partial(leases.write_conversations, database.blocking, entries))
+            await database.run(partial(conversations.write, database.blocking, entries))

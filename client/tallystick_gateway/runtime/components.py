@@ -7,12 +7,12 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
-from tallystick import AsyncClient, InvalidArgument
+from tallystick import AsyncClient, HoldId, InvalidArgument
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.amounts import Amounts
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
-from tallystick_gateway.billing.hold_journal import Journal
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.calls.funds import Funds
@@ -46,11 +46,12 @@ from tallystick_gateway.runtime.recovery import recover
 from tallystick_gateway.runtime.reload import Reloader
 from tallystick_gateway.runtime.supervisor import Worker
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store import leases
+from tallystick_gateway.store import uncharged_calls
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import journal_path, lock_directory
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE
+from tallystick_gateway.store.uncharged_calls import UnchargedCall
 from tallystick_gateway.top_up import TopUps
 from tallystick_gateway.upstreams.client import Upstreams
 
@@ -86,7 +87,7 @@ class Components:
         reports_holds = rules_version >= _LIMITS_REPORT_HOLDS
         self.queue = WaitQueue(limits_report_holds=reports_holds, is_shared=is_shared)
         journal = Journal(journal_path(settings.directory, worker.index))
-        self.holds = holds = Holds(client, journal, self.queue)
+        self.holds = holds = Holds(client, journal, self.queue, self._store_uncharged)
         self.mandates = Mandates(client, holds, keys, database)
         x402 = X402(client, providers.unit, holds, journal, database) if settings.x402 else None
         funds = Funds(client, holds, self.mandates, amounts)
@@ -117,6 +118,13 @@ class Components:
             AdminApi(self.client, self.keys, catalog, amounts),
             console,
         )
+
+    async def _store_uncharged(self, hold: HoldId, entry: OpenHold, reason: str) -> None:
+        database, account = self.database, entry.account or self.providers.own.payee.account.hex()
+        call = UnchargedCall(
+            database.blocking.now_s(), hold.hex(), account, entry.cost, entry.model, reason
+        )
+        await database.run(partial(uncharged_calls.add, database.blocking, [call]))
 
     def label_metrics(self) -> None:
         """Adds the series of the models and providers that were just loaded."""
@@ -241,7 +249,7 @@ async def _connect(
 
 async def _prune(database: AsyncDatabase) -> None:
     with suppress(DatabaseUnavailable):  # the poll reports an outage
-        await database.run(partial(leases.prune, database.blocking))
+        await database.run(database.blocking.prune)
 
 
 def _add_gauges(parts: Components) -> None:

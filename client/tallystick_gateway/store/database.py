@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from sqlalchemy import URL, Connection, Engine, Select, Table, create_engine, select
+from sqlalchemy import URL, Connection, Engine, Insert, Select, Table, create_engine, select
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
@@ -23,9 +23,9 @@ from tallystick.texts.text_files import locked, read_text, read_toml
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME
-from tallystick_gateway.store import encryption, schema
+from tallystick_gateway.store import encryption, leases, schema
 from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher
-from tallystick_gateway.store.schema import DOCUMENTS, STATE
+from tallystick_gateway.store.schema import DOCUMENTS, STATE, UNCHARGED_CALLS
 
 URL_VARIABLE: Final = "TALLYSTICK_GATEWAY_DATABASE"
 SQLITE_FILE: Final = "gateway.db"
@@ -78,6 +78,7 @@ class Database:
         self._finalizer = weakref.finalize(self, self._engine.dispose)
         self._is_open = False
         self._migrate(path)
+        self._copy_uncharged_leases()
         self._is_open = True
 
     def _migrate(self, path: Path) -> None:
@@ -92,6 +93,18 @@ class Database:
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
                 connection.exec_driver_sql("BEGIN IMMEDIATE")
             schema.migrate(connection)
+
+    def _copy_uncharged_leases(self) -> None:
+        with self.connect() as connection:
+            if rows := leases.new_uncharged_calls(connection):
+                connection.execute(self.insert(UNCHARGED_CALLS).on_conflict_do_nothing(), rows)
+
+    def prune(self) -> None:
+        """Deletes expired rows, after it has saved the uncharged calls among them."""
+        self._copy_uncharged_leases()
+        for table in schema.EXPIRING:
+            with self.connect() as connection:  # one table at a time, so that it cannot deadlock
+                connection.execute(table.delete().where(table.c.expires_at < self.now_s()))
 
     def now_s(self) -> int:
         return self.now_ns() // 10**9
@@ -130,6 +143,12 @@ class Database:
         """Returns an INSERT that supports ON CONFLICT and `rowcount`."""
         insert = postgresql.insert(table) if self.is_remote else sqlite.insert(table)
         return insert.execution_options(preserve_rowcount=True)
+
+    def upsert(self, table: Table) -> Insert:
+        """Returns an INSERT that replaces the row with the same primary key."""
+        insert = self.insert(table)
+        new = {x.name: insert.excluded[x.name] for x in table.columns if not x.primary_key}
+        return insert.on_conflict_do_update(index_elements=[*table.primary_key], set_=new)
 
     def is_read_only(self) -> bool:
         """Returns whether PostgreSQL refuses writes. If so, it closes the pooled connections,

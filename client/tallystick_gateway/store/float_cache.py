@@ -1,9 +1,5 @@
-"""A cache of the transfers that a float has made, and how far it is complete. All methods block.
+"""A cache of the transfers that a float has made, and how far it is complete. All methods block."""
 
-The progress is stored in `leases`, because a backup must contain it no more than the cache.
-"""
-
-import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
@@ -12,7 +8,7 @@ from sqlalchemy import Connection, select
 
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import Credit, Payments
-from tallystick_gateway.store.schema import FLOAT_TRANSFERS, LEASES
+from tallystick_gateway.store.schema import FLOAT_PROGRESS, FLOAT_TRANSFERS
 
 _NEVER: Final = 2**63 - 1
 
@@ -52,12 +48,14 @@ class FloatCache:
     def __init__(self, database: Database, float_account: str) -> None:
         self._database = database
         self._account = float_account
-        self._name = f"float {float_account}"
 
     def progress(self) -> Progress:
+        query = select(FLOAT_PROGRESS).where(FLOAT_PROGRESS.c.float_account == self._account)
         with self._database.connect() as connection:
-            value = connection.scalar(select(LEASES.c.value).where(LEASES.c.name == self._name))
-        return Progress(**json.loads(value or "{}"))
+            x = connection.execute(query).first()
+        if x is None:
+            return Progress()
+        return Progress(x.epoch, x.sequence, x.timestamp_ns, int(x.debits), x.is_verified)
 
     def advance(
         self,
@@ -80,12 +78,14 @@ class FloatCache:
         return True
 
     def _swap(self, connection: Connection, old: Progress, new: Progress) -> bool:
-        seen, value = json.dumps(asdict(old)), json.dumps(asdict(new))
-        row = {"name": self._name, "value": value, "count": 0, "expires_at": _NEVER}
-        update = LEASES.update().where(LEASES.c.name == self._name, LEASES.c.value == seen)
-        insert = self._database.insert(LEASES).values(row).on_conflict_do_nothing()
+        seen, row = (
+            asdict(x) | {"float_account": self._account, "debits": str(x.debits)}
+            for x in (old, new)
+        )
+        update = FLOAT_PROGRESS.update().filter_by(**seen).values(row)
+        insert = self._database.insert(FLOAT_PROGRESS).values(row).on_conflict_do_nothing()
         return bool(
-            connection.execute(update.values(value=value)).rowcount
+            connection.execute(update).rowcount
             or (old == Progress() and connection.execute(insert).rowcount)
         )
 
@@ -97,11 +97,7 @@ class FloatCache:
         in_range = columns.sequence.between(after + 1, last)
         connection.execute(delete.where(columns.float_account == self._account, in_range))
         if rows := {each.reference: asdict(each) for each in new}:
-            insert = self._database.insert(FLOAT_TRANSFERS)
-            upsert = insert.on_conflict_do_update(
-                index_elements=["reference"], set_=dict(insert.excluded.items())
-            )
-            connection.execute(upsert, [*rows.values()])
+            connection.execute(self._database.upsert(FLOAT_TRANSFERS), [*rows.values()])
 
     def find(self, reference: str) -> CachedTransfer | None:
         query = select(FLOAT_TRANSFERS).where(FLOAT_TRANSFERS.c.reference == reference)

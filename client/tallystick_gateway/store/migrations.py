@@ -62,6 +62,34 @@ CREATE TABLE codes (hash TEXT NOT NULL PRIMARY KEY, batch TEXT NOT NULL);
 CREATE INDEX ix_codes_batch ON codes (batch)
 """
 _VERSION_3: Final = """
+CREATE TABLE float_progress (
+    float_account TEXT NOT NULL PRIMARY KEY, epoch BIGINT NOT NULL, sequence BIGINT NOT NULL,
+    timestamp_ns BIGINT NOT NULL, debits TEXT NOT NULL, is_verified BOOLEAN NOT NULL);
+CREATE TABLE x402_claims (
+    hold TEXT NOT NULL PRIMARY KEY, count BIGINT NOT NULL, expires_at BIGINT NOT NULL);
+CREATE INDEX ix_x402_claims_expires_at ON x402_claims (expires_at);
+CREATE TABLE rate_counters (
+    family TEXT NOT NULL PRIMARY KEY, count BIGINT NOT NULL, expires_at BIGINT NOT NULL);
+CREATE INDEX ix_rate_counters_expires_at ON rate_counters (expires_at);
+CREATE TABLE conversation_upstreams (
+    conversation TEXT NOT NULL PRIMARY KEY, upstream TEXT NOT NULL, expires_at BIGINT NOT NULL);
+CREATE INDEX ix_conversation_upstreams_expires_at ON conversation_upstreams (expires_at);
+CREATE TABLE published_offers (
+    position INTEGER NOT NULL PRIMARY KEY, model TEXT NOT NULL, provider TEXT NOT NULL,
+    account TEXT NOT NULL, max_output BIGINT NOT NULL, region TEXT, context_length BIGINT,
+    prices JSON, expires_at BIGINT NOT NULL);
+CREATE TABLE published_servers (
+    position INTEGER NOT NULL PRIMARY KEY, provider TEXT NOT NULL, account TEXT NOT NULL,
+    url TEXT NOT NULL, models JSON NOT NULL, is_up BOOLEAN NOT NULL, expires_at BIGINT NOT NULL);
+CREATE TABLE worker_status (
+    id TEXT NOT NULL PRIMARY KEY, name TEXT NOT NULL, seen_at BIGINT NOT NULL,
+    is_ledger_unreachable BOOLEAN NOT NULL, is_journal_full BOOLEAN NOT NULL,
+    ending INTEGER NOT NULL, health JSON NOT NULL, attempts JSON NOT NULL,
+    expires_at BIGINT NOT NULL);
+CREATE TABLE replica_problems (
+    replica TEXT NOT NULL PRIMARY KEY, problems JSON NOT NULL, expires_at BIGINT NOT NULL);
+CREATE TABLE provider_removals (
+    provider TEXT NOT NULL PRIMARY KEY, reason TEXT NOT NULL, expires_at BIGINT NOT NULL);
 CREATE TABLE uncharged_calls (
     hold TEXT NOT NULL PRIMARY KEY, time BIGINT NOT NULL, account TEXT NOT NULL, amount TEXT,
     model TEXT, reason TEXT NOT NULL);

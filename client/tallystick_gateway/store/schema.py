@@ -7,7 +7,7 @@ Each `sealed` column is encrypted: see `encryption.py`.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from sqlalchemy import (
     JSON,
@@ -23,6 +23,7 @@ from sqlalchemy import (
     inspect,
     select,
 )
+from sqlalchemy.types import TypeEngine
 
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store import migrations
@@ -90,7 +91,7 @@ DOCUMENTS: Final = Table(
     Column("name", Text, primary_key=True),
     Column("sealed", LargeBinary, nullable=False),
 )
-# Short-lived facts: used x402 payments, counters of rate limits, and conversations' providers.
+# Release 0.4.0 keeps all its short-lived rows here: see `leases.py`.
 LEASES: Final = Table(
     "leases",
     METADATA,
@@ -165,6 +166,62 @@ UNCHARGED_CALLS: Final = Table(
     Column("model", Text),
     Column("reason", Text, nullable=False),
 )
+# How far `float_transfers` is complete: see `float_cache.Progress`.
+FLOAT_PROGRESS: Final = Table(
+    "float_progress",
+    METADATA,
+    Column("float_account", Text, primary_key=True),
+    *(Column(x, BigInteger, nullable=False) for x in ("epoch", "sequence", "timestamp_ns")),
+    Column("debits", Text, nullable=False),
+    Column("is_verified", Boolean, nullable=False),
+)
+# The tables whose rows are deleted once they have expired. They are not in backups.
+EXPIRING: Final = [LEASES]
+
+
+def _expiring(
+    table_name: str,
+    /,
+    *optional: Column[Any],
+    is_large: bool = False,
+    **required: type[TypeEngine[Any]],
+) -> Table:
+    """Defines a table with `expires_at`. The first required column is its primary key."""
+    key, *others = required
+    table = Table(
+        table_name,
+        METADATA,
+        Column(key, required[key], primary_key=True, autoincrement=False),
+        *(Column(each, required[each], nullable=False) for each in others),
+        *optional,
+        Column("expires_at", BigInteger, nullable=False, index=is_large),
+    )
+    EXPIRING.append(table)
+    return table
+
+
+X402_CLAIMS: Final = _expiring("x402_claims", is_large=True, hold=Text, count=BigInteger)
+RATE_COUNTERS: Final = _expiring("rate_counters", is_large=True, family=Text, count=BigInteger)
+CONVERSATIONS: Final = _expiring(
+    "conversation_upstreams", is_large=True, conversation=Text, upstream=Text
+)
+# What running gateways publish for the console and for `gateway status`: see `status.py`.
+OFFERS: Final = _expiring(
+    "published_offers",
+    *(Column("region", Text), Column("context_length", BigInteger), Column("prices", JSON)),
+    position=Integer, model=Text, provider=Text, account=Text, max_output=BigInteger,
+)  # fmt: skip
+SERVERS: Final = _expiring(
+    "published_servers",
+    position=Integer, provider=Text, account=Text, url=Text, models=JSON, is_up=Boolean,
+)  # fmt: skip
+WORKERS: Final = _expiring(
+    "worker_status",
+    id=Text, name=Text, seen_at=BigInteger, is_ledger_unreachable=Boolean, is_journal_full=Boolean,
+    ending=Integer, health=JSON, attempts=JSON,
+)  # fmt: skip
+PROBLEMS: Final = _expiring("replica_problems", replica=Text, problems=JSON)
+REMOVALS: Final = _expiring("provider_removals", provider=Text, reason=Text)
 
 
 # A database of version N has had the first N of these.

@@ -1,7 +1,6 @@
 """The operator's page of a real gateway, while nodes stop."""
 
 import time
-from dataclasses import astuple
 
 import httpx
 import pytest
@@ -16,7 +15,7 @@ from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.reports.operator_nodes import read_nodes
 from tallystick_console.web.text import templates
 from tallystick_gateway import ApiKeys
-from tallystick_gateway.monitoring import live_status
+from tallystick_gateway.store import uncharged_calls
 from tallystick_gateway.store.logins import Login, Logins, Role
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -37,8 +36,10 @@ def test_operator_page_shows_outages_and_uncharged_calls(tmp_path):
         with (tmp_path / "gateway" / "gateway.toml").open("a") as file:
             file.write(f"\n[console]\nnode_metrics = {[x.metrics for x in layout.nodes]}\n")
         database = ApiKeys(tmp_path / "gateway").database
-        call = live_status.Uncharged(86_400, "ab" * 16, "cd" * 16, 25 * 10**7, "<i>m", "too late")
-        live_status.write_uncharged(database, {live_status.UNCHARGED + "1": astuple(call)})
+        call = uncharged_calls.UnchargedCall(
+            86_400, "ab" * 16, "cd" * 16, 25 * 10**7, "<i>m", "too late"
+        )
+        uncharged_calls.add(database, [call])
         with gateway(tmp_path) as (_, url):
             origin = url.removesuffix("/v1")
             link = Logins(database).create_link(origin, Login(Role.OPERATOR))

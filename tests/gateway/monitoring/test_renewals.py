@@ -39,12 +39,12 @@ from tallystick_gateway import ApiKeys, Payer, limits
 from tallystick_gateway.hub import monitor as housekeeping
 from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.monitoring import expiry_scan, watchdog
-from tallystick_gateway.monitoring.live_status import read_problems
 from tallystick_gateway.runtime.replicas import copy_profile
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import Payments
+from tallystick_gateway.store.status import read_problems
 from tallystick_gateway.top_up.float_account import open_float
 
 __all__ = ["database", "home", "place", "server"]

@@ -22,12 +22,14 @@ from tallystick import ConfigurationError
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.asgi.connection_limits import IdleConnections
 from tallystick_gateway.asgi.exchange import Exchange
+from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http import console_proxy
 from tallystick_gateway.http.console_proxy import client_address, network_of
 from tallystick_gateway.hub.providers import Members
-from tallystick_gateway.monitoring import live_status
 from tallystick_gateway.runtime import supervisor
 from tallystick_gateway.runtime.supervisor import Supervisor
+from tallystick_gateway.store import status, uncharged_calls
+from tallystick_gateway.store.uncharged_calls import UnchargedCall
 
 __all__ = ["hub"]  # a fixture
 thorough = pytest.mark.thorough
@@ -140,12 +142,12 @@ async def test_workers_share_one_console_which_is_restarted(place, monkeypatch):
 
             await eventually(is_back)
             second = (await send("/console/")).json["pid"]
-        await until(lambda: len(live_status.read_workers(database)) == 2)
+        await until(lambda: len(status.read_workers(database)) == 2)
     finally:
         stop.set()
         await running
     assert not any(map(psutil.pid_exists, (first["pid"], second)))
-    assert live_status.read_workers(database) == []
+    assert status.read_workers(database) == []
 
 
 @thorough
@@ -189,17 +191,17 @@ async def test_offers_health_and_attempts_are_published(place):
     async with Gateway(settings) as gateway:
         await place.chat(gateway, stream=True)
         served = {"shop": {"served": 1, "refused": 0, "failed": 0}}
-        await until(lambda: live_status.read_attempts(database) == served)
-        await until(lambda: any(x.latency_s for x in live_status.read_upstreams(database)))
+        await until(lambda: status.read_attempts(database) == served)
+        await until(lambda: any(x.latency_s for x in status.read_upstreams(database)))
         (server,), (worker,) = (
-            live_status.read_upstreams(database),
-            live_status.read_workers(database),
+            status.read_upstreams(database),
+            status.read_workers(database),
         )
     assert (server.account, server.url, server.models) == (account, place.model.url, ("m-small",))
     assert (server.is_up, server.is_unhealthy, worker.is_ledger_unreachable) == (True, False, False)
     prices = {"input": INPUT * 10**6, "output": OUTPUT * 10**6}
-    offer = live_status.Offer("m-small", "shop", account, "eu", 900, 100, prices)
-    assert live_status.read_offers(database) == [offer]
+    offer = status.Offer("m-small", "shop", account, "eu", 900, 100, prices)
+    assert status.read_offers(database) == [offer]
 
 
 @thorough
@@ -207,7 +209,7 @@ async def test_published_offers_update_when_providers_change(place, hub):
     database = ApiKeys(place.directory).database
 
     def sellers():
-        return [each.provider for each in live_status.read_offers(database)]
+        return [each.provider for each in status.read_offers(database)]
 
     async with Gateway(place.settings(console={})):
         await until(lambda: sellers() == ["lab-a", "lab-b", "default"])
@@ -216,20 +218,18 @@ async def test_published_offers_update_when_providers_change(place, hub):
         await until(lambda: sellers() == ["lab-b", "default", "lab-c"])
 
 
-def test_only_the_latest_uncharged_calls_are_kept(tmp_path, monkeypatch):
-    monkeypatch.setattr(limits, "MAX_UNCHARGED", 2)
+def test_the_latest_uncharged_calls_are_listed_first(tmp_path):
     database = ApiKeys(tmp_path).database
-    for index in range(3):
-        monkeypatch.setattr(limits, "UNCHARGED_LIFE_S", 100 * (index + 1))
-        call = index, "hold", "account", None, None, "reason"
-        live_status.write_uncharged(database, {f"{live_status.UNCHARGED}{index}": call})
-    assert [each.time for each in live_status.read_uncharged(database)] == [2, 1]
+    calls = [UnchargedCall(x, f"hold {x}", "account", None, None, "reason") for x in range(3)]
+    uncharged_calls.add(database, calls)
+    assert [each.time for each in uncharged_calls.latest(database, 2)] == [2, 1]
 
 
 @thorough
-async def test_uncharged_call_record_persists_after_shutdown(place):
+@pytest.mark.parametrize("options", [{}, {"console": {}}])
+async def test_uncharged_call_record_persists_after_shutdown(place, options):
     place.model.tokens, place.model.stops_at = 5, 2
-    async with Gateway(place.settings(console={})) as gateway:
+    async with Gateway(place.settings(**options)) as gateway:
         call = asyncio.create_task(place.chat(gateway, stream=True))
         await until(lambda: place.model.sent)
         client, payee = place.market.client, place.market.payee
@@ -237,7 +237,36 @@ async def test_uncharged_call_record_persists_after_shutdown(place):
         await client.holds.release(hold.hold, signer=payee)
         place.model.goes_on.set()
         await call
-    (lost,) = live_status.read_uncharged(ApiKeys(place.directory).database)
+    (lost,) = uncharged_calls.latest(ApiKeys(place.directory).database, 9)
     assert (lost.hold, lost.account) == (hold.hold.hex(), place.market.payee_account.hex())
     assert (lost.model, lost.amount) == ("m-small", PROMPT_TOKENS * INPUT + 5 * OUTPUT)
     assert lost.reason
+
+
+@thorough
+async def test_an_uncharged_call_is_stored_after_a_database_outage_and_a_restart(
+    place, monkeypatch
+):
+    def fail(*_):
+        raise DatabaseUnavailable("Gone.")
+
+    place.model.tokens, place.model.stops_at = 5, 2
+    database, client, payee = (
+        ApiKeys(place.directory).database,
+        place.market.client,
+        place.market.payee,
+    )
+    with monkeypatch.context() as outage:
+        outage.setattr(uncharged_calls, "add", fail)
+        outage.setattr(limits, "CLOSE_WAIT_S", 0.1)
+        async with Gateway(place.settings()) as gateway:
+            call = asyncio.create_task(place.chat(gateway, stream=True))
+            await until(lambda: place.model.sent)
+            (hold,) = await client.holds.list_open(place.market.payee_account, signer=payee)
+            await client.holds.release(hold.hold, signer=payee)
+            place.model.goes_on.set()
+            await call
+    assert uncharged_calls.latest(database, 9) == []
+    async with Gateway(place.settings()):
+        await until(lambda: uncharged_calls.latest(database, 9))
+    assert [each.hold for each in uncharged_calls.latest(database, 9)] == [hold.hold.hex()]

@@ -146,7 +146,7 @@ def test_only_a_statement_for_postgresql_uses_returning(repository_root):
     """RHEL 9's SQLite does not have it."""
     files = (repository_root / "client").rglob("*.py")
     uses = {x.name: n for x in files if (n := x.read_bytes().count(b".returning("))}
-    assert uses == {"leases.py": 1}
+    assert uses == {"admission.py": 1}
 
 
 def test_a_shared_spend_key_is_revoked_with_its_last_api_key(tmp_path):

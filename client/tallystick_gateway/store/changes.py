@@ -1,0 +1,22 @@
+"""What has changed in the database since a revision. It blocks."""
+
+from sqlalchemy import func, select
+
+from tallystick_gateway import limits
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import API_KEYS, PROVIDERS, STATE
+
+
+def changes_since(database: Database, known: int) -> tuple[int, int | None, set[str]]:
+    """Returns the revision and, if it is not the `known` one, the providers' revision and the names
+    of the API keys that have changed.
+    """
+    with database.connect() as connection:
+        revision = connection.execute(select(STATE.c.revision)).scalar_one()
+        if revision == known:
+            return revision, None, set()
+        providers = connection.execute(select(func.max(PROVIDERS.c.revision))).scalar() or 0
+        since = known if known >= 0 else revision
+        changed = select(API_KEYS.c.name).where(API_KEYS.c.revision > since)
+        names = connection.execute(changed.limit(limits.MAX_CACHE_ENTRIES)).scalars()
+        return revision, providers, {*names}

@@ -1,0 +1,170 @@
+"""What only running workers know, published for the console and for `gateway status`.
+
+The rows expire, and do not change the database's revision. All functions block, and the readers
+combine all workers and replicas. Accounts are in hexadecimal, amounts in minor units, and times in
+seconds since 1970.
+"""
+
+import socket
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from sqlalchemy import Row, Table, select
+
+from tallystick_gateway import limits
+from tallystick_gateway.store.api_keys import hash_of
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import OFFERS, PROBLEMS, REMOVALS, SERVERS, WORKERS
+
+_REMOVAL_LIFE_S: Final = 86_400  # long enough for somebody to see the alert
+_PROBLEMS_LIFE_S: Final = 120  # four rounds of checks
+Fields = Mapping[str, object]  # of one row
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """A model at one provider. `prices` are list prices per million, by the meter's label."""
+
+    model: str
+    provider: str
+    account: str
+    region: str | None
+    context_length: int | None
+    max_output: int
+    prices: dict[str, int] | None
+
+
+@dataclass(frozen=True, slots=True)
+class UpstreamStatus:
+    """One server of one provider. `is_up` is by the probe, and the rest by real calls.
+
+    `latency_s` is the mean time to the first token; 0 until one was measured.
+    """
+
+    provider: str
+    account: str
+    url: str
+    models: tuple[str, ...]
+    is_up: bool
+    is_unhealthy: bool
+    latency_s: float
+    running: int
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerStatus:
+    """A worker. `ending` counts the holds whose capture or release the ledger has not confirmed."""
+
+    name: str
+    seen_at: int
+    is_ledger_unreachable: bool
+    is_journal_full: bool
+    ending: int
+
+
+def read_offers(database: Database) -> list[Offer]:
+    """Returns the offers of the providers that sell, each model's cheapest first."""
+    return [
+        Offer(x.model, x.provider, x.account, x.region, x.context_length, x.max_output, x.prices)
+        for x in _read(database, OFFERS)
+    ]
+
+
+def read_upstreams(database: Database) -> list[UpstreamStatus]:
+    workers, found = [each.health for each in _read(database, WORKERS)], []
+    for x in _read(database, SERVERS):
+        seen = [each[key] for each in workers if (key := f"{x.account} {x.url}") in each]
+        unhealthy, latencies_s, measured, running = map(sum, zip([0] * 4, *seen, strict=True))
+        health = bool(unhealthy), latencies_s / max(1, measured), running
+        found.append(
+            UpstreamStatus(x.provider, x.account, x.url, tuple(x.models), x.is_up, *health)
+        )
+    return found
+
+
+def read_attempts(database: Database) -> dict[str, dict[str, int]]:
+    """Returns the calls since the workers started, by provider and outcome: `served`, `refused` or
+    `failed`.
+    """
+    found: dict[str, dict[str, int]] = {}
+    for worker in _read(database, WORKERS):
+        for provider, outcome, count in worker.attempts:
+            found.setdefault(provider, Counter())[outcome] += count
+    return {provider: dict(counts) for provider, counts in found.items()}
+
+
+def read_workers(database: Database) -> list[WorkerStatus]:
+    """Returns the workers that have reported recently, by name."""
+    return [
+        WorkerStatus(x.name, x.seen_at, x.is_ledger_unreachable, x.is_journal_full, x.ending)
+        for x in sorted(_read(database, WORKERS), key=lambda each: each.name)
+    ]
+
+
+def read_problems(database: Database) -> list[str] | None:
+    """Returns what needs a person, in English, or None if no gateway has checked recently."""
+    reports = _read(database, PROBLEMS)
+    return [*dict.fromkeys(x for each in reports for x in each.problems)] if reports else None
+
+
+def read_removals(database: Database) -> dict[str, str]:
+    """Returns why the hub has recently removed providers, by their names."""
+    return {each.provider: each.reason for each in _read(database, REMOVALS)}
+
+
+def write_offers(database: Database, offers: Sequence[Fields]) -> None:
+    _replace(database, OFFERS, offers)
+
+
+def write_servers(database: Database, servers: Sequence[Fields]) -> None:
+    _replace(database, SERVERS, servers)
+
+
+def write_worker(database: Database, index: int, fields: Fields) -> None:
+    name = f"{socket.gethostname()} #{index}"
+    row = {"id": f"{_replica(database)} {index}", "name": name, "seen_at": database.now_s()}
+    _write(database, WORKERS, {**row, **fields}, limits.WORKER_STATUS_LIFE_S)
+
+
+def delete_worker(database: Database, index: int) -> None:
+    with database.connect() as connection:
+        connection.execute(WORKERS.delete().where(WORKERS.c.id == f"{_replica(database)} {index}"))
+
+
+def write_problems(database: Database, problems: list[str]) -> None:
+    _write(
+        database, PROBLEMS, {"replica": _replica(database), "problems": problems}, _PROBLEMS_LIFE_S
+    )
+
+
+def write_removal(database: Database, name: str, reason: str) -> None:
+    _write(database, REMOVALS, {"provider": name, "reason": reason}, _REMOVAL_LIFE_S)
+
+
+def _replica(database: Database) -> str:
+    return hash_of(
+        f"{socket.gethostname()} {database.directory.resolve()}"
+    )  # they can share a host
+
+
+def _read(database: Database, table: Table) -> Sequence[Row[Any]]:
+    query = select(table).where(table.c.expires_at > database.now_s())
+    with database.connect() as connection:
+        return connection.execute(query.order_by(*table.primary_key)).all()
+
+
+def _write(database: Database, table: Table, row: Fields, life_s: int) -> None:
+    with database.connect() as connection:
+        connection.execute(database.upsert(table), {**row, "expires_at": database.now_s() + life_s})
+
+
+def _replace(database: Database, table: Table, rows: Sequence[Fields]) -> None:
+    """Replaces a list. Replicas lock its rows in the same order, so they cannot deadlock."""
+    expires_at = database.now_s() + limits.CATALOG_STATUS_LIFE_S
+    numbered = [{**x, "position": i, "expires_at": expires_at} for i, x in enumerate(rows)]
+    with database.connect() as connection:
+        if numbered:
+            connection.execute(database.upsert(table), numbered)
+        connection.execute(table.delete().where(table.c.position >= len(rows)))
