@@ -12,7 +12,7 @@ from starlette.routing import Route
 
 from tallystick import AsyncClient, Client
 from tallystick.texts.timestamps import parse_zone
-from tallystick_console import limits, stripe_webhook
+from tallystick_console import limits
 from tallystick_console.console import Console
 from tallystick_console.pages import ALL_PAGES
 from tallystick_console.web.app import Application
@@ -25,7 +25,7 @@ from tallystick_gateway.runtime.supervisor import notify_ready, run_child
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import CONSOLE_PATH, Logins
-from tallystick_gateway.top_up import TopUps
+from tallystick_gateway.top_up import TopUps, stripe_webhook
 
 
 async def serve(settings: Settings, listening: socket.socket) -> None:

@@ -164,7 +164,7 @@ def test_installation_is_self_contained(place: Place) -> None:
     assert Path(home).is_relative_to(place.directory)
     if place.extras == EXTRAS:
         optional = "psycopg, pyarrow.parquet, tokenizers, tallystick_admin.s3_storage"
-        place.run("python", "-c", f"import {optional}, tallystick_console.stripe_webhook")
+        place.run("python", "-c", f"import {optional}, tallystick_gateway.top_up.stripe_webhook")
 
 
 def test_commands_show_their_help_and_report_failures(place: Place) -> None:

@@ -14,8 +14,6 @@ from tests.gateway.replica_processes import TIMEOUT_S, Replica, replica
 from tests.gateway.top_up.conftest import FLOAT, USD, Shop
 
 from tallystick import AsyncClient
-from tallystick_console import stripe_webhook
-from tallystick_console.stripe_webhook import receive
 from tallystick_gateway import ApiKeys, Gateway, Payer
 from tallystick_gateway.errors import CreditFailed, FloatExhausted
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
@@ -23,6 +21,8 @@ from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.settings import require_stripe_secret
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import Backlog, backlog
+from tallystick_gateway.top_up import stripe_webhook
+from tallystick_gateway.top_up.stripe_webhook import receive
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
