@@ -1,14 +1,9 @@
 """The console's process. A gateway starts it, and forwards the requests for `/console` to it."""
 
-import asyncio
 import socket
 import threading
-from functools import partial
 
 import uvloop
-from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
-from starlette.routing import Route
 
 from tallystick import AsyncClient, Client
 from tallystick.texts.timestamps import parse_zone
@@ -24,8 +19,7 @@ from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.runtime.supervisor import notify_ready, run_child
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.logins import CONSOLE_PATH, Logins
-from tallystick_gateway.top_up import TopUps, stripe_webhook
+from tallystick_gateway.store.logins import Logins
 
 
 async def serve(settings: Settings, listening: socket.socket) -> None:
@@ -54,22 +48,8 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
     for job in (follower.run, follower.run_backlog, console.balances.run):
         threading.Thread(target=background.supervise_blocking, args=[job], daemon=True).start()
     threading.Thread(target=compile_templates, daemon=True).start()
-    routes, top_ups = [], console.top_ups
-    if top_ups and settings.top_up and settings.top_up.stripe:
-        receive = partial(_receive_event, top_ups, settings)
-        routes.append(Route(f"{CONSOLE_PATH}/stripe", receive, methods=["POST"]))
-    retries = top_ups and asyncio.create_task(background.supervise(top_ups.retry_forever))
     notify_ready()
-    await Application(site, console, routes).serve(listening)
-    if retries:
-        retries.cancel()
-
-
-async def _receive_event(top_ups: TopUps, settings: Settings, request: Request) -> Response:
-    """The gateway limits the body's size."""
-    body, signature = await request.body(), request.headers.get("stripe-signature", "")
-    status, content = await stripe_webhook.receive(top_ups, settings, body, signature)
-    return JSONResponse(content, status)
+    await Application(site, console).serve(listening)
 
 
 if __name__ == "__main__":

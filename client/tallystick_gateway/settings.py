@@ -414,7 +414,7 @@ class Settings(Section):
                 "routes"
             )
         if self.top_up and self.top_up.stripe and self.console is None:
-            raise ValueError("top_up.stripe needs [console], which receives Stripe's events")
+            raise ValueError("top_up.stripe needs [console], which shows the payment links")
         for link in self.top_up.stripe.links if self.top_up and self.top_up.stripe else ():
             amount = rf"(?=[0.]*[1-9])[0-9]+(\.[0-9]+)?( {re.escape(self.unit)})?"
             if link.credit is not None and not re.fullmatch(amount, link.credit):

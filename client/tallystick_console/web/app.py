@@ -10,7 +10,7 @@ import logging
 import socket
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -21,7 +21,7 @@ import uvicorn
 from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response
-from starlette.routing import BaseRoute, Mount, Route
+from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import Message, Receive, Scope, Send
 
@@ -52,11 +52,9 @@ _YEAR_S: Final = 365 * 86_400
 
 
 class Application:
-    """Serves a site. Each page is called with `context`. `routes` are not pages, and get none of
-    the checks.
-    """
+    """Serves a site. Each page is called with `context`."""
 
-    def __init__(self, site: Site, context: object, routes: Sequence[BaseRoute] = ()) -> None:
+    def __init__(self, site: Site, context: object) -> None:
         self._site = site
         self._context = context
         self._threads = ThreadPoolExecutor(limits.PAGE_THREADS, "page")
@@ -72,9 +70,7 @@ class Application:
         ]
         static = Mount(f"{CONSOLE_PATH}/static", StaticFiles(directory=text.PACKAGE / "static"))
         home = partial(self._serve, login_pages.PAGES[0])
-        self._app = Starlette(
-            routes=[*routes, static, Route("/", home), Route(CONSOLE_PATH, home), *pages]
-        )
+        self._app = Starlette(routes=[static, Route("/", home), Route(CONSOLE_PATH, home), *pages])
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         is_static = scope["path"].startswith(f"{CONSOLE_PATH}/static/")

@@ -15,6 +15,7 @@ from tallystick_gateway.http.count_tokens import TokenCounter
 from tallystick_gateway.http.customer import CustomerApi
 from tallystick_gateway.http.models import ModelsApi
 from tallystick_gateway.http.status import StatusApi
+from tallystick_gateway.http.stripe_events import StripeEvents
 from tallystick_gateway.store.logins import CONSOLE_PATH
 
 _ANY: Final = ()
@@ -38,6 +39,7 @@ def route_table(
     customer: CustomerApi,
     status: StatusApi,
     admin: AdminApi,
+    stripe: StripeEvents | None,
     console: ConsoleProxy | None,
 ) -> list[HttpRoute]:
     routes = [
@@ -53,6 +55,8 @@ def route_table(
     ]
     if admin.is_enabled:
         routes += _admin_routes(admin)
+    if stripe is not None:
+        routes.append(HttpRoute(_POST, f"{CONSOLE_PATH}/stripe", stripe.receive))
     if console is not None:
         routes += [
             HttpRoute(_READ, "/", console.handle),

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import os
 from contextlib import AsyncExitStack, suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Final
 
 from tallystick import AsyncClient, HoldId, InvalidArgument
@@ -33,6 +33,7 @@ from tallystick_gateway.http.customer import CustomerApi
 from tallystick_gateway.http.models import ModelsApi
 from tallystick_gateway.http.routes import HttpRoute, route_table
 from tallystick_gateway.http.status import StatusApi
+from tallystick_gateway.http.stripe_events import StripeEvents
 from tallystick_gateway.hub.monitor import ProviderMonitor
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.budgets import WorkerBudgets
@@ -96,6 +97,14 @@ class Components:
         self.router = Router(KeyRateLimits(database), self.conversations, budgets.monitor)
         self.reserver = Reserver(funds, x402, upstreams, budgets.monitor, self.metrics)
 
+    @cached_property
+    def top_ups(self) -> TopUps:
+        """Created at its first use, so that calls are served even if the float's key is missing."""
+        return TopUps(self.client, self.database.blocking, self.catalog.settings)
+
+    async def retry_top_ups(self) -> None:
+        await self.top_ups.retry_forever()
+
     def create_pipeline(self, upstreams: Upstreams) -> Pipeline:
         budgets, settings = self.budgets, self.catalog.settings
         relaying = RelayContext(
@@ -108,7 +117,8 @@ class Components:
         self, pipeline: Pipeline, upstreams: Upstreams, console: ConsoleProxy | None
     ) -> list[HttpRoute]:
         authenticator, catalog, amounts = self.authenticator, self.catalog, self.amounts
-        budgets, ledger = self.budgets, self.holds.health
+        budgets, ledger, settings = self.budgets, self.holds.health, catalog.settings
+        has_stripe = settings.top_up and settings.top_up.stripe
         return route_table(
             pipeline,
             TokenCounter(authenticator, pipeline, self.router, upstreams, budgets),
@@ -116,6 +126,7 @@ class Components:
             CustomerApi(authenticator, self.client, self.providers, amounts, budgets.slots),
             StatusApi(catalog, upstreams, ledger, self.holds.journal, self.database, budgets),
             AdminApi(self.client, self.keys, catalog, amounts),
+            StripeEvents(lambda: self.top_ups, settings) if has_stripe else None,
             console,
         )
 
@@ -198,8 +209,8 @@ async def open_components(
         jobs.append(
             Watchdog(client, database, providers, scan, parts.metrics, has_console=has_console).run
         )
-    if is_main and settings.top_up and upstreams and settings.console is None:  # else the console
-        jobs.append(TopUps(client, database.blocking, settings).retry_forever)
+    if is_main and settings.top_up and upstreams:
+        jobs.append(parts.retry_top_ups)
     for job in jobs:
         background.start(stack, job)
     for job, every_s in (

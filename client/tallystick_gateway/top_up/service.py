@@ -43,6 +43,7 @@ from tallystick import (
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.timestamps import format_instant
+from tallystick_gateway import background
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.errors import (
     CodeExpired,
@@ -211,12 +212,7 @@ class TopUps:
         await self._apply_objection(credit)
 
     async def retry_forever(self) -> None:
-        while True:
-            try:
-                await self.retry_pending()
-            except TallystickError as error:
-                _log.warning("Cannot retry pending top-ups: %s", error)
-            await asyncio.sleep(RETRY_EVERY_S)
+        await background.repeat(self.retry_pending, RETRY_EVERY_S)
 
     async def retry_pending(self) -> int:
         """Completes the pending payments that it can, oldest first, and returns their number.

@@ -34,7 +34,7 @@ _DECIMALS: Final = dict.fromkeys(
     0,
 ) | dict.fromkeys(("bhd", "jod", "kwd", "omr", "tnd"), 3)
 _ID: Final = re.compile("[0-9a-f]{32}")
-_log = logging.getLogger("tallystick.console")
+_log = logging.getLogger("tallystick.gateway")
 _rejections = RateLimit(per_minute=1)  # in the log, since anybody can cause them
 _Response = tuple[int, dict[str, str]]
 

@@ -18,6 +18,7 @@ from tallystick_gateway import ApiKeys, Gateway, Payer
 from tallystick_gateway.errors import CreditFailed, FloatExhausted
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.runtime.supervisor import ConsoleProcess
 from tallystick_gateway.settings import require_stripe_secret
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import Backlog, backlog
@@ -305,7 +306,7 @@ async def test_event_redelivered_to_two_replicas_under_kills_credits_once(
         started = await stack.enter_async_context(replica(directory, workers=1))
         url, headers = f"{started.url.removesuffix('/v1')}/console/stripe", {"Host": "shop.test"}
         async with asyncio.timeout(TIMEOUT_S):
-            while True:  # until the console refuses an unsigned request
+            while True:  # until the gateway refuses an unsigned request
                 async with aiohttp.request("POST", url, json={}, headers=headers) as response:
                     if response.status == 400:
                         return started
@@ -336,3 +337,16 @@ async def test_event_redelivered_to_two_replicas_under_kills_credits_once(
         assert [await post(replicas[1].url) for _ in range(4)] == [200] * 4
     assert await shop.balance(ann) == 20_500_000_000
     assert [x.status for x in await shop.top_ups.credits(limit=5)] == ["credited"]
+
+
+async def test_an_event_is_credited_while_the_console_is_down(shop: Shop, ann, monkeypatch):
+    monkeypatch.setattr(ConsoleProcess, "start", lambda *_: None)
+    body = event(ann)
+    async with Gateway(shop.settings) as gateway:
+        url, headers = (
+            gateway.url.replace("/v1", "/console/stripe"),
+            {"Stripe-Signature": signed(body)},
+        )
+        async with aiohttp.request("POST", url, data=body, headers=headers) as response:
+            assert response.status == 200
+    assert await shop.balance(ann) > 0
