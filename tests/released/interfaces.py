@@ -12,7 +12,9 @@ import typing
 from collections.abc import Iterator
 from functools import cache
 from importlib.util import find_spec
+from inspect import signature
 from pathlib import Path
+from unittest.mock import Mock
 
 import typer
 from pydantic import BaseModel
@@ -45,6 +47,19 @@ def entries() -> Entries:
     for name, path in SETTINGS.items():
         if find_spec(re.split("[.:]", path)[0]) is not None:
             yield from _settings(name, pkgutil.resolve_name(path))
+    yield from _routes()
+
+
+def _routes() -> Entries:
+    """The gateway's route table with its methods, and the routes that the relayer adds."""
+    table, methods = pkgutil.resolve_name("tallystick_gateway.http.routes:route_table"), {}
+    for route in table(*(Mock() for _ in signature(table).parameters)):
+        methods.setdefault(route.path, set()).update(route.methods)
+    for path, each in sorted(methods.items()):
+        yield f"route gateway {path}", " ".join(sorted(each))
+    for node in _syntax("bridge"):
+        if isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "add_get":
+            yield f"route bridge /{_text(node.args[0]).split('/')[1]}", ""
 
 
 def _commands(name: str, command) -> Entries:
@@ -126,21 +141,13 @@ def problem(current: str | None, released: str) -> str:
     return f"has lost {lost}" if lost else f"now requires {new}" if new else ""
 
 
-# Routes and most metrics exist only in a running server. They are read from the source instead.
+# Most metrics exist only in a running server. They are read from the source instead.
 
 
-def server_entries(root: Path) -> Entries:
-    """The HTTP routes and metrics of the checkout at `root`."""
+def metric_entries() -> Entries:
     for server, prefix in METRIC_PREFIXES.items():
         for name in sorted(set(_metric_names(server))):
             yield f"metric {server} {prefix}{name.removeprefix(prefix)}", ""
-    if _syntax("gateway"):
-        page = "".join(path.read_text() for path in root.glob("docs/**/gateway.md"))
-        for route in sorted(set(re.findall(r"`(/v1/[a-z_/]+|/health)`", page))):
-            yield f"route gateway {route}", ""
-    for node in _syntax("bridge"):
-        if isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "add_get":
-            yield f"route bridge /{_text(node.args[0]).split('/')[1]}", ""
 
 
 def _metric_names(server: str) -> Iterator[str]:
@@ -171,11 +178,11 @@ def _syntax(server: str) -> list[ast.AST]:
 @cache
 def _strings(server: str) -> set[str]:
     constants = (node.value for node in _syntax(server) if isinstance(node, ast.Constant))
-    return {each.strip("/") for each in constants if isinstance(each, str)}
+    return {each for each in constants if isinstance(each, str)}
 
 
-def server_problem(server: str, name: str) -> str:
-    """Checks that the server's source has the route or metric, with or without its prefix."""
-    short = name.removeprefix(METRIC_PREFIXES[server]).removeprefix("/v1").strip("/")
-    spellings = {name.strip("/"), short, short.removesuffix("_seconds")}
+def metric_problem(server: str, name: str) -> str:
+    """Checks that the server's source has the metric, with or without its prefix."""
+    short = name.removeprefix(METRIC_PREFIXES[server])
+    spellings = {name, short, short.removesuffix("_seconds")}
     return "is missing" if spellings.isdisjoint(_strings(server)) else ""

@@ -33,7 +33,7 @@ def describe(root: Path) -> dict[str, str]:
     for key, value in (
         *python_api.entries(),
         *interfaces.entries(),
-        *interfaces.server_entries(root),
+        *interfaces.metric_entries(),
     ):
         found[key] = found.get(key) or value
     return found

@@ -19,8 +19,8 @@ def problem(key: str, released: str, current: dict[str, str]) -> str:
     kind, _, name = key.partition(" ")
     if kind == "python":
         return python_api.problem(name, released)
-    if kind in {"metric", "route"}:
-        return interfaces.server_problem(*name.split())
+    if kind == "metric":
+        return interfaces.metric_problem(*name.split())
     return interfaces.problem(current.get(key), released)
 
 
@@ -73,6 +73,9 @@ def test_a_module_that_is_not_declared_stays_out_of_the_next_snapshot(monkeypatc
         ("settings profile", "colour"),
         ("metric node tallystick_moon_phase", ""),
         ("route gateway /v1/moon", ""),
+        ("route gateway /v1/data", ""),
+        ("route gateway /v1/balance", "POST"),
+        ("route bridge /hold", ""),
     ],
 )
 def test_a_breaking_change_is_detected(key, released, current):
