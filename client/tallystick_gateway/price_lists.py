@@ -4,10 +4,10 @@ A route has one price for each meter, whatever the hour, tier or length of a req
 that say more are for cards: publish them, and leave `prices` out of the route.
 """
 
-import time
 from pathlib import Path
 from typing import Final
 
+from tallystick.environment import MACHINE
 from tallystick.prices import ANY, STANDARD, Card, Seller, open_book
 from tallystick.prices.ledger_records import BOOK_EXPONENT
 from tallystick.prices.time_windows import ALWAYS
@@ -36,7 +36,7 @@ def read_prices(path: Path, unit: str) -> dict[str, dict[str, str]]:
             f"{path} has the prices of {len(book.providers)} providers. Expected exactly one."
         )
     (provider,) = book.providers
-    card = book.card(provider, time.time_ns(), book.unit_of(provider))
+    card = book.card(provider, MACHINE.now_ns(), book.unit_of(provider))
     if card.unit != unit:
         raise ConfigurationError(f"The prices in {path} are in {card.unit}, not in {unit}.")
     doubts = doubts_about(book, card, sorted(card.models))

@@ -125,10 +125,15 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
 
 # Code that must work in a simulation, and the parts of it that may access the real system.
 ENVIRONMENT_PATHS: Final = ("client/tallystick/*",)
-OWN_CLOCK: Final = ("client/tallystick/environment.py", *COMMAND)
-MACHINE_CALLS: Final = frozenset(
-    {"datetime.now", "os.urandom", "random.random", "time.time", "time.time_ns"}
+# Code that takes only its clock from there.
+CLOCK_PATHS: Final = ("client/tallystick_gateway/*", "client/tallystick_console/*")
+OWN_CLOCK: Final = (
+    "client/tallystick/environment.py",
+    "client/tallystick_gateway/demo_model.py",
+    *COMMAND,
 )
+CLOCK_CALLS: Final = frozenset({"datetime.now", "time.time", "time.time_ns"})
+MACHINE_CALLS: Final = CLOCK_CALLS | {"os.urandom", "random.random"}
 # These may read the genesis nodes, to display them or to build a membership or state.
 READS_FIRST_NODES: Final = (
     "cluster/tallystick_admin/commands/genesis.py",
@@ -174,10 +179,13 @@ def deterministic_calls(source: Source) -> Iterator[Finding]:
 
 def one_environment(source: Source) -> Iterator[Finding]:
     """The SDK takes its clock and randomness from one place, so that simulations can replace it."""
-    if not matches(source.path, ENVIRONMENT_PATHS) or matches(source.path, OWN_CLOCK):
+    if not matches(source.path, (*ENVIRONMENT_PATHS, *CLOCK_PATHS)) or matches(
+        source.path, OWN_CLOCK
+    ):
         return
+    calls = CLOCK_CALLS if matches(source.path, CLOCK_PATHS) else MACHINE_CALLS
     for node in source.nodes() if source.is_python else ():
-        if isinstance(node, ast.Attribute) and _dotted(node) in MACHINE_CALLS:
+        if isinstance(node, ast.Attribute) and _dotted(node) in calls:
             message = f"uses {_dotted(node)}: take it from tallystick.environment"
             yield Finding(source.path, node.lineno, message)
 

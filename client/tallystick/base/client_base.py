@@ -112,6 +112,7 @@ class ClientCore:
         key: Path | str | Signer | None = None,
         attempt_timeout_s: float | None = None,
         read_deadline_s: float = limits.DEFAULT_READ_DEADLINE_S,
+        surroundings: Environment | None = None,
     ) -> Self:
         """Creates a client from a profile file, a cluster directory or the environment.
 
@@ -124,6 +125,7 @@ class ClientCore:
             attempt_timeout_s: Seconds to wait for a response before trying another node. Defaults
                 to the profile's value.
             read_deadline_s: The default timeout for reads, in seconds.
+            surroundings: The clock and source of randomness. Defaults to the system's.
 
         Raises:
             ConfigurationError: The profile or a file that it refers to is missing or invalid.
@@ -147,6 +149,7 @@ class ClientCore:
             read_deadline_s=read_deadline_s,
             address_book=Path() if file is None else file.parent,
             members=profiles.members_path(file, ledger),
+            surroundings=surroundings,
         )
 
     @property

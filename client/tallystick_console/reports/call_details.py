@@ -2,7 +2,6 @@
 who counted its tokens, and its dispute.
 """
 
-import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
@@ -93,7 +92,7 @@ class CallReader:
         """Reads an old charge's last dispute from the history, after the ledger pruned its row."""
         charge, answer = self.charge, None
         span_ns = charge.timestamp_ns, charge.timestamp_ns + CORRECTION_WINDOW_NS + 1
-        if time.time_ns() < span_ns[1]:
+        if self.client.now_ns() < span_ns[1]:
             return None
         # No counterparty: an answer that refunds only a grant is not in the customer's history.
         wanted = HistoryFilter(_DISPUTES, Outcome.EXECUTED, None, None, *span_ns)

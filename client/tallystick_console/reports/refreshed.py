@@ -10,6 +10,7 @@ from typing import Generic, TypeVar
 from starlette.responses import Response
 
 from tallystick import TallystickError
+from tallystick.environment import MACHINE
 from tallystick_console import limits
 from tallystick_gateway.errors import log_bug
 
@@ -38,7 +39,10 @@ class Reading(Generic[_T]):
 class Refreshed(Generic[_T]):
     """A value that is read only on demand, and at most once in `every_s`."""
 
-    def __init__(self, read: Callable[[], _T], every_s: float) -> None:
+    def __init__(
+        self, read: Callable[[], _T], every_s: float, now_ns: Callable[[], int] = MACHINE.now_ns
+    ) -> None:
+        self._now_ns = now_ns
         self._read = read
         self._every_s = every_s
         self._lock = threading.Lock()
@@ -60,7 +64,7 @@ class Refreshed(Generic[_T]):
 
     def _run(self) -> None:
         try:
-            self._last = self._read(), time.time_ns(), ""
+            self._last = self._read(), self._now_ns(), ""
         except TallystickError as error:
             self._last = *self._last[:2], error.code
         except Exception as error:  # noqa: BLE001 - the next read must still come

@@ -8,7 +8,6 @@
 Pages block, and run in threads. A page without roles is public.
 """
 
-import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, timedelta, tzinfo
@@ -105,6 +104,7 @@ class Site:
         notice: A line at the top of each page.
         is_forwarded: Whether a gateway forwards the requests. Then customers can log in.
         values: Variables of all templates.
+        now_ns: The clock.
     """
 
     title: str
@@ -116,6 +116,7 @@ class Site:
     notice: str = ""
     is_forwarded: bool = False
     values: Mapping[str, object] = field(default_factory=dict)
+    now_ns: Callable[[], int] = MACHINE.now_ns
 
     @property
     def prefix(self) -> str:
@@ -196,7 +197,7 @@ class Visit:
 
     @property
     def today(self) -> date:
-        return in_zone(time.time_ns(), self.site.zone).date()
+        return in_zone(self.site.now_ns(), self.site.zone).date()
 
     @property
     def who(self) -> Viewer:

@@ -6,7 +6,6 @@ journal, from before its RESERVE is sent until `settlement.py` has ended it.
 
 import asyncio
 import logging
-import time
 from dataclasses import replace
 from math import inf
 from typing import Final
@@ -98,7 +97,7 @@ class Holds:
                 self.journal.remove(journaled.pop())
             valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * _NS_PER_S)
             self.journal.add(
-                hold, journal_entry(payee, time.time_ns() + valid_ns, pricing.quote_hex)
+                hold, journal_entry(payee, self._client.now_ns() + valid_ns, pricing.quote_hex)
             )
             journaled.append(hold)
 
@@ -139,7 +138,7 @@ class Holds:
         self._queue.hold_added(reserve.payer_account)
         parties = Payer(reserve.payer_account, payment.principal), payee
         hold = self._track(payment.hold, parties, pricing, receipt.timestamp_ns, reserve.maximum)
-        left_s = (reserve.expires_at_ns - time.time_ns()) / _NS_PER_S
+        left_s = (reserve.expires_at_ns - self._client.now_ns()) / _NS_PER_S
         hold.serve_until = asyncio.get_running_loop().time() + left_s * 7 / 8
         hold.renew_at = inf
         return hold

@@ -1,6 +1,5 @@
 """Who pays for a call, who is paid, and how much that payer can still spend."""
 
-import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Flag, auto
@@ -123,7 +122,7 @@ async def read_allowance(
             total = account.available + account.debits_pending
             bounds.append((account.available, total, "The available balance"))
             for limit in await read_limits(client, payer.signer, account, [payee]):
-                rest = limit.amount - limit.used_at(time.time_ns())
+                rest = limit.amount - limit.used_at(client.now_ns())
                 bounds.append((rest, min(limit.amount, rest + held), "The rest of the limit"))
     except TallystickError:
         return None

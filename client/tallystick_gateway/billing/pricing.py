@@ -12,7 +12,7 @@ what the nearest coarser one costs (`Pricing.fit`), so no count is free and none
 
 import hmac
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -80,6 +80,7 @@ class Pricing:
 
     terms: CardTerms
     meters: Mapping[Meter, NameId]
+    now_ns: Callable[[], int]
     quote: Quote | None = None
     card: ListedCard | None = None
     is_redeemed: bool = False
@@ -127,7 +128,7 @@ class Pricing:
         """
         inputs = [Meter.INPUT, *(each for each in _COSTLY_INPUT if each in self.meters)]
         outputs = [Meter.OUTPUT, *({Meter.REASONING} & self.meters.keys())]
-        now_ns = time.time_ns()
+        now_ns = self.now_ns()
         costs = (
             self.bill(Usage({given: prompt_tokens, produced: output_tokens}), now_ns)[0]
             for given in inputs
@@ -141,15 +142,15 @@ class Pricing:
         found: Mapping[NameId, int | None] = {}
         if self.card is not None:
             counts = dict.fromkeys(self.meters, 1) | {Meter.INPUT: prompt_tokens}
-            _, served = self.bill(Usage(counts), time.time_ns())
-            found = self.card.prices(self.terms.model, served, time.time_ns())
+            _, served = self.bill(Usage(counts), self.now_ns())
+            found = self.card.prices(self.terms.model, served, self.now_ns())
         elif self.quote is not None:
             lines = self.quote.signed.lines
             found = {line.meter: line.price for line in lines if line.model == self.terms.model}
         return {names[name]: price for name, price in found.items() if price is not None}
 
 
-def by_card(card: ListedCard, model: str) -> Pricing:
+def by_card(card: ListedCard, model: str, now_ns: Callable[[], int]) -> Pricing:
     """Returns the prices of a model on a published rate card.
 
     Raises:
@@ -158,7 +159,7 @@ def by_card(card: ListedCard, model: str) -> Pricing:
     terms = card.terms(model, overrun=Overrun.CAP)
     by_label = {card.text(x.meter): x.meter for x in card.lines if x.model == terms.model}
     meters = {meter: by_label[meter.label] for meter in Meter if meter.label in by_label}
-    return Pricing(terms, meters, card=card)
+    return Pricing(terms, meters, now_ns, card=card)
 
 
 def discounted(price: int, discount: int) -> int:
@@ -204,7 +205,7 @@ class RateCards:
         if card is None or card.row.unit != self._unit:
             raise Unpriced(self._provider.hex(), model, "a request", UnpricedReason.NO_CARD)
         if model not in self._latest or self._latest[model].terms.card != card.row.card:
-            self._latest[model] = by_card(card, model)
+            self._latest[model] = by_card(card, model, self._client.now_ns)
         return self._latest[model]
 
 
@@ -280,7 +281,7 @@ class Quotes:
         `discount` is in basis points. `is_single` leaves other models out, for a quote that travels
         in a header.
         """
-        period = time.time_ns() // QUOTE_PERIOD_NS
+        period = self._client.now_ns() // QUOTE_PERIOD_NS
         key = customer, route, discount, is_single, period
         if key not in self._cache:
             model, table = route.model, self._tables.get(route)
@@ -292,18 +293,20 @@ class Quotes:
             meters = {meter: self._names[NameKind.METER, meter.label] for meter in table[model]}
             if len(self._cache) >= limits.MAX_CACHE_ENTRIES:
                 self._cache.clear()
-            self._cache[key] = Pricing(terms, meters, quote=quote)
+            self._cache[key] = Pricing(terms, meters, self._client.now_ns, quote=quote)
         return self._cache[key]
 
     def card_pricing(self, route: RoutePrices) -> Pricing | None:
         """Returns the same prices by a rate card, if one is in effect."""
         found = self._cards.get(route)
         if isinstance(found, ListedCard):
-            if not found.row.is_effective(TimestampNs(time.time_ns() - _CLOCK_MARGIN_NS)):
+            if not found.row.is_effective(TimestampNs(self._client.now_ns() - _CLOCK_MARGIN_NS)):
                 return None
             model = self._names[NameKind.MODEL, route.model]
             lines = tuple(each for each in found.lines if each.model == model)
-            found = self._cards[route] = by_card(replace(found, lines=lines), route.model)
+            found = self._cards[route] = by_card(
+                replace(found, lines=lines), route.model, self._client.now_ns
+            )
         return found
 
     def list_prices(self, route: RoutePrices, discount: int = 0) -> dict[Meter, int]:

@@ -12,7 +12,6 @@ Invariants:
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -175,7 +174,7 @@ class Settlement:
                 break
             except (RecordRefused, LookupError, Unpriced) as error:
                 may_appear = isinstance(error, HoldNotFound | LookupError)
-                if not may_appear or time.time_ns() > until_ns:
+                if not may_appear or self._client.now_ns() > until_ns:
                     if capture is None or await self._was_captured(hold, payee):
                         break
                     self.count_uncharged(hold, error)
@@ -226,7 +225,7 @@ class Settlement:
         while not payee.has_left:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
-            has_expired = time.time_ns() > until_ns
+            has_expired = self._client.now_ns() > until_ns
             with suppress(TallystickError):
                 (row,) = await holds.get([hold], signer=payee.signer)
                 if row is not None and row.is_open and row.payee_account == payee.account:

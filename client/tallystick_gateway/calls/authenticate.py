@@ -1,6 +1,6 @@
 """Stage 1: identifies the caller, from nothing but the request's headers."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import PREFIX, hash_of
@@ -14,8 +14,9 @@ from tallystick_gateway.routing.plan import Caller
 class Authenticator:
     """Its methods raise DatabaseUnavailable if an API key cannot be checked."""
 
-    def __init__(self, keys: KeyCache, *, accepts_x402: bool) -> None:
+    def __init__(self, keys: KeyCache, now_ns: Callable[[], int], *, accepts_x402: bool) -> None:
         self._keys = keys
+        self._now_ns = now_ns
         self._accepts_x402 = accepts_x402
 
     async def authenticate(self, headers: Mapping[str, str]) -> Caller:
@@ -42,6 +43,6 @@ class Authenticator:
         if found is None:
             return None
         key, payer = found
-        if not key.is_valid:
+        if not key.is_valid_at(self._now_ns()):
             raise ApiError(401, "invalid_api_key", "This API key has expired.")
         return Caller(key.name, payer.principal, payer, key)

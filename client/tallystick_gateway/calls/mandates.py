@@ -154,7 +154,7 @@ class Mandates:
         row: MandateRow | None,
         given: list[MandateRow],
     ) -> tuple[MandateId, MandateRow | None]:
-        known, now_ns = self._known, time.time_ns()
+        known, now_ns = self._known, self._client.now_ns()
         old, new = known.sync(mandate, row), find_renewal(mandate, given)
         if old and not row:
             if not old.is_over(now_ns):  # it was cancelled and pruned, or lost in a restore

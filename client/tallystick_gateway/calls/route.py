@@ -1,7 +1,6 @@
 """Stage 3: applies the API key's rate limit, and orders the upstreams by this request's price."""
 
-import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -27,8 +26,13 @@ NO_PRICES: Final = (Unpriced, InvalidArgument)
 
 class Router:
     def __init__(
-        self, rate_limits: KeyRateLimits, conversations: Conversations, monitor: LoopMonitor
+        self,
+        rate_limits: KeyRateLimits,
+        conversations: Conversations,
+        monitor: LoopMonitor,
+        now_ns: Callable[[], int],
     ) -> None:
+        self._now_ns = now_ns
         self._monitor = monitor
         self._rate_limits = rate_limits
         self._conversations = conversations
@@ -51,7 +55,7 @@ class Router:
             return
         prompt, output = request.prompt_estimate(), request.asked_cap or limits.USUAL_OUTPUT_TOKENS
         output *= request.choices if request.api.generates else 0
-        usage, now_ns = Usage({Meter.INPUT: prompt, Meter.OUTPUT: output}), time.time_ns()
+        usage, now_ns = Usage({Meter.INPUT: prompt, Meter.OUTPUT: output}), self._now_ns()
         costs, is_too_high = {}, False
         for upstream in plan.candidates:
             with suppress(*NO_PRICES):

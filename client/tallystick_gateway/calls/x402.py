@@ -13,7 +13,6 @@ served once: only while its hold is open, and only by the worker that claimed it
 """
 
 import re
-import time
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -129,9 +128,10 @@ class X402:
                 than its signer's.
             TallystickError: As `Holds.reserve`, `AsyncClient.submit` and `Receipt.require_ok`.
         """
-        _check_matches_offer(payment, pricing, amount)
+        now_ns = self._client.now_ns()
+        _check_matches_offer(payment, pricing, amount, now_ns)
         database, claim = self._database, payment.hold.hex()
-        life_s = int(min(payment.valid_until_ns / 1e9 - time.time(), _DAY_S) + limits.HOLD_LIFE_S)
+        life_s = int(min((payment.valid_until_ns - now_ns) / 1e9, _DAY_S) + limits.HOLD_LIFE_S)
         if not await database.run(
             partial(admission.claim_payment, database.blocking, claim, life_s)
         ):
@@ -152,7 +152,9 @@ class X402:
         hold_id = payment.hold
         if hold_id in self._journal.open_holds:
             raise PaymentRefused(_IN_USE)
-        until_ns = min(payment.valid_until_ns, time.time_ns() + int(limits.HOLD_LIFE_S * _NS_PER_S))
+        until_ns = min(
+            payment.valid_until_ns, self._client.now_ns() + int(limits.HOLD_LIFE_S * _NS_PER_S)
+        )
         until_ns += int(limits.CLOCK_MARGIN_S * _NS_PER_S)
         self._journal.add(hold_id, replace(journal_entry(payee, until_ns), is_unverified=True))
         try:
@@ -186,8 +188,8 @@ class X402:
         return receipt
 
 
-def _check_matches_offer(payment: X402Payment, pricing: Pricing, amount: int) -> None:
-    reserve, now_ns = payment.reserve, time.time_ns()
+def _check_matches_offer(payment: X402Payment, pricing: Pricing, amount: int, now_ns: int) -> None:
+    reserve = payment.reserve
     min_life_ns = int(limits.HOLD_LIFE_S) * _NS_PER_S // 2
     problems = {
         "does not match the offer's prices or tiers": reserve.terms != pricing.terms,

@@ -1,6 +1,5 @@
 """Counts the calls of API keys with a rate limit, across all workers and replicas."""
 
-import time
 from typing import Final
 
 from tallystick_gateway.api_keys import ApiKey
@@ -32,4 +31,6 @@ class KeyRateLimits:
         threads = self._retry_thread if name in self._failed_counters else None
         calls, until = await self._database.run(count, threads)
         self._failed_counters.discard(name)
-        return 0 if calls <= key.rate_limit else max(1, until - time.time())
+        return (
+            0 if calls <= key.rate_limit else max(1, until - self._database.blocking.now_ns() / 1e9)
+        )

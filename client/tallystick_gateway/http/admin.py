@@ -2,7 +2,6 @@
 
 import asyncio
 import hmac
-import time
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
@@ -251,7 +250,7 @@ class AdminApi:
         database, origin = self._keys.database, origin_of(settings)
         arguments = database, settings, given.role, given.provider or ""
         login = await asyncio.to_thread(staff_login, *arguments)
-        expires_at = int(time.time()) + LINK_LIFE_S
+        expires_at = self._keys.database.now_s() + LINK_LIFE_S
         url = await asyncio.to_thread(Logins(database).create_link, origin, login)
         return {"url": url, "expires_at": expires_at}
 

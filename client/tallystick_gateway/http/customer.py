@@ -1,6 +1,5 @@
 """What a customer can read with only its API key: `/v1/balance`, `/v1/calls`, and receipts."""
 
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
@@ -96,7 +95,7 @@ class CustomerApi:
         for provider in (each for each in providers if payer.mandate_to(each.payee)):
             with suppress(AccessDenied):  # the provider has left
                 if row := await read_mandate(client, payer, provider.payee):
-                    left = 0 if row.is_over(time.time_ns()) else row.cap - row.used
+                    left = 0 if row.is_over(self._client.now_ns()) else row.cap - row.used
                     amounts = {"cap": row.cap, "cap_each": row.cap_each, "remaining": left}
                     mandate = {
                         name: self._amounts.decimal(amount) for name, amount in amounts.items()
@@ -108,7 +107,7 @@ class CustomerApi:
         return body
 
     def _limit(self, row: LimitRow) -> Json:
-        now_ns = time.time_ns()
+        now_ns = self._client.now_ns()
         used = row.used_at(now_ns)
         amounts = {"amount": row.amount, "used": used, "remaining": max(0, row.amount - used)}
         return {

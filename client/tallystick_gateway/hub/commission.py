@@ -5,7 +5,6 @@ key of a collection names the total that was collected before it. So a worker th
 two replicas at the same moment, send the same key, and the ledger accepts one of them.
 """
 
-import time
 from dataclasses import dataclass
 from typing import Final
 
@@ -52,7 +51,7 @@ async def collect(
     Raises:
         TallystickError: The ledger does not answer, or the provider has revoked its key.
     """
-    rate, fee_card, now_ns = fee_rate(card) or 0, card.row.card, time.time_ns()
+    rate, fee_card, now_ns = fee_rate(card) or 0, card.row.card, client.now_ns()
     due = totals.due(rate)
     if due <= 0 or not card.row.effective_from_ns + limits.CLOCK_MARGIN_S * 1e9 < now_ns:
         return Collection()

@@ -169,7 +169,7 @@ class ProviderMonitor:
         if provider.payee.has_left and not progress.position.sequence:
             return progress.position.totals  # they could never be recomputed
         # Later records are left to the next round, so that no stream of them prevents its end.
-        is_current, target_ns = False, time.time_ns() + int(limits.CLOCK_MARGIN_S * 10**9)
+        is_current, target_ns = False, self._client.now_ns() + int(limits.CLOCK_MARGIN_S * 10**9)
         pace = time.monotonic(), progress.position.totals.until_ns
         while not is_current:
             if (spent_s := time.monotonic() - pace[0]) > _MAX_BEHIND_S:

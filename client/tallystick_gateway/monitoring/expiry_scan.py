@@ -116,9 +116,9 @@ class ExpiryScan:
                 )  # other checks report the outage; this one keeps its place
 
     async def _of_api_key(self, key: ApiKey, payer: Payer, since: float) -> Found:
-        if not key.is_valid:
+        if not key.is_valid_at(self._client.now_ns()):
             return
-        client, now_ns, name = self._client, time.time_ns(), f"API key {key.name}"
+        client, now_ns, name = self._client, self._client.now_ns(), f"API key {key.name}"
         advice = f"Run `tallystick gateway restrict {key.name} --expires DATE`."
         notice_ns = expiries.notice_ns((key.expires_at - key.made_at) * 10**9)
         yield Kind.API_KEY, Expiry(f"The {name}", advice, key.expires_at * 10**9, notice_ns)
@@ -144,7 +144,7 @@ class ExpiryScan:
     async def _of_provider(self, provider: Provider) -> Found:
         if provider.member is None or provider.is_removed:
             return
-        file, payee, now_ns = provider.member.file, provider.payee, time.time_ns()
+        file, payee, now_ns = provider.member.file, provider.payee, self._client.now_ns()
         for seed in filter(None, (file.meter_key, file.price_key)):
             key = await self._key(file.signer(seed), payee.signer, f"of {file.name}")
             yield (
@@ -163,7 +163,7 @@ class ExpiryScan:
             yield Kind.COMMISSION, best or Expiry(subject, advice, _ENDED_NS)
 
     async def _of_float(self, top_up: TopUp) -> Found:
-        client, signer, now_ns = self._client, self._load(top_up.key), time.time_ns()
+        client, signer, now_ns = self._client, self._load(top_up.key), self._client.now_ns()
         advice = "Its owner runs `tallystick top-up init --new-key --daily AMOUNT`."
         key = await self._key(signer, signer, "of the float")
         yield Kind.GATEWAY_KEY, replace(key, advice=advice)

@@ -115,7 +115,7 @@ class Watchdog:
         """Waits for a check, publishes the problems, and logs each of them once a day."""
         await self._has_news.wait()
         self._has_news.clear()
-        now_ns, problems = time.time_ns(), dict(self._failures)
+        now_ns, problems = self._client.now_ns(), dict(self._failures)
         for kind in (None, *Kind):
             problems |= self._due(kind)
         logged = {
@@ -139,14 +139,14 @@ class Watchdog:
         return min(MAX_LISTED, len(self._due(kind)))
 
     def _seconds_left(self, kind: Kind) -> float:
-        return max(0, min(each.ends_s[kind] for each in self._all()) - time.time_ns() / 1e9)
+        return max(0, min(each.ends_s[kind] for each in self._all()) - self._client.now_ns() / 1e9)
 
     def _ratio(self, kind: Kind) -> float:
         return max(0, min(each.ratios[kind] for each in self._all()))
 
     async def _scan(self, scan: Callable[[], Found], found: Findings) -> None:
         async for kind, expiry in scan():
-            found.add(kind, expiry, time.time_ns())
+            found.add(kind, expiry, self._client.now_ns())
 
     async def _top_ups(self, found: Findings) -> None:
         metrics, advice = self._metrics, "`tallystick top-up list` shows why."
@@ -170,7 +170,9 @@ class Watchdog:
     async def _restores(self, found: Findings) -> None:
         if restore := await restore_since(self._client, 0):
             self._metrics.restored_at.set(restore.epoch / 1e9)
-            if time.time_ns() < restore.epoch + 4 * DAY_NS:  # a decision is valid for three days
+            if (
+                self._client.now_ns() < restore.epoch + 4 * DAY_NS
+            ):  # a decision is valid for three days
                 command = self._lost_calls_command
                 subject = (
                     f"The ledger was restored as decided on {format_instant(restore.epoch)} UTC."

@@ -1,7 +1,6 @@
 """Remembers which upstream served a conversation, for as long as its prompt cache is warm."""
 
 import asyncio
-import time
 from collections import OrderedDict
 from contextlib import suppress
 from functools import partial
@@ -26,10 +25,13 @@ class Conversations:
                 read = partial(conversations.read, database.blocking, conversation)
                 known.append(await database.run(read))
         upstream, until = max(known, key=lambda each: each[1])
-        return upstream if until > time.time() else None
+        return upstream if until > database.blocking.now_s() else None
 
     def note(self, conversation: str, upstream: str) -> None:
-        entry = self._recent[conversation] = upstream, int(time.time() + limits.PROMPT_CACHE_S)
+        entry = self._recent[conversation] = (
+            upstream,
+            self._database.blocking.now_s() + int(limits.PROMPT_CACHE_S),
+        )
         self._recent.move_to_end(conversation)
         if len(self._recent) > limits.MAX_CACHE_ENTRIES:
             self._recent.popitem(last=False)

@@ -8,6 +8,7 @@ from functools import cached_property, partial
 from typing import Final
 
 from tallystick import AsyncClient, HoldId, InvalidArgument
+from tallystick.environment import MACHINE, Environment
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.amounts import Amounts
@@ -92,9 +93,13 @@ class Components:
         self.mandates = Mandates(client, holds, keys, database)
         x402 = X402(client, providers.unit, holds, journal, database) if settings.x402 else None
         funds = Funds(client, holds, self.mandates, amounts)
-        self.authenticator = Authenticator(self.key_cache, accepts_x402=settings.x402)
+        self.authenticator = Authenticator(
+            self.key_cache, client.now_ns, accepts_x402=settings.x402
+        )
         self.parser = RequestParser(self.catalog, amounts, budgets.cpu, x402)
-        self.router = Router(KeyRateLimits(database), self.conversations, budgets.monitor)
+        self.router = Router(
+            KeyRateLimits(database), self.conversations, budgets.monitor, client.now_ns
+        )
         self.reserver = Reserver(funds, x402, upstreams, budgets.monitor, self.metrics)
 
     @cached_property
@@ -152,6 +157,7 @@ async def open_components(
     worker: Worker = _ALONE,
     *,
     releases: bool = False,
+    environment: Environment = MACHINE,
 ) -> Components:
     """Starts the gateway's components other than the HTTP server, and settles the holds that an
     earlier process left open.
@@ -162,7 +168,7 @@ async def open_components(
     Raises:
         ConfigurationError, TallystickError: See `Gateway`.
     """
-    parts = await _connect(stack, settings, upstreams, worker, releases=releases)
+    parts = await _connect(stack, settings, upstreams, worker, environment, releases=releases)
     client, database, providers, holds = parts.client, parts.database, parts.providers, parts.holds
     try:
         max_arrears = parts.amounts.read(settings.max_arrears)
@@ -230,6 +236,7 @@ async def _connect(
     settings: Settings,
     upstreams: Upstreams | None,
     worker: Worker,
+    environment: Environment,
     *,
     releases: bool,
 ) -> Components:
@@ -237,13 +244,16 @@ async def _connect(
     directory = settings.directory
     if worker.socket is None:
         stack.callback(os.close, lock_directory(directory, was_moved=releases))
-    database = await asyncio.to_thread(Database, directory, settings.database)
+    database = await asyncio.to_thread(
+        Database, directory, settings.database, now_ns=environment.now_ns
+    )
     stack.callback(database.close)
     client = await stack.enter_async_context(
         AsyncClient.from_profile(
             settings.profile,
             key=settings.file(settings.key),
             read_deadline_s=limits.RESERVE_DEADLINE_S,
+            surroundings=environment,
         )
     )
     providers = await ProviderRegistry.open(client, settings)

@@ -25,6 +25,7 @@ import uvicorn
 import uvloop
 
 from tallystick import ConnectionFailed
+from tallystick.environment import MACHINE, Environment
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
@@ -57,7 +58,12 @@ class Gateway:
     """
 
     def __init__(
-        self, settings: Settings, *, releases_strangers: bool = False, worker: Worker = _ALONE
+        self,
+        settings: Settings,
+        *,
+        releases_strangers: bool = False,
+        worker: Worker = _ALONE,
+        environment: Environment = MACHINE,
     ) -> None:
         """Creates a gateway that has not started.
 
@@ -66,11 +72,13 @@ class Gateway:
             releases_strangers: Start although the directory is a copy or has lost its journal, and
                 release the open holds on its account that the journal does not list.
             worker: Its place among a supervisor's workers. Internal.
+            environment: Its clock and randomness. The console's process keeps the system's.
         """
         self.settings = settings
         self.url = ""
         self._releases_strangers = releases_strangers
         self._worker = worker
+        self._environment = environment
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -87,7 +95,9 @@ class Gateway:
             console = None
             if settings.console is not None and worker.socket is None:
                 console = await stack.enter_async_context(open_console(settings))
-            parts = await open_components(stack, settings, upstreams, worker, releases=releases)
+            parts = await open_components(
+                stack, settings, upstreams, worker, releases=releases, environment=self._environment
+            )
             proxy = None
             if path := console.path if console else worker.console:
                 proxy = ConsoleProxy(path, settings.console)

@@ -161,5 +161,5 @@ def test_a_pruned_dispute_is_read_from_the_history(shop, monkeypatch, accepted):
         reader = call_details.CallReader(client, charge, account, lab.owner)
         row = reader.dispute()
         monkeypatch.setattr(call_details.CallReader, "dispute", lambda _: None)
-        monkeypatch.setattr(call_details, "time", SimpleNamespace(time_ns=lambda: 2**63))
+        monkeypatch.setattr(client, "now_ns", lambda: 2**63)
         assert reader.details().dispute == row is not None

@@ -15,6 +15,7 @@ from tests.gateway.conftest import HELLO, PRICES, Reply
 from tests.gateway.fake_hub import Hub
 
 from tallystick import AccessDenied, AsyncClient, NameKind, Quote, Reserve
+from tallystick.environment import Environment
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
 from tallystick_gateway.errors import NotFound
@@ -391,12 +392,13 @@ async def test_a_long_price_list_is_sold_by_a_card_at_the_same_prices(place, mon
     names = [(NameKind.MODEL, each) for each in models]
     await place.market.client.names.ensure(names, signer=place.market.payee)
     route = {"upstream": place.model.url, "max_output": 100, "prices": PRICES}
-    async with Gateway(place.settings(routes=dict.fromkeys(models, route))) as gateway:
+    settings, ahead_ns = place.settings(routes=dict.fromkeys(models, route)), 0
+    clock = Environment(lambda: time.time_ns() + ahead_ns)
+    async with Gateway(settings, environment=clock) as gateway:
         replies = [await place.chat(gateway, model=each) for each in models[:65]]
         assert [each.status for each in replies] == [200] * 64 + [429]
         assert "64 quotes" in replies[-1].text
-        real = time.time_ns
-        monkeypatch.setattr(time, "time_ns", lambda: real() + 100 * 10**9)
+        ahead_ns = 100 * 10**9
         last = await place.chat(gateway, model=models[65])
     assert json.loads(last.text)["usage"]["cost"] == replies[0].json["usage"]["cost"]
     assert any(place.sent(Reserve)[-1].terms.card)

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -122,7 +123,7 @@ async def hold(place: Place) -> HoldId:
         market.payer_account,
         market.payee_account,
         500,
-        terms=by_card(card, "m-small").terms,
+        terms=by_card(card, "m-small", time.time_ns).terms,
         expires_in_s=900,
     )
     return made.id
