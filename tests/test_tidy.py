@@ -19,7 +19,8 @@ RULES: tuple[Rule, ...] = (
     python_rules.never_written,
     python_rules.no_assert,
     python_rules.node_floors,
-    python_rules.sdk_layers,
+    python_rules.client_layers,
+    python_rules.sql_in_store,
     python_rules.one_environment,
     python_rules.nodes_by_membership,
     rust_rules.rust_determinism,
@@ -36,6 +37,8 @@ RULES: tuple[Rule, ...] = (
 )
 
 LEDGER = "ledger/tallystick_ledger/spec/transfer.py"
+GATEWAY = "client/tallystick_gateway/calls/relay.py"
+CONSOLE = "client/tallystick_console/web/app.py"
 NODE = "node/tallystick_node/storage/store.py"
 SHELL = "node/tallystick_node/consensus/raft_driver.py"
 SDK = "client/tallystick/client.py"
@@ -66,8 +69,8 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.layers, COMMAND, "import tallystick_cluster\n"),
     (python_rules.layers, NODE, "import typer\n"),
     (python_rules.node_floors, NODE, "from tallystick_node.peers.identity import NodeIdentity\n"),
-    (python_rules.sdk_layers, "client/tallystick/keys/a.py", "from tallystick import client\n"),
-    (python_rules.sdk_layers, "client/tallystick/unlisted.py", "x = 1\n"),
+    (python_rules.client_layers, "client/tallystick/keys/a.py", "from tallystick import client\n"),
+    (python_rules.client_layers, "client/tallystick/unlisted.py", "x = 1\n"),
     (python_rules.layers, NODE, "def f() -> None:\n    from tallystick import Client\n"),
     (python_rules.layers, "cluster/tallystick_cluster/a.py", "import tallystick_loadtests\n"),
     (python_rules.money_without_floats, LEDGER, "x = 1.0\n"),
@@ -117,6 +120,13 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (text_rules.whitespace, NODE, "x = 1 \n"),
     (text_rules.whitespace, NODE, "\tx = 1\n"),
     (text_rules.whitespace, NODE, "x = 1\r\n"),
+    (python_rules.client_layers, GATEWAY, "from tallystick_gateway.http import app\n"),
+    (python_rules.client_layers, "client/tallystick_gateway/loose.py", "x = 1\n"),
+    (python_rules.client_layers, CONSOLE, "from tallystick_console.pages import keys\n"),
+    (python_rules.sql_in_store, GATEWAY, "from sqlalchemy import select\n"),
+    (python_rules.sql_in_store, CONSOLE, "from tallystick_gateway.store import schema\n"),
+    (python_rules.sql_in_store, CONSOLE, "connection.execute(query)\n"),
+    (python_rules.one_environment, GATEWAY, "x = time.time()\n"),
     (text_rules.whitespace, NODE, "x = 1"),
     (text_rules.whitespace, NODE, "x = 1\n\n"),
 )
@@ -139,7 +149,7 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.never_written, NODE, "try:\n    f()\nexcept OSError:\n    model.eval()\n"),
     (python_rules.no_assert, TEST, "assert x\n"),
     (python_rules.node_floors, NODE, "from tallystick_node import limits\n"),
-    (python_rules.sdk_layers, COMMAND, "from tallystick.client import Client\n"),
+    (python_rules.client_layers, COMMAND, "from tallystick.client import Client\n"),
     (python_rules.node_floors, SHELL, "from tallystick_node.peers import identity\n"),
     (python_rules.one_environment, SDK, "x = environment.now_ns() - loop.time()\n"),
     (python_rules.one_environment, COMMAND, "x = time.time_ns()\n"),
@@ -228,7 +238,7 @@ def test_allowed_imports_are_used(sources: list[Source], monkeypatch: pytest.Mon
         for rule in (
             python_rules.deterministic_imports,
             python_rules.layers,
-            python_rules.sdk_layers,
+            python_rules.client_layers,
         )
         for finding in rule(source)
     }

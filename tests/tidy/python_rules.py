@@ -90,12 +90,21 @@ NODE_FLOORS: Final = (
     "writing",
     "clients",
 )
-# The SDK's folders and top-level modules, lowest first. Each imports only earlier ones.
-SDK_LAYERS: Final = """
-    limits environment errors results texts prices keys profile building off_ledger transport
-    reading base holding resources cross_ledger x402 old_names async_client blocking_groups client
-    statements marketplace cli
-""".split()  # noqa: SIM905 - shorter than one name per line
+# Each package's folders and top-level modules, lowest first. Each imports only earlier ones.
+CLIENT_LAYERS: Final = {
+    "tallystick": """
+        limits environment errors results texts prices keys profile building off_ledger transport
+        reading base holding resources cross_ledger x402 old_names async_client blocking_groups
+        client statements marketplace cli
+    """,
+    "tallystick_gateway": """
+        limits errors refusals settings background price_lists isolation billing metrics apis asgi
+        upstreams store api_keys hub routing customers top_up calls monitoring setup http runtime
+        litellm_hook demo_model cli
+    """,
+    "tallystick_console": "limits errors web reports console pages auditor commands __main__",
+}
+_SQL_MODULES: Final = frozenset({"psycopg", "sqlalchemy", "tallystick_gateway.store.schema"})
 COMMAND: Final = ("client/tallystick/cli/*",)
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
 # The third-party modules available to each package: see the extras in pyproject.toml.
@@ -266,19 +275,37 @@ def node_floors(source: Source) -> Iterator[Finding]:
             yield Finding(source.path, line, f"{folder} is below {hit}, and may not import it")
 
 
-def sdk_layers(source: Source) -> Iterator[Finding]:
-    """Imports between the SDK's folders run one way."""
-    layer = source.path.removeprefix("client/tallystick/").split("/")[0].removesuffix(".py")
-    if not source.is_python or source.package != "tallystick" or layer == "__init__":
+def client_layers(source: Source) -> Iterator[Finding]:
+    """Imports between the folders of the SDK, the gateway and the console run one way."""
+    if not source.is_python or source.package not in CLIENT_LAYERS:
         return
-    if layer not in SDK_LAYERS:
-        yield Finding(source.path, 1, f"add {layer} to SDK_LAYERS")
+    order, layer = (
+        CLIENT_LAYERS[source.package].split(),
+        source.path.split("/")[2].removesuffix(".py"),
+    )
+    if layer == "__init__":
         return
-    above = frozenset(f"tallystick.{name}" for name in SDK_LAYERS[SDK_LAYERS.index(layer) + 1 :])
+    if layer not in order:
+        yield Finding(source.path, 1, f"add {layer} to CLIENT_LAYERS")
+        return
+    above = frozenset(f"{source.package}.{name}" for name in order[order.index(layer) + 1 :])
     for line, module in _imports(source.nodes()):
         hit = _prefix_in(module, above)
         if hit and (source.path, hit) not in ALLOWED_IMPORTS:
             yield Finding(source.path, line, f"{layer} may not import {hit}", name=hit)
+
+
+def sql_in_store(source: Source) -> Iterator[Finding]:
+    """Only the gateway's store knows its tables, or opens a connection to its database."""
+    is_checked = source.is_python and source.package in {"tallystick_gateway", "tallystick_console"}
+    if not is_checked or source.path.startswith("client/tallystick_gateway/store/"):
+        return
+    for line, module in _imports(source.nodes()):
+        if hit := _prefix_in(module, _SQL_MODULES):
+            yield Finding(source.path, line, f"imports {hit}: move the query into the store")
+    for node in source.nodes():
+        if isinstance(node, ast.Attribute) and node.attr in {"execute", "exec_driver_sql"}:
+            yield Finding(source.path, node.lineno, "runs SQL: move the query into the store")
 
 
 def _imports(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, str]]:
