@@ -148,6 +148,7 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.money_without_floats, NODE, "x = 1.5 / 2\n"),
     (python_rules.never_written, NODE, "try:\n    f()\nexcept OSError:\n    model.eval()\n"),
     (python_rules.no_assert, TEST, "assert x\n"),
+    (python_rules.sql_in_store, "client/tallystick_gateway/store/codes.py", "import sqlalchemy\n"),
     (python_rules.node_floors, NODE, "from tallystick_node import limits\n"),
     (python_rules.client_layers, COMMAND, "from tallystick.client import Client\n"),
     (python_rules.node_floors, SHELL, "from tallystick_node.peers import identity\n"),

@@ -9,7 +9,7 @@ import dis
 import enum
 import inspect
 from collections.abc import Iterable, Iterator
-from functools import cache
+from functools import cache, cached_property
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -98,7 +98,8 @@ def _instance_attributes(cls: type) -> set[str]:
 
 def signature(value: object) -> str:
     """Returns a function's signature without types: `async (self, amount, *, final=False)`."""
-    if not inspect.isroutine(value) and not hasattr(value, "__wrapped__"):
+    is_function = inspect.isroutine(value) or hasattr(value, "__wrapped__")
+    if not is_function or isinstance(value, cached_property):
         return ""
     try:
         found = inspect.signature(value)

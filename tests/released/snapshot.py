@@ -19,7 +19,7 @@ from tests.released.programs import RELEASES, ROOT, extract
 SOURCES = ("client", "cluster", "ledger", "loadtests", "node", "proto")
 # Imports the packages from the current directory. Only the compiled core is this checkout's.
 DESCRIBE = f"""
-import json, sys, tallystick_core
+import json, pathlib, sys, tallystick_core
 sys.meta_path = [each for each in sys.meta_path if "editable" not in repr(each).lower()]
 sys.path[:1] = [str(pathlib.Path(each).resolve()) for each in {(*SOURCES, str(ROOT))}]
 from tests.released.snapshot import describe
