@@ -8,9 +8,9 @@ import uvloop
 from tallystick import AsyncClient, Client
 from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.pages import ALL_PAGES
-from tallystick_console.web.app import Application
+from tallystick_console.web.app import ConsoleApp
 from tallystick_console.web.site import Site
 from tallystick_console.web.text import compile_templates
 from tallystick_gateway import background
@@ -32,7 +32,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
     )
     ledger = Client.from_profile(profile, key=key, read_deadline_s=deadline_s)
     async_ledger = AsyncClient.from_profile(profile, key=key, read_deadline_s=deadline_s)
-    console = Console(settings, keys, ledger, async_ledger)
+    console = ConsoleContext(settings, keys, ledger, async_ledger)
     site = Site(
         own.title,
         parse_zone(own.time_zone),
@@ -49,7 +49,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         threading.Thread(target=background.supervise_blocking, args=[job], daemon=True).start()
     threading.Thread(target=compile_templates, daemon=True).start()
     notify_ready()
-    await Application(site, console).serve(listening)
+    await ConsoleApp(site, console).serve(listening)
 
 
 if __name__ == "__main__":

@@ -13,15 +13,15 @@ from tallystick.statements.commission import FEE_MODEL, fee_rate
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick_console import limits
 from tallystick_console.reports.balances import Balances
-from tallystick_console.reports.projection_sync import Follower
+from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_console.web.site import Viewer
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payee
-from tallystick_gateway.hub.providers import Member, Members
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.customers import names_of
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
+from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
 from tallystick_gateway.top_up import TopUps
 
 _LOG: Final = logging.getLogger("tallystick.console")
@@ -30,15 +30,15 @@ _SHORT_ID_BYTES: Final = 6
 
 
 @dataclass(frozen=True, slots=True)
-class Provider:
+class ProviderInfo:
     """A provider with its METER key. `member` is None for the gateway's own."""
 
     name: str
     payee: Payee
-    member: Member | None = None
+    member: JoinedProvider | None = None
 
 
-class Console:
+class ConsoleContext:
     """Create it on the event loop, and use it from other threads. All methods block.
 
     `ledger` and `async_ledger` sign with the gateway's own key by default.
@@ -56,30 +56,32 @@ class Console:
         self.account = AccountId(bytes.fromhex(self.database.bound_account() or ""))
         self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
         self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
-        self.follower = Follower(ledger, settings.directory, self._signers, self._save_lost)
+        self.follower = ProjectionSync(
+            ledger, settings.directory, self._signers, self._save_lost_calls
+        )
         self.balances = Balances(keys, async_ledger, self.follower)
         self._loop = asyncio.get_running_loop()
-        self._providers: tuple[object, dict[AccountId, Provider]] = (-1, {})
+        self._providers: tuple[object, dict[AccountId, ProviderInfo]] = (-1, {})
         self._names: dict[bytes, str] = {b"": ""}
         self._rates: dict[CardId, int] = {}
 
     def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def providers(self) -> dict[AccountId, Provider]:
+    def providers(self) -> dict[AccountId, ProviderInfo]:
         """Returns all providers by account, including removed ones. Their `totals` may be old."""
-        revision = Members(self.database).revision()
+        revision = ProviderStore(self.database).revision()
         if revision != self._providers[0]:
-            own = Provider(self.settings.name, Payee(self.account, self.ledger.signer))
+            own = ProviderInfo(self.settings.name, Payee(self.account, self.ledger.signer))
             found = {self.account: own}
-            for member in Members(self.database).all():
+            for member in ProviderStore(self.database).all():
                 file = member.file
                 payee = Payee(file.account_id, file.signer(file.meter_key), is_own=False)
-                found[payee.account] = Provider(file.name, payee, member)
+                found[payee.account] = ProviderInfo(file.name, payee, member)
             self._providers = revision, found
         return self._providers[1]
 
-    def visible_providers(self, viewer: Viewer) -> dict[AccountId, Provider]:
+    def visible_providers(self, viewer: Viewer) -> dict[AccountId, ProviderInfo]:
         """Returns the providers whose sales a viewer may see, or may have paid."""
         providers = self.providers().items()
         return {account: x for account, x in providers if viewer.account in {None, account}}
@@ -124,14 +126,14 @@ class Console:
             found |= names_of(self.database, accounts)
         return found
 
-    def commission_rate(self, provider: Provider) -> int:
+    def commission_rate(self, provider: ProviderInfo) -> int:
         """Returns the commission that a provider has agreed to, in millionths."""
         card = provider.member and provider.member.file.fee_card_id
         if card and card not in self._rates and (listed := self.ledger.cards.read(card)):
             self._rates[card] = fee_rate(listed) or 0
         return self._rates.get(card, 0) if card else 0
 
-    def _save_lost(self, projection: Projection, state: Followed, from_ns: int) -> None:
+    def _save_lost_calls(self, projection: Projection, state: Followed, from_ns: int) -> None:
         """Saves an account's calls from `from_ns` on, with their names."""
         account, size, before = state.account, limits.EXPORT_PAGE_ROWS, None
         selection = reports.Selection([account], from_ns, state.resume_ns)

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, star
 
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.errors import ConfigurationError
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -81,7 +81,7 @@ class Metrics:
     def responded(self, status: int) -> None:
         self._responses.labels(status if status in _STATUSES else status // 100 * 100).inc()
 
-    def charged(self, model: str, used: Used, loss: int) -> None:
+    def charged(self, model: str, used: RecordedUsage, loss: int) -> None:
         for meter, count in used.usage:
             if meter.group in _DIRECTIONS:
                 self._tokens.labels(model, _DIRECTIONS[meter.group]).inc(count)
@@ -110,7 +110,7 @@ class Metrics:
 
 
 @contextmanager
-def serving(address: str, registry: CollectorRegistry) -> Iterator[int]:
+def serve_metrics(address: str, registry: CollectorRegistry) -> Iterator[int]:
     """Serves metrics from a thread during the `with` statement, and yields the port.
 
     Raises:

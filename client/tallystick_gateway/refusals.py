@@ -172,7 +172,7 @@ def for_call(error: TallystickError, *, has_lagged: bool, is_x402: bool = False)
 def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
     if error.code in _EXPIRED and not is_x402:
         return payment_required("not_permitted", _EXPIRED[error.code])
-    refusal = _about_customer(error)
+    refusal = _customer_refusal(error)
     if refusal is not None:
         return refusal
     for kind, refuse in (
@@ -194,7 +194,7 @@ def is_busy(error: TallystickError) -> bool:
     return isinstance(error, FundsBusy | FundsHeld) or getattr(error, "by_holds", False)
 
 
-def _about_customer(error: TallystickError) -> ApiError | None:
+def _customer_refusal(error: TallystickError) -> ApiError | None:
     if is_busy(error):
         return rate_limited(
             "Your balance or spending limit is reserved by your other requests. Retry when they "

@@ -36,12 +36,12 @@ from tallystick_gateway import ApiKeys, Payer, Settings, issue_api_key
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold import Charge
-from tallystick_gateway.billing.hold_journal import Journal, Used
+from tallystick_gateway.billing.hold_journal import Journal, RecordedUsage
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.routing.catalog import Catalog, Upstream
+from tallystick_gateway.store.providers import ProviderStore
 
 _CALLS: Final = 2_000
 _DAYS: Final = 30
@@ -78,7 +78,7 @@ class _Traffic:
     async def write(self, settings: Settings, behind_ns: memoryview) -> None:
         client, keys = self._client, ApiKeys(self._place.gateway)
         catalog = Catalog(await ProviderRegistry.open(client, settings), settings)
-        await catalog.load(settings, Members(keys.database).all())
+        await catalog.load(settings, ProviderStore(keys.database).all())
         self._payers = await asyncio.to_thread(_add_customers, self._place, keys)
         calls = _plan([*self._payers], [*catalog.upstreams])
         await asyncio.gather(*(self._fund(name, calls) for name in _CUSTOMERS))
@@ -111,7 +111,7 @@ class _Traffic:
         pricing, payee = self._pricing(call), call.upstream.provider.payee
         most = pricing.bill(call.usage + Usage({Meter.OUTPUT: _SPARE_TOKENS}), 0)[0]
         hold = await self._holds.reserve(self._payers[call.key], payee, pricing, most)
-        return await hold.settle(Used(call.usage))
+        return await hold.settle(RecordedUsage(call.usage))
 
     async def _correct(self, call: _Call, charge: Charge, *, is_refund: bool) -> None:
         if charge.receipt is not None:

@@ -37,10 +37,10 @@ from tallystick_console.reports import projection_sync as follower
 from tallystick_gateway import ApiKeys, Payer, open_gateway
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
 from tallystick_gateway.hub.joining import join_hub
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.logins import Login, Logins, Role
+from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.schema import API_KEYS
 from tallystick_ledger.records import Account, AccountOperation, Issue, NameKind
 
@@ -74,7 +74,7 @@ class Hub:
         self.keys, self.unit, terms["owner"] = ApiKeys(directory), book.unit("USD"), self.lab
         for name in LABS:
             file = join_hub(self.client, name, market.shop.principal, routes, **terms)
-            Members(self.keys.database).add(file)
+            ProviderStore(self.keys.database).add(file)
             book.accounts[name] = AccountEntry(file.account_id, "USD")
         self.accounts = [book.accounts[name].id for name in LABS]
         self.ready_at, rows = time.monotonic() + CARD_NOTICE_S, []

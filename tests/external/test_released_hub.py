@@ -14,9 +14,9 @@ from tests.gateway import fake_model
 
 from tallystick import AsyncClient
 from tallystick_gateway import ApiKeys, Gateway, Settings
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.top_up import TopUps
 
 pytestmark = pytest.mark.cluster
@@ -54,7 +54,7 @@ def test_the_audit_the_bill_the_receipt_and_the_database_backup_are_unchanged(tm
 async def test_the_hub_keeps_its_balances_and_codes_and_serves_a_paid_call():
     expected, keys = saved("expected"), ApiKeys(HUB)
     settings = Settings.load(HUB).model_copy(update={"listen": "127.0.0.1:0"})
-    members, secret = Members(keys.database), expected["api_keys"]["sales"]
+    members, secret = ProviderStore(keys.database), expected["api_keys"]["sales"]
 
     async def send(name, path, body=None):
         headers = {"Authorization": f"Bearer {expected['api_keys'][name]}"}

@@ -13,7 +13,7 @@ from tallystick import AsyncClient, Client, PrincipalId, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick_gateway import ApiKeys, Payer, Restrictions, Route
 from tallystick_gateway.hub.joining import join_hub
-from tallystick_gateway.hub.providers import Members, ProviderFile
+from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 
 
 @dataclass
@@ -65,7 +65,7 @@ class Hub:
                 )
 
         lab = self.labs[name] = Lab(owner, model, await asyncio.to_thread(join), prices)
-        Members(ApiKeys(self.directory).database).add(lab.file)
+        ProviderStore(ApiKeys(self.directory).database).add(lab.file)
         return lab
 
     async def customer(self, name: str, money: int = 100_000, **limits: Any) -> tuple[str, Payer]:

@@ -34,8 +34,8 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Payer, Route, issue_api_key, open_gateway
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
 from tallystick_gateway.hub.joining import join_hub
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
+from tallystick_gateway.store.providers import ProviderStore
 
 CALLERS, CUSTOMERS, CACHED_KEYS = 16, 50, 10_000
 CARD_NOTICE_S = 100  # until a new rate card is in effect
@@ -166,7 +166,7 @@ class Market:
         for lab in () if models else ("lab-a", "lab-b", "lab-c"):
             hub, owner = self.shop.principal, self._register()
             file = join_hub(self.client, lab, hub, {"m": self.route}, owner=owner, **terms)
-            Members(store.database).add(file)
+            ProviderStore(store.database).add(file)
         (address,) = free_addresses(1)
         command = [TALLYSTICK, "gateway", "run", "--dir", str(directory), "--listen", address]
         command += ["--workers", str(workers)]

@@ -11,7 +11,7 @@ from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano
 from tallystick import Client, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Route, issue_api_key, open_gateway
 from tallystick_gateway.hub.joining import join_hub
-from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.store.providers import ProviderStore
 
 pytestmark = pytest.mark.real
 
@@ -23,7 +23,7 @@ def join(client, directory, hub, name, url, prices):
     routes = {"smol": Route(upstream=url, max_output=MAX_OUTPUT, prices=prices)}
     terms = {"unit": "USD", "commission": "0", "shares_price_key": True}
     file = join_hub(client, name, hub.principal, routes, owner=owner, **terms)
-    Members(ApiKeys(directory).database).add(file)
+    ProviderStore(ApiKeys(directory).database).add(file)
     return owner, file.account_id
 
 

@@ -33,7 +33,7 @@ from tallystick_ledger.state_rows import AccountRow
 
 
 @dataclass(frozen=True, slots=True)
-class Money:
+class UnitTotals:
     """The money of a unit. `agrees` compares it with the unit's issuance account."""
 
     unit: UnitFormat
@@ -58,16 +58,16 @@ class Subsidy:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class AuditSummary:
     """The named totals. `usage` has quantities by month, by provider and region, and by meter."""
 
     last_sequence: int
-    money: list[Money]
+    money: list[UnitTotals]
     subsidies: list[Subsidy]
     usage: dict[str, dict[tuple[str, str], Counter[str]]]
 
 
-class Follower:
+class AuditSync:
     """Keeps the totals in a file up to date. Use it from one thread at a time."""
 
     def __init__(self, opened: Session, path: Path, zone: tzinfo) -> None:
@@ -77,7 +77,7 @@ class Follower:
         self._rows: dict[str, AccountRow] = {}  # the owner and the unit never change
         self.totals = Totals.load(path, opened.client.ledger_id, zone)
 
-    def update(self) -> Figures:
+    def update(self) -> AuditSummary:
         """Adds the new records, and compares the totals with the ledger's accounts.
 
         The ledger can change meanwhile. Posted amounts only grow, so each must lie between the
@@ -102,7 +102,7 @@ class Follower:
         named = {key.split()[1] for key in totals.usage} | {x for x, _ in totals.grants.values()}
         units = totals.amounts.keys() - totals.grants.keys()
         self._read((named | units) - self._rows.keys())
-        return self._figures(differing)
+        return self._summarize(differing)
 
     def _catch_up(self) -> None:
         totals, saved_at = self.totals, time.monotonic()
@@ -122,7 +122,7 @@ class Follower:
         self._rows |= found
         return found
 
-    def _figures(self, differing: set[str]) -> Figures:
+    def _summarize(self, differing: set[str]) -> AuditSummary:
         totals, opened = self.totals, self._opened
         names = {each.hex(): name for name, each in reversed(opened.book.principals.items())}
 
@@ -145,7 +145,7 @@ class Follower:
                 spent = amounts["budget"], amounts.get("paid", 0), credits_ - debits
                 subsidies.append(Subsidy(*who, *spent, agrees))
             else:
-                money.append(Money(unit(account), owner(account), debits, credits_, agrees))
+                money.append(UnitTotals(unit(account), owner(account), debits, credits_, agrees))
         ids = {each for key, used in totals.usage.items() for each in (key.split()[2], *used)}
         found = opened.client.names.get(ids - {NO_ID.hex()})
         texts = {name.hex(): each.text for name, each in found.items()}  # joins providers' names
@@ -155,7 +155,7 @@ class Follower:
             rows = usage.setdefault(month, {})
             row = rows.setdefault((owner(payee), texts.get(region, "")), Counter())
             row.update({texts.get(meter, meter): quantity for meter, quantity in used.items()})
-        return Figures(totals.next_sequence - 1, money, subsidies[::-1], usage)
+        return AuditSummary(totals.next_sequence - 1, money, subsidies[::-1], usage)
 
 
 class NamedRead(NamedTuple):
@@ -168,7 +168,7 @@ class NamedRead(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Reads:
+class AuditedReads:
     """The newest reads of AUDIT keys, newest first."""
 
     nodes: list[NodeReads]
@@ -176,7 +176,7 @@ class Reads:
     own_key: bytes
 
 
-def read_reads(opened: Session) -> Reads:
+def read_audit_log(opened: Session) -> AuditedReads:
     client, names = opened.client, _key_names(opened)
     nodes = [fetch_audit_log(opened, each, limits.MAX_AUDIT_READS, {}) for each in client.endpoints]
     found = [(read, node.page.raft_id) for node in nodes if node.page for read in node.reads]
@@ -186,10 +186,10 @@ def read_reads(opened: Session) -> Reads:
         NamedRead(read, node, names.get(read.key.hex(), read.key.hex()), text)
         for (read, node), text in zip(found, asked, strict=True)
     ]
-    return Reads(nodes, reads, client.signer.public_key)
+    return AuditedReads(nodes, reads, client.signer.public_key)
 
 
-def read_acts(opened: Session) -> list[dict[str, Any]]:
+def read_operator_actions(opened: Session) -> list[dict[str, Any]]:
     """Returns the operators' newest records, as in `trail operators --json`, with descriptions."""
     acts, keys = opened.client.trail.operators(), _key_names(opened)
     found = operator_records(acts, Names.of(opened), Period(0, LAST_NS, UTC), oldest=False)

@@ -21,11 +21,11 @@ from tallystick.errors import AccessDenied, ConfigurationError
 from tallystick.prices.meters import BY_LABEL
 from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits
-from tallystick_console.auditor.reports import Follower, read_acts, read_reads
+from tallystick_console.auditor.reports import AuditSync, read_audit_log, read_operator_actions
 from tallystick_console.reports.operator_nodes import read_nodes
-from tallystick_console.reports.refreshed import Reading, Refreshed
-from tallystick_console.web.app import Application
-from tallystick_console.web.site import Pages, Site, Viewer, Visit
+from tallystick_console.reports.refreshed import BackgroundCache, CachedResult
+from tallystick_console.web.app import ConsoleApp
+from tallystick_console.web.site import PageRequest, Pages, Site, Viewer
 from tallystick_console.web.text import translatable
 from tallystick_gateway.background import supervise_blocking
 from tallystick_gateway.settings import Console
@@ -35,16 +35,16 @@ from tallystick_gateway.store.logins import Login, Logins, Role
 _LONG_ID: Final = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{20,}\b")
 
 
-class Auditor:
+class AuditData:
     """The data of the pages. Only the totals are also updated while nobody looks."""
 
-    def __init__(self, opened: Session, follower: Follower) -> None:
+    def __init__(self, opened: Session, follower: AuditSync) -> None:
         every_s = limits.AUDIT_EVERY_S
         self.follower = follower
-        self.figures = Refreshed(follower.update, every_s)
-        self.reads = Refreshed(partial(read_reads, opened), every_s)
-        self.acts = Refreshed(partial(read_acts, opened), every_s)
-        self.nodes = Refreshed(partial(read_nodes, opened.client), every_s)
+        self.figures = BackgroundCache(follower.update, every_s)
+        self.reads = BackgroundCache(partial(read_audit_log, opened), every_s)
+        self.acts = BackgroundCache(partial(read_operator_actions, opened), every_s)
+        self.nodes = BackgroundCache(partial(read_nodes, opened.client), every_s)
 
     def follow(self) -> None:
         while True:
@@ -52,16 +52,16 @@ class Auditor:
             time.sleep(limits.AUDIT_IDLE_EVERY_S)
 
 
-PAGES: Final = Pages[Auditor]()
+PAGES: Final = Pages[AuditData]()
 
 
 @PAGES.get("/money", Role.AUDITOR, menu=translatable("Money"))
-def money(auditor: Auditor, visit: Visit) -> Response:
+def money(auditor: AuditData, visit: PageRequest) -> Response:
     return _render(auditor, visit, "audit_money", auditor.figures.get())
 
 
 @PAGES.get("/usage", Role.AUDITOR, menu=translatable("Usage"))
-def usage(auditor: Auditor, visit: Visit) -> Response:
+def usage(auditor: AuditData, visit: PageRequest) -> Response:
     reading, period = auditor.figures.get(), visit.month()
     rows = reading.value.usage.get(f"{period.first:%Y-%m}", {}) if reading.value else {}
     total = Counter[str]()
@@ -74,7 +74,7 @@ def usage(auditor: Auditor, visit: Visit) -> Response:
 
 
 @PAGES.get("/subsidies", Role.AUDITOR, menu=translatable("Subsidies"))
-def subsidies(auditor: Auditor, visit: Visit) -> Response:
+def subsidies(auditor: AuditData, visit: PageRequest) -> Response:
     reading = auditor.figures.get()
     grants = reading.value.subsidies if reading.value else []
     sponsors: dict[tuple[str, UnitFormat], Counter[str]] = {}
@@ -87,7 +87,7 @@ def subsidies(auditor: Auditor, visit: Visit) -> Response:
 
 
 @PAGES.get("/reads", Role.AUDITOR, menu=translatable("Who looked"))
-def reads(auditor: Auditor, visit: Visit) -> Response:
+def reads(auditor: AuditData, visit: PageRequest) -> Response:
     reading, key = auditor.reads.get(), visit.query("key")
     found = reading.value.reads if reading.value else []
     chosen = [each for each in found if key in {"", each.read.key.hex()}]
@@ -96,25 +96,29 @@ def reads(auditor: Auditor, visit: Visit) -> Response:
 
 
 @PAGES.get("/operators", Role.AUDITOR, menu=translatable("Operator actions"))
-def operators(auditor: Auditor, visit: Visit) -> Response:
+def operators(auditor: AuditData, visit: PageRequest) -> Response:
     reading = auditor.acts.get()
     return _render(auditor, visit, "audit_acts", reading, **_page_of(visit, reading.value or []))
 
 
 @PAGES.get("/nodes", Role.AUDITOR, menu=translatable("Nodes"))
-def nodes(auditor: Auditor, visit: Visit) -> Response:
+def nodes(auditor: AuditData, visit: PageRequest) -> Response:
     return _render(auditor, visit, "audit_nodes", auditor.nodes.get())
 
 
 def _render(
-    auditor: Auditor, visit: Visit, template: str, reading: Reading[Any], **values: object
+    auditor: AuditData,
+    visit: PageRequest,
+    template: str,
+    reading: CachedResult[Any],
+    **values: object,
 ) -> Response:
     done = auditor.follower.totals.next_sequence - 1
     values |= {"done": done, "short": partial(_LONG_ID.sub, r"\1…")}
     return reading.reload(visit.render(template, reading=reading, **values))
 
 
-def _page_of(visit: Visit, rows: Sequence[object]) -> dict[str, object]:
+def _page_of(visit: PageRequest, rows: Sequence[object]) -> dict[str, object]:
     start = visit.number(visit.query("start"))
     end = start + limits.ROWS_PER_PAGE
     return {"rows": rows[start:end], "following": end if end < len(rows) else 0}
@@ -144,7 +148,7 @@ def run(
     except ValidationError as error:
         advice = "Expected an address such as https://audit.example.com."
         raise ConfigurationError(f"Invalid URL: {url}.", advice=advice) from error
-    with session(profile, key, as_json=True) as opened, _listening(listen) as listening:
+    with session(profile, key, as_json=True) as opened, _open_socket(listen) as listening:
         try:
             next(opened.client.history.of_ledger(opened.client.status().next_sequence), None)
         except AccessDenied as error:
@@ -156,20 +160,20 @@ def run(
             raise ConfigurationError(f"Failed to create {directory}: {error.strerror}.") from error
         logins = Logins(Database(directory, file=directory / "logins.db"))
         site = Site("Tallystick", zone, url, logins, _identify, PAGES)
-        auditor = Auditor(opened, Follower(opened, directory / "totals.json", zone))
+        auditor = AuditData(opened, AuditSync(opened, directory / "totals.json", zone))
         threading.Thread(target=supervise_blocking, args=[auditor.follow], daemon=True).start()
         host = listen.rpartition(":")[0]
         host = "127.0.0.1" if host in {"0.0.0.0", "[::]"} else host  # noqa: S104 - does not bind
         origin = url or f"http://{host}:{listening.getsockname()[1]}"
         ready(logins.create_link(origin, Login(Role.AUDITOR)))
-        asyncio.run(Application(site, auditor).serve(listening))
+        asyncio.run(ConsoleApp(site, auditor).serve(listening))
 
 
 def _identify(login: Login) -> Viewer | None:
     return Viewer(login) if login.role is Role.AUDITOR else None
 
 
-def _listening(listen: str) -> socket.socket:
+def _open_socket(listen: str) -> socket.socket:
     host, _, port = listen.rpartition(":")
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     if not (host and port.isdecimal()):

@@ -10,18 +10,18 @@ from tallystick import AccessDenied, AccountRow, GrantState, HoldRow, LimitRow, 
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
-from tallystick_console.console import Console
-from tallystick_console.pages.summaries import chart_of, selection_of, summarize
-from tallystick_console.web.site import Pages, Viewer, Visit
+from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.summaries import build_chart, summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages, Viewer
 from tallystick_console.web.text import translatable
 from tallystick_gateway.billing.payer import Payer, read_limits
 from tallystick_gateway.store.logins import Role
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @dataclass(slots=True)
-class Funds:
+class AccountFunds:
     """What a customer can spend. Under mandates, no key of the gateway can read `account`."""
 
     account: AccountRow | None = None
@@ -32,11 +32,11 @@ class Funds:
 
 
 @PAGES.get("/account", Role.CUSTOMER, menu=translatable("Overview"))
-def overview(console: Console, visit: Visit) -> Response:
+def overview(console: ConsoleContext, visit: PageRequest) -> Response:
     viewer, period = visit.who, visit.month()
-    funds = visit.attempt(lambda: _funds(console, viewer, visit.payer))
+    funds = visit.attempt(lambda: _read_funds(console, viewer, visit.payer))
     console.follower.refresh()
-    selection = selection_of(console, viewer, period)
+    selection = visible_charges(console, viewer, period)
     by = Dimension.DAY, Dimension.MODEL, Dimension.COUNTERPARTY
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
     summary = summarize(console, sums)
@@ -48,13 +48,13 @@ def overview(console: Console, visit: Visit) -> Response:
         providers=console.providers(),
         summary=summary,
         from_grants=summary.where(lambda x: x.counterparty != visit.payer.account).total().net,
-        chart=chart_of(summary, period),
+        chart=build_chart(summary, period),
         agreement=console.follower.agreement(selection.accounts),
     )
 
 
-def _funds(console: Console, viewer: Viewer, payer: Payer) -> Funds:
-    funds, providers, signer = Funds(), console.providers().values(), payer.signer
+def _read_funds(console: ConsoleContext, viewer: Viewer, payer: Payer) -> AccountFunds:
+    funds, providers, signer = AccountFunds(), console.providers().values(), payer.signer
     for provider in (each for each in providers if payer.mandate_to(each.payee)):
         with suppress(AccessDenied):  # the provider has left
             mandate, payee = payer.mandate_to(provider.payee) or b"", provider.payee
@@ -75,7 +75,7 @@ def _funds(console: Console, viewer: Viewer, payer: Payer) -> Funds:
 
 
 def _own_holds(
-    console: Console, viewer: Viewer, account: AccountRow, signer: Signer
+    console: ConsoleContext, viewer: Viewer, account: AccountRow, signer: Signer
 ) -> list[HoldRow]:
     """Returns the newest open holds of the viewer's keys. The account can have others."""
     holds, tags = console.ledger.holds, console.own_keys(viewer)

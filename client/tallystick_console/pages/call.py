@@ -26,25 +26,25 @@ from tallystick.statements import reports
 from tallystick.statements.commission import MILLION
 from tallystick.statements.reports import Charge, EntryKind, Selection
 from tallystick_console import limits
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.calls import ROLES, lines_of
+from tallystick_console.pages.calls import ROLES, build_call_rows
 from tallystick_console.pages.forms import amount_field
-from tallystick_console.pages.summaries import selection_of
-from tallystick_console.reports.call_details import CallReader, Details
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.pages.summaries import visible_charges
+from tallystick_console.reports.call_details import CallDetails, CallReader
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.store.logins import Role
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 _PAYEES: Final = (Role.SELLER, Role.PROVIDER)
 _ANSWER_WITHIN_NS: Final = 7 * 86_400 * 10**9
 _CLOCK_MARGIN_NS: Final = 60 * 10**9
 
 
 @PAGES.get("/calls/{sequence}", *ROLES)
-def call(console: Console, visit: Visit) -> Response:
+def call(console: ConsoleContext, visit: PageRequest) -> Response:
     console.follower.refresh()
     charge, now_ns = _charge(console, visit), console.database.now_ns()
     if charge.kind is EntryKind.CORRECTION and charge.cited:
@@ -52,17 +52,17 @@ def call(console: Console, visit: Visit) -> Response:
     details = None
     with suppress(AccessDenied):  # the provider has left
         details = visit.attempt(lambda: _reader(console, visit, charge).details())
-    name, prices = console.names(charge.total.used), (details or Details()).prices or {}
+    name, prices = console.names(charge.total.used), (details or CallDetails()).prices or {}
     meters = [
         (name(meter), count, price, price and (count * price + MILLION // 2) // MILLION)
         for meter, count in charge.total.used.items()
         for price in [prices.get(NameId(meter))]
     ]
-    dispute, rest = details and details.dispute, _rest(charge)
+    dispute, rest = details and details.dispute, _refundable_amount(charge)
     is_open = bool(dispute and dispute.is_open_at(now_ns))
     return visit.render(
         "call",
-        line=lines_of(console, visit.who, [charge])[0],
+        line=build_call_rows(console, visit.who, [charge])[0],
         details=details,
         meters=sorted(meters, key=lambda each: BY_LABEL.get(each[0], Meter.UNKNOWN)),
         rest=rest,
@@ -76,7 +76,7 @@ def call(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.get("/calls/{sequence}/receipt", *ROLES)
-def receipt(console: Console, visit: Visit) -> Response:
+def receipt(console: ConsoleContext, visit: PageRequest) -> Response:
     reader = _reader(console, visit, _charge(console, visit))
     sequence = reader.charge.sequence
     found = console.ledger.proofs.receipt(reader.account, sequence, signer=reader.signer)
@@ -87,7 +87,7 @@ def receipt(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.get("/genesis.bin", *ROLES)
-def genesis(console: Console, visit: Visit) -> Response:
+def genesis(console: ConsoleContext, visit: PageRequest) -> Response:
     """The ledger's genesis file, which `tallystick verify` needs."""
     if console.ledger.genesis is None:
         raise visit.not_found()
@@ -95,11 +95,11 @@ def genesis(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.post("/calls/{sequence}/dispute", Role.CUSTOMER, form_page=call)
-def dispute(console: Console, visit: Visit) -> Response:
+def dispute(console: ConsoleContext, visit: PageRequest) -> Response:
     charge, signer = _charge_of_form(console, visit), visit.payer.signer
     if signer is None:
         raise PageError(visit.gettext("The gateway holds no key of yours. Use the command."), 403)
-    amount, reason = amount_field(console, visit, _rest(charge)), _reason(visit)
+    amount, reason = amount_field(console, visit, _refundable_amount(charge)), _reason(visit)
     _reader(console, visit, charge)
     left_ns = (
         charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - console.database.now_ns()
@@ -118,7 +118,7 @@ def dispute(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.post("/calls/{sequence}/refund", *_PAYEES, form_page=call)
-def refund(console: Console, visit: Visit) -> Response:
+def refund(console: ConsoleContext, visit: PageRequest) -> Response:
     """Refunds only if nothing was refunded since the form was shown. The idempotency key has the
     form's remainder, so of simultaneous forms only one refunds, even at different replicas.
     """
@@ -126,13 +126,13 @@ def refund(console: Console, visit: Visit) -> Response:
     refunds = Selection(
         [AccountId(charge.provider)], customers=[charge.customer], kinds=[EntryKind.CORRECTION]
     )
-    if problem := console.follower.why_incomplete(refunds, since):
+    if problem := console.follower.incomplete_reason(refunds, since):
         message = visit.gettext("The console cannot check earlier refunds now. Try again shortly.")
         raise PageError(message, 503, problem)
     charge = _charge_of_form(console, visit)
     shown = visit.number(visit.field("rest"), most=charge.total.charged)
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
-    if shown != _rest(charge):
+    if shown != _refundable_amount(charge):
         return visit.redirect(f"/calls/{charge.sequence}", done="repeated")
     with _refusals(visit):
         try:
@@ -151,7 +151,7 @@ def refund(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.post("/calls/{sequence}/answer", *_PAYEES, form_page=call)
-def answer(console: Console, visit: Visit) -> Response:
+def answer(console: ConsoleContext, visit: PageRequest) -> Response:
     reader = _reader(console, visit, _charge_of_form(console, visit))
     sequence, row = reader.charge.sequence, reader.dispute()
     if not row or str(row.opened_at_ns) != visit.field("opened") or row.answered_at_ns:
@@ -166,7 +166,7 @@ def answer(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.get("/disputes", *_PAYEES, menu=translatable("Disputes"))
-def disputes(console: Console, visit: Visit) -> Response:
+def disputes(console: ConsoleContext, visit: PageRequest) -> Response:
     providers, now_ns = console.visible_providers(visit.who), console.database.now_ns()
     rows: list[DisputeRow] = []
     for account, provider in providers.items():
@@ -189,9 +189,9 @@ def disputes(console: Console, visit: Visit) -> Response:
     )
 
 
-def _charge(console: Console, visit: Visit) -> Charge:
+def _charge(console: ConsoleContext, visit: PageRequest) -> Charge:
     """Returns the charge in the path, if it is the viewer's."""
-    selection = selection_of(console, visit.who)
+    selection = visible_charges(console, visit.who)
     sequence = visit.number(visit.request.path_params["sequence"])
     found = console.follower.read(lambda x: reports.charge(x, selection, sequence))
     if found is None:
@@ -199,7 +199,7 @@ def _charge(console: Console, visit: Visit) -> Charge:
     return found
 
 
-def _charge_of_form(console: Console, visit: Visit) -> Charge:
+def _charge_of_form(console: ConsoleContext, visit: PageRequest) -> Charge:
     """Like `_charge`, but refuses a form whose call a restore has replaced with another."""
     charge = _charge(console, visit)
     if visit.field("charged_at") not in {"", str(charge.timestamp_ns)}:
@@ -207,7 +207,7 @@ def _charge_of_form(console: Console, visit: Visit) -> Charge:
     return charge
 
 
-def _reader(console: Console, visit: Visit, charge: Charge) -> CallReader:
+def _reader(console: ConsoleContext, visit: PageRequest, charge: Charge) -> CallReader:
     """Checks that the ledger has the charge. Reads with the customer's own key if the viewer has
     one, and else with the provider's.
     """
@@ -221,16 +221,16 @@ def _reader(console: Console, visit: Visit, charge: Charge) -> CallReader:
     return reader
 
 
-def _rest(charge: Charge) -> int:
+def _refundable_amount(charge: Charge) -> int:
     return charge.total.charged - sum(each.total.given_back for each in charge.corrections)
 
 
-def _reason(visit: Visit) -> CorrectionReason:
+def _reason(visit: PageRequest) -> CorrectionReason:
     return CorrectionReason.__members__.get(visit.field("reason"), CorrectionReason.OTHER)
 
 
 @contextmanager
-def _refusals(visit: Visit) -> Iterator[None]:
+def _refusals(visit: PageRequest) -> Iterator[None]:
     _ = visit.gettext
     try:
         yield

@@ -16,15 +16,15 @@ from tallystick.statements.reports import Charge, Dimension, EntryKind, Selectio
 from tallystick.texts.escaping import for_csv
 from tallystick.texts.timestamps import in_zone
 from tallystick_console import limits
-from tallystick_console.console import Console, label_of
+from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import account_of
-from tallystick_console.pages.summaries import Row, Summary, selection_of, summarize
-from tallystick_console.web.site import Pages, Period, Viewer, Visit
+from tallystick_console.pages.summaries import ChargeSummary, SummaryRow, summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.store.logins import Role
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)
 # An export outlives its request's turn. It leaves this table when its client disconnects.
 _EXPORTS: Final = WeakKeyDictionary[Generator[str, None, None], Hashable]()
@@ -37,11 +37,11 @@ _COLUMNS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class CallRow:
     """A charge or a correction, with the names that its viewer may know."""
 
     charge: Charge
-    row: Row
+    row: SummaryRow
     model: str
     provider: str
     customer: str
@@ -53,8 +53,8 @@ class Line:
 
 
 @PAGES.get("/calls", *ROLES, menu=translatable("Calls"))
-def calls(console: Console, visit: Visit) -> Response:
-    period, selection, by_model = _filtered(console, visit)
+def calls(console: ConsoleContext, visit: PageRequest) -> Response:
+    period, selection, by_model = _apply_filters(console, visit)
     before, size = visit.number(visit.query("before")) or None, limits.ROWS_PER_PAGE
     found = console.follower.read(
         lambda projection: reports.charges(projection, selection, before=before, limit=size + 1)
@@ -63,7 +63,7 @@ def calls(console: Console, visit: Visit) -> Response:
     return visit.render(
         "calls",
         period=period,
-        lines=lines_of(console, visit.who, found[:size]),
+        lines=build_call_rows(console, visit.who, found[:size]),
         following=found[size - 1].sequence if len(found) > size else 0,
         total=by_model.where(lambda x: model in {"", by_model.name(x.model)}).total(),
         filters={name: visit.query(name) for name in _FILTERS},
@@ -76,8 +76,8 @@ def calls(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.get("/calls.csv", *ROLES)
-def calls_csv(console: Console, visit: Visit) -> Response:
-    period, selection, _ = _filtered(console, visit, is_export=True)
+def calls_csv(console: ConsoleContext, visit: PageRequest) -> Response:
+    period, selection, _ = _apply_filters(console, visit, is_export=True)
     name, rows = f"calls-{period.first}-{period.last}.csv", _csv(console, visit, selection)
     with _EXPORTS_LOCK:
         running = [x for x, whose in _EXPORTS.items() if whose == visit.who.budget]
@@ -91,22 +91,24 @@ def calls_csv(console: Console, visit: Visit) -> Response:
     return StreamingResponse(rows, headers=headers, media_type="text/csv")
 
 
-def check_exportable(console: Console, visit: Visit, selection: Selection) -> None:
+def check_exportable(console: ConsoleContext, visit: PageRequest, selection: Selection) -> None:
     """Refuses an export of incomplete or wrong sums, because a file has no badge to say so."""
-    if reason := console.follower.why_incomplete(selection):
+    if reason := console.follower.incomplete_reason(selection):
         message = visit.gettext("Nothing can be exported until the totals agree with the ledger.")
         raise PageError(message, 503, reason)
 
 
-def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Line]:
+def build_call_rows(
+    console: ConsoleContext, viewer: Viewer, charges: list[Charge]
+) -> list[CallRow]:
     name = console.names(each for x in charges for each in (x.model, *x.total.used))
     customers = console.customer_names(viewer, {each.customer for each in charges})
     providers: dict[bytes, str] = {x: each.name for x, each in console.providers().items()}
     keys = {tag: label_of(key) for tag, key in console.own_keys(viewer).items()}
     return [
-        Line(
+        CallRow(
             each,
-            Row().add(each.total, name),
+            SummaryRow().add(each.total, name),
             name(each.model),
             providers[each.provider],
             customers[each.customer],
@@ -116,16 +118,16 @@ def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Li
     ]
 
 
-def _filtered(
-    console: Console, visit: Visit, *, is_export: bool = False
-) -> tuple[Period, Selection, Summary]:
+def _apply_filters(
+    console: ConsoleContext, visit: PageRequest, *, is_export: bool = False
+) -> tuple[Period, Selection, ChargeSummary]:
     """Narrows the viewer's charges by the query. Also returns their sums for all models."""
     first = visit.day(visit.query("from"), visit.today.replace(day=1))
     period = Period(first, visit.day(visit.query("to"), max(first, visit.today)), visit.site.zone)
     if period.last < period.first:
         raise PageError(visit.gettext("The first day is after the last day."))
     console.follower.refresh()
-    selection, providers = selection_of(console, visit.who, period), console.providers()
+    selection, providers = visible_charges(console, visit.who, period), console.providers()
     if provider := visit.query("provider"):
         accounts = [each for each in selection.accounts if providers[each].name == provider]
         selection = replace(selection, accounts=accounts)
@@ -144,7 +146,9 @@ def _filtered(
     return period, selection, sales
 
 
-def _csv(console: Console, visit: Visit, selection: Selection) -> Generator[str, None, None]:
+def _csv(
+    console: ConsoleContext, visit: PageRequest, selection: Selection
+) -> Generator[str, None, None]:
     def read(before: int | None) -> list[Charge]:
         size = limits.EXPORT_PAGE_ROWS
         return console.follower.read_export_page(
@@ -156,13 +160,13 @@ def _csv(console: Console, visit: Visit, selection: Selection) -> Generator[str,
     while found:
         page = io.StringIO()
         csv.writer(page).writerows(
-            _cells(console, visit, each) for each in lines_of(console, visit.who, found)
+            _csv_cells(console, visit, each) for each in build_call_rows(console, visit.who, found)
         )
         yield page.getvalue()
         found = read(found[-1].sequence)
 
 
-def _cells(console: Console, visit: Visit, line: Line) -> tuple[object, ...]:
+def _csv_cells(console: ConsoleContext, visit: PageRequest, line: CallRow) -> tuple[object, ...]:
     charge, row = line.charge, line.row
     names = line.key, line.customer, charge.customer.hex(), line.provider, line.model
     return (

@@ -8,18 +8,18 @@ from starlette.responses import Response
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
-from tallystick_console.console import Console
-from tallystick_console.pages.summaries import selection_of, summarize
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.store.customers import search
 from tallystick_gateway.store.logins import Role
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @PAGES.get("/customers", Role.SELLER, menu=translatable("Customers"))
-def customers(console: Console, visit: Visit) -> Response:
+def customers(console: ConsoleContext, visit: PageRequest) -> Response:
     text, start = visit.query("search").replace("\0", ""), visit.number(visit.query("start"))
     size = limits.ROWS_PER_PAGE
     found = search(console.database, text, start, size + 1)
@@ -29,7 +29,7 @@ def customers(console: Console, visit: Visit) -> Response:
     low = balances.low()
     balances.is_wanted.set()
     console.follower.refresh()
-    selection = replace(selection_of(console, visit.who, period), customers=page)
+    selection = replace(visible_charges(console, visit.who, period), customers=page)
     sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.CUSTOMER))
     return visit.render(
         "customers",

@@ -2,14 +2,14 @@
 
 from tallystick import AccountId, InvalidArgument
 from tallystick.texts.amounts import parse_amount
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.web.site import Visit
+from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
 
 
-def amount_field(console: Console, visit: Visit, most: int = MAX_AMOUNT) -> int:
+def amount_field(console: ConsoleContext, visit: PageRequest, most: int = MAX_AMOUNT) -> int:
     """Returns the field `amount` in minor units, from 1 to `most`."""
     unit, exponent = console.settings.unit, console.exponent
     try:

@@ -22,14 +22,14 @@ from tallystick.statements.export_rows import Exported, Names
 from tallystick.statements.reports import Dimension
 from tallystick.statements.sqlite_projection import Projection
 from tallystick_console import limits
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.pages.calls import check_exportable
-from tallystick_console.pages.summaries import selection_of
-from tallystick_console.web.site import Pages, Period, Viewer, Visit
+from tallystick_console.pages.summaries import visible_charges
+from tallystick_console.web.site import PageRequest, Pages, Period, Viewer
 from tallystick_gateway.store.logins import Role
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @dataclass(slots=True)
@@ -45,9 +45,9 @@ _LOCK: Final = threading.Lock()
 
 
 @PAGES.get("/invoice.csv", Role.SELLER, Role.PROVIDER)
-def invoice(console: Console, visit: Visit) -> Response:
+def invoice(console: ConsoleContext, visit: PageRequest) -> Response:
     period, viewer = visit.month(), visit.who
-    check_exportable(console, visit, selection_of(console, viewer, period))
+    check_exportable(console, visit, visible_charges(console, viewer, period))
     with _LOCK:
         export, now = _EXPORTS.get(viewer.budget), time.monotonic()
         if export and export.period != period and not export.written.done():
@@ -74,9 +74,12 @@ def invoice(console: Console, visit: Visit) -> Response:
 
 
 def _write(
-    console: Console, viewer: Viewer, period: Period, projection: Projection, path: Path
+    console: ConsoleContext, viewer: Viewer, period: Period, projection: Projection, path: Path
 ) -> Path:
-    providers, selection = console.visible_providers(viewer), selection_of(console, viewer, period)
+    providers, selection = (
+        console.visible_providers(viewer),
+        visible_charges(console, viewer, period),
+    )
     accounts = [
         Exported(account, each.payee.signer.principal, console.settings.unit, console.exponent, ())
         for account, each in providers.items()

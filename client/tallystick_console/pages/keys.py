@@ -7,23 +7,23 @@ from starlette.responses import Response
 from tallystick import InvalidArgument
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.summaries import selection_of, summarize
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
 from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.errors import NameTaken, NotFound
 from tallystick_gateway.store.logins import Role
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @PAGES.get("/keys", Role.CUSTOMER, menu=translatable("API keys"))
-def keys(console: Console, visit: Visit, secret: str = "") -> Response:
+def keys(console: ConsoleContext, visit: PageRequest, secret: str = "") -> Response:
     console.follower.refresh()
-    selection = selection_of(console, visit.who, visit.month())
+    selection = visible_charges(console, visit.who, visit.month())
     sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
     return visit.render(
         "keys",
@@ -36,7 +36,7 @@ def keys(console: Console, visit: Visit, secret: str = "") -> Response:
 
 
 @PAGES.post("/keys", Role.CUSTOMER, form_page=keys)
-def create(console: Console, visit: Visit) -> Response:
+def create(console: ConsoleContext, visit: PageRequest) -> Response:
     parent, _ = visit.who.key, visit.gettext
     if parent is None or parent.parent:
         raise PageError(_("Only the key that you got from the seller can create keys."), 403)
@@ -57,7 +57,7 @@ def create(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.post("/keys/revoke", Role.CUSTOMER, form_page=keys)
-def revoke(console: Console, visit: Visit) -> Response:
+def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
     own = console.own_keys(visit.who).values()
     key = next((each for each in own if each.tag == visit.field("key")), None)
     if key is None:

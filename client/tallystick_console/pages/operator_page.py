@@ -7,10 +7,10 @@ from starlette.responses import Response
 
 from tallystick import Client
 from tallystick_console import limits
-from tallystick_console.console import Console
-from tallystick_console.reports.operator_nodes import Nodes, read_gauges, read_nodes
-from tallystick_console.reports.refreshed import Refreshed
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.console import ConsoleContext
+from tallystick_console.reports.operator_nodes import ClusterStatus, read_gauges, read_nodes
+from tallystick_console.reports.refreshed import BackgroundCache
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.limits import MAX_UNCHARGED
 from tallystick_gateway.store import uncharged_calls
@@ -21,11 +21,11 @@ from tallystick_gateway.store.status import (
     read_workers,
 )
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @PAGES.get("/health", Role.OPERATOR, menu=translatable("Health"))
-def health(console: Console, visit: Visit) -> Response:
+def health(console: ConsoleContext, visit: PageRequest) -> Response:
     reading, database = _nodes(console.ledger).get(), console.database
     addresses = console.settings.console.node_metrics if console.settings.console else ()
     upstreams = sorted(read_upstreams(database), key=lambda x: x.is_up and not x.is_unhealthy)
@@ -43,10 +43,10 @@ def health(console: Console, visit: Visit) -> Response:
 
 
 @cache
-def _nodes(client: Client) -> Refreshed[Nodes]:
-    return Refreshed(partial(read_nodes, client), limits.NODES_EVERY_S)
+def _nodes(client: Client) -> BackgroundCache[ClusterStatus]:
+    return BackgroundCache(partial(read_nodes, client), limits.NODES_EVERY_S)
 
 
 @cache
-def _gauges(addresses: tuple[str, ...]) -> Refreshed[dict[str, dict[str, int]]]:
-    return Refreshed(partial(read_gauges, addresses), limits.NODES_EVERY_S)
+def _gauges(addresses: tuple[str, ...]) -> BackgroundCache[dict[str, dict[str, int]]]:
+    return BackgroundCache(partial(read_gauges, addresses), limits.NODES_EVERY_S)

@@ -7,12 +7,12 @@ from starlette.responses import Response
 
 from tallystick.texts.escaping import for_shell
 from tallystick_console import limits
-from tallystick_console.console import Console
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.console import ConsoleContext
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.store.status import read_offers
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 _SNIPPETS: Final = {
     "curl": """\
 curl {origin}/v1/chat/completions \\
@@ -54,7 +54,7 @@ wire_api = "responses\"""",
 
 
 @PAGES.get("/prices", menu=translatable("Models and prices"))
-def prices(console: Console, visit: Visit) -> Response:
+def prices(console: ConsoleContext, visit: PageRequest) -> Response:
     search, after = visit.query("search").casefold(), visit.query("after")
     key = visit.viewer.key if visit.viewer else None
     offers = [

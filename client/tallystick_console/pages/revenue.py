@@ -7,22 +7,22 @@ from starlette.responses import Response
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
-from tallystick_console.console import Console
-from tallystick_console.pages.summaries import chart_of, selection_of, summarize
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.summaries import build_chart, summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.store import status
 from tallystick_gateway.store.logins import Role
+from tallystick_gateway.store.providers import ProviderStore
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @PAGES.get("/revenue", Role.SELLER, menu=translatable("Revenue"))
-def revenue(console: Console, visit: Visit) -> Response:
+def revenue(console: ConsoleContext, visit: PageRequest) -> Response:
     period = visit.month()
     console.follower.refresh()
-    selection, providers = selection_of(console, visit.who, period), console.providers()
+    selection, providers = visible_charges(console, visit.who, period), console.providers()
     by, count = (Dimension.CUSTOMER, Dimension.PROVIDER), limits.TOP_ROWS + len(providers)
     largest = console.follower.submit(lambda x: reports.largest(x, selection, by, count))
     values = _sales(console, visit)
@@ -35,11 +35,11 @@ def revenue(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.get("/earnings", Role.PROVIDER, menu=translatable("Earnings"))
-def earnings(console: Console, visit: Visit) -> Response:
+def earnings(console: ConsoleContext, visit: PageRequest) -> Response:
     ((account, provider),) = console.visible_providers(visit.who).items()
     database, signer = console.database, provider.payee.signer
     console.follower.refresh()
-    members = Members(database).all() if provider.member else []
+    members = ProviderStore(database).all() if provider.member else []
     return visit.render(
         "earnings",
         **_sales(console, visit),
@@ -50,15 +50,15 @@ def earnings(console: Console, visit: Visit) -> Response:
     )
 
 
-def _rates(console: Console, visit: Visit) -> dict[bytes | None, int]:
+def _rates(console: ConsoleContext, visit: PageRequest) -> dict[bytes | None, int]:
     providers = console.visible_providers(visit.who).items()
     return visit.attempt(lambda: {x: console.commission_rate(y) for x, y in providers}) or {}
 
 
-def _sales(console: Console, visit: Visit) -> dict[str, object]:
+def _sales(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
     """Returns the template variables that the seller's and a provider's page share."""
     period, providers = visit.month(), console.visible_providers(visit.who)
-    selection = selection_of(console, visit.who, period)
+    selection = visible_charges(console, visit.who, period)
     by = Dimension.DAY, Dimension.MODEL, Dimension.PROVIDER
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
     everything = summarize(console, sums, _rates(console, visit))
@@ -67,7 +67,7 @@ def _sales(console: Console, visit: Visit) -> dict[str, object]:
     return {
         "period": period,
         "summary": summary,
-        "chart": chart_of(summary, period),
+        "chart": build_chart(summary, period),
         "providers": providers,
         "by_provider": by_provider,
         "own_sales": summary.where(lambda group: group.provider == console.account).total().net,

@@ -12,7 +12,7 @@ from tallystick.statements.commission import FEE_MODEL, rounded
 from tallystick.statements.invoice import Sum
 from tallystick.statements.reports import Group, Selection
 from tallystick_console import limits
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.web.site import Period, Viewer
 
 _K = TypeVar("_K", bound=Hashable)
@@ -21,7 +21,7 @@ _MONTH_DAYS_PER_LABEL: Final = 5
 
 
 @dataclass(slots=True)
-class Row:
+class SummaryRow:
     """Totals in minor units. `net` is what was charged, less `refunds`."""
 
     calls: int = 0
@@ -38,7 +38,7 @@ class Row:
 
     def add(
         self, total: Sum, name: Callable[[bytes], str], rate: int = 0, provider: bytes | None = None
-    ) -> "Row":
+    ) -> "SummaryRow":
         net = total.charged - total.given_back
         self.calls += total.charges
         self.refunds += total.given_back
@@ -52,48 +52,54 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class ChargeSummary:
     """Sums, with the names of their models and meters, and each provider's commission rate."""
 
     sums: Mapping[Group, Sum]
     name: Callable[[bytes | None], str]
     rates: Mapping[bytes | None, int] = field(default_factory=dict)
 
-    def by(self, key: Callable[[Group], _K]) -> dict[_K, Row]:
+    def by(self, key: Callable[[Group], _K]) -> dict[_K, SummaryRow]:
         """Returns a row for each value of `key`, the largest first."""
-        rows: defaultdict[_K, Row] = defaultdict(Row)
+        rows: defaultdict[_K, SummaryRow] = defaultdict(SummaryRow)
         for group, total in self.sums.items():
             rows[key(group)].add(
                 total, self.name, self.rates.get(group.provider, 0), group.provider
             )
         return dict(sorted(rows.items(), key=lambda each: -each[1].net))
 
-    def by_model(self) -> dict[str, Row]:
+    def by_model(self) -> dict[str, SummaryRow]:
         """Each provider registers its own id for a model, so they are joined by name."""
         return self.by(lambda group: self.name(group.model))
 
-    def by_day(self) -> dict[date, Row]:
+    def by_day(self) -> dict[date, SummaryRow]:
         return dict(sorted(self.by(lambda group: group.day or date.min).items(), reverse=True))
 
-    def total(self) -> Row:
-        return self.by(lambda _: None).get(None, Row())
+    def total(self) -> SummaryRow:
+        return self.by(lambda _: None).get(None, SummaryRow())
 
-    def where(self, wanted: Callable[[Group], bool]) -> "Summary":
-        return Summary({x: y for x, y in self.sums.items() if wanted(x)}, self.name, self.rates)
+    def where(self, wanted: Callable[[Group], bool]) -> "ChargeSummary":
+        return ChargeSummary(
+            {x: y for x, y in self.sums.items() if wanted(x)}, self.name, self.rates
+        )
 
-    def without_commission(self, hub: bytes) -> "Summary":
+    def without_commission(self, hub: bytes) -> "ChargeSummary":
         """The commission that a hub collects is part of its providers' sales, and not a call."""
         return self.where(lambda x: x.provider != hub or self.name(x.model) != FEE_MODEL)
 
 
 def summarize(
-    console: Console, sums: Mapping[Group, Sum], rates: Mapping[bytes | None, int] | None = None
-) -> Summary:
+    console: ConsoleContext,
+    sums: Mapping[Group, Sum],
+    rates: Mapping[bytes | None, int] | None = None,
+) -> ChargeSummary:
     ids = {each for group, total in sums.items() for each in (group.model, *total.used)}
-    return Summary(sums, console.names(ids), rates or {})
+    return ChargeSummary(sums, console.names(ids), rates or {})
 
 
-def selection_of(console: Console, viewer: Viewer, period: Period | None = None) -> Selection:
+def visible_charges(
+    console: ConsoleContext, viewer: Viewer, period: Period | None = None
+) -> Selection:
     """Returns all the charges that a viewer may see. Every query for charges starts from this."""
     selection = Selection([*console.visible_providers(viewer)])
     if period is not None:
@@ -105,7 +111,7 @@ def selection_of(console: Console, viewer: Viewer, period: Period | None = None)
 
 
 @dataclass(frozen=True, slots=True)
-class Bar:
+class ChartBar:
     """A part of a day's column. Positions are in percent, so that the chart has any width."""
 
     day: date
@@ -121,13 +127,13 @@ class Chart:
     """Stacked columns by day. `series` has the models' names; None stands for all others."""
 
     series: list[str | None]
-    bars: list[Bar]
+    bars: list[ChartBar]
     width: float
     levels: list[tuple[float, int]]
     labels: list[tuple[float, date]]
 
 
-def chart_of(summary: Summary, period: Period) -> Chart | None:
+def build_chart(summary: ChargeSummary, period: Period) -> Chart | None:
     """Returns the net amounts by day and model. A model's day with more refunds than charges is
     left out.
     """
@@ -150,7 +156,7 @@ def chart_of(summary: Summary, period: Period) -> Chart | None:
         for at in (x for x in range(len(series)) if (each, x) in amounts):
             height = amounts[each, at] * scale
             y -= height
-            bars.append(Bar(each, at, amounts[each, at], (column + 0.15) * slot, y, height))
+            bars.append(ChartBar(each, at, amounts[each, at], (column + 0.15) * slot, y, height))
     levels = [(bottom - level * step * scale, level * step) for level in range(5)]
     labels = [
         ((at + 0.5) * slot, x) for at, x in enumerate(days) if at % _MONTH_DAYS_PER_LABEL == 0

@@ -8,10 +8,10 @@ from starlette.responses import Response
 from tallystick import AccessDenied, ConfigurationError, InvalidArgument
 from tallystick.texts.timestamps import start_of
 from tallystick_console import limits
-from tallystick_console.console import Console
+from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import amount_field
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.errors import (
     CodeExpired,
@@ -25,11 +25,11 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.store.logins import Role
 from tallystick_gateway.top_up import TopUps, payment_url
 
-PAGES: Final = Pages[Console]()
+PAGES: Final = Pages[ConsoleContext]()
 
 
 @PAGES.get("/top-up", Role.CUSTOMER, menu=translatable("Top up"))
-def top_up(console: Console, visit: Visit) -> Response:
+def top_up(console: ConsoleContext, visit: PageRequest) -> Response:
     payer, top_ups, settings = visit.payer, console.top_ups, console.settings.top_up
     links = settings.stripe.links if settings and settings.stripe else ()
     before = visit.number(visit.query("before")) or None
@@ -47,7 +47,7 @@ def top_up(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.post("/top-up", Role.CUSTOMER, form_page=top_up)
-def redeem(console: Console, visit: Visit) -> Response:
+def redeem(console: ConsoleContext, visit: PageRequest) -> Response:
     top_ups, _ = _top_ups(console, visit), visit.gettext
     try:
         credit = console.run(top_ups.redeem(visit.field("code"), visit.payer.account))
@@ -65,7 +65,9 @@ def redeem(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.get("/codes", Role.SELLER, menu=translatable("Top-ups and codes"))
-def codes(console: Console, visit: Visit, created: list[str] | None = None) -> Response:
+def codes(
+    console: ConsoleContext, visit: PageRequest, created: list[str] | None = None
+) -> Response:
     if (top_ups := console.top_ups) is None:
         return visit.render("codes", has_top_ups=False)
     before, size = visit.number(visit.query("before")) or None, limits.TOP_ROWS
@@ -92,7 +94,7 @@ def codes(console: Console, visit: Visit, created: list[str] | None = None) -> R
 
 
 @PAGES.post("/codes", Role.SELLER, form_page=codes)
-def create_codes(console: Console, visit: Visit) -> Response:
+def create_codes(console: ConsoleContext, visit: PageRequest) -> Response:
     top_ups, amount, _ = _top_ups(console, visit), amount_field(console, visit), visit.gettext
     count, expires_at = visit.number(visit.field("count"), 1, limits.MAX_CODES_PER_BATCH), 0
     if last_day := visit.field("last_day"):
@@ -113,7 +115,7 @@ def create_codes(console: Console, visit: Visit) -> Response:
 
 
 @PAGES.post("/codes/revoke", Role.SELLER, form_page=codes)
-def revoke_codes(console: Console, visit: Visit) -> Response:
+def revoke_codes(console: ConsoleContext, visit: PageRequest) -> Response:
     try:
         console.run(_top_ups(console, visit).revoke_batch(visit.field("batch")))
     except (InvalidArgument, NotFound):
@@ -121,7 +123,7 @@ def revoke_codes(console: Console, visit: Visit) -> Response:
     return visit.redirect("/codes", done="revoked")
 
 
-def _top_ups(console: Console, visit: Visit) -> TopUps:
+def _top_ups(console: ConsoleContext, visit: PageRequest) -> TopUps:
     if console.top_ups is None:
         raise visit.not_found()
     return console.top_ups

@@ -16,7 +16,7 @@ from tallystick import AccessDenied, AccountId, AccountRow, AsyncClient, Tallyst
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension, Selection
 from tallystick_console import limits
-from tallystick_console.reports.projection_sync import Follower
+from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.errors import log_bug
 from tallystick_gateway.store.customers import spenders
@@ -28,7 +28,7 @@ _FALLING_FAST: Final = 10  # more than this fraction of the balance was spent si
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class BalanceReading:
     """A balance with its holds, and the week's spending at that time. None if it is unreadable."""
 
     funds: int | None
@@ -47,7 +47,7 @@ class Balances:
     `is_wanted` to start the next sweep early.
     """
 
-    def __init__(self, keys: ApiKeys, client: AsyncClient, follower: Follower) -> None:
+    def __init__(self, keys: ApiKeys, client: AsyncClient, follower: ProjectionSync) -> None:
         """Call it on the event loop of `client`, and the other methods from threads."""
         self.has_swept = False
         self.is_wanted = threading.Event()
@@ -56,7 +56,7 @@ class Balances:
         self._follower = follower
         self._loop = asyncio.get_running_loop()
         self._spent: dict[bytes, int] = {}
-        self._readings: dict[bytes, Reading] = {}
+        self._readings: dict[bytes, BalanceReading] = {}
 
     def read(self, accounts: Collection[bytes]) -> dict[bytes, AccountRow]:
         """Returns the accounts for which the gateway has a SPEND key that still works."""
@@ -76,10 +76,12 @@ class Balances:
         for account in (each for each in accounts if each in self._spent):
             row = rows.get(account)
             funds = row.available + row.debits_pending if row else None
-            self._readings[account] = Reading(funds, self._spent.get(account, 0), time.monotonic())
+            self._readings[account] = BalanceReading(
+                funds, self._spent.get(account, 0), time.monotonic()
+            )
         return rows
 
-    def low(self) -> dict[bytes, Reading]:
+    def low(self) -> dict[bytes, BalanceReading]:
         """Returns the customers that are running low, those with the fewest days left first."""
         found = [x for x in [*self._readings.items()] if x[1].days_left < limits.LOW_DAYS]
         return dict(sorted(found, key=lambda each: (each[1].days_left, -each[1].spent)))
@@ -88,7 +90,7 @@ class Balances:
         """Sweeps until the process ends."""
         while True:
             try:
-                self._sweep()
+                self._check_all_balances()
             except TallystickError:
                 pass  # the follower logs an unreachable ledger
             except Exception as error:  # noqa: BLE001 - the next sweep must still come
@@ -97,7 +99,7 @@ class Balances:
             self.is_wanted.wait(limits.LOW_CHECK_EVERY_S)
             self.is_wanted.clear()
 
-    def _sweep(self) -> None:
+    def _check_all_balances(self) -> None:
         follower = self._follower
         follower.refresh(limits.LOW_CHECK_EVERY_S)
         week = Selection([*follower.signers()], self._client.now_ns() - _WEEK_NS)

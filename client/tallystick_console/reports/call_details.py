@@ -38,7 +38,7 @@ _DISPUTES: Final = (Kind.DISPUTE, Kind.DISPUTE_ANSWER)
 
 
 @dataclass(frozen=True, slots=True)
-class Details:
+class CallDetails:
     """`prices` are per million, by meter; empty if they can no longer be found. `from_grants` is
     the part of the charge that the customer did not pay.
     """
@@ -66,15 +66,15 @@ class CallReader:
         found = next(self._history(HistoryFilter(since_ns=at_ns, until_ns=at_ns + 1)), None)
         return found if found and found.sequence == self.charge.sequence else None
 
-    def details(self) -> Details:
+    def details(self) -> CallDetails:
         charge, entry, dispute = self.charge, self.entry, self.dispute() or self._pruned_dispute()
         record = entry and entry.record
         if entry is None or not isinstance(record, Capture | Meter):
-            return Details(dispute=dispute)
+            return CallDetails(dispute=dispute)
         from_grants = charge.total.charged - moved_amounts(entry, self.account).payer_share
         if isinstance(record, Meter):
             prices = self._card_prices(record.card, record.usage, charge.timestamp_ns)
-            return Details(None, None, b"", prices, from_grants, dispute)
+            return CallDetails(None, None, b"", prices, from_grants, dispute)
         found = next(((x, hold) for x, hold in self._holds(0) if x.made == record.hold), None)
         hold, prices = found and found[1], None
         if found and hold and hold.terms and record.usage:
@@ -83,7 +83,7 @@ class CallReader:
                 prices = self._card_prices(hold.terms.card, record.usage, held_at_ns)
             else:
                 prices = self._quoted_prices(hold.terms.quote, held_at_ns)
-        return Details(record.source, hold, record.hold, prices, from_grants, dispute)
+        return CallDetails(record.source, hold, record.hold, prices, from_grants, dispute)
 
     def dispute(self) -> DisputeRow | None:
         return self.client.rows.get(DisputeRow, [self.charge.sequence], signer=self.signer)[0]

@@ -22,7 +22,7 @@ _GAUGES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Nodes:
+class ClusterStatus:
     """What `tallystick status` shows.
 
     Attributes:
@@ -44,7 +44,7 @@ class Nodes:
         return max(statuses, key=lambda each: each.term).leader_raft_id if statuses else 0
 
 
-def read_nodes(client: Client) -> Nodes:
+def read_nodes(client: Client) -> ClusterStatus:
     probes = [
         Probe(each.address, error=ConfigurationError("it serves a different ledger."))
         if each.status and each.status.ledger_id != client.ledger_id
@@ -52,13 +52,13 @@ def read_nodes(client: Client) -> Nodes:
         for each in probe_all(client, with_digest=False)
     ]
     if not any(each.status for each in probes):
-        return Nodes(probes)
+        return ClusterStatus(probes)
     voters = None if client.genesis is None else client.node_history.newest.voters
     health, proposals = ClusterHealth(probes, voters), None
     if health.details:  # proposals need the same kind of key
         with suppress(TallystickError):
             proposals = client.orders(deadline_s=limits.LEDGER_DEADLINE_S)
-    return Nodes(probes, health, tuple(health.problems(limits.MAX_BACKUP_AGE_S)), proposals)
+    return ClusterStatus(probes, health, tuple(health.problems(limits.MAX_BACKUP_AGE_S)), proposals)
 
 
 def read_gauges(addresses: Sequence[str]) -> dict[str, dict[str, int]]:

@@ -48,7 +48,7 @@ _KINDS: Final = {
 }
 
 
-class Agreement(StrEnum):
+class BalanceCheck(StrEnum):
     """Whether sums agree with the ledger's balances. Listed from the best to the worst."""
 
     AGREES = "agrees"
@@ -57,7 +57,7 @@ class Agreement(StrEnum):
     DIFFERS = "differs"
 
 
-class Follower:
+class ProjectionSync:
     def __init__(
         self,
         client: Client,
@@ -80,7 +80,7 @@ class Follower:
         self._queue = SimpleQueue[tuple[AccountId, Signer, Iterator[None] | None]]()
         self._epochs: dict[AccountId, int] = {}  # of unreadable accounts
         self._started_at = 0.0  # of the latest round
-        self._checks: dict[AccountId, tuple[Agreement, float]] = {}
+        self._checks: dict[AccountId, tuple[BalanceCheck, float]] = {}
         self._problems: dict[AccountId | None, str] = {}
         self._wake = threading.Event()
         self._round = threading.Condition()
@@ -90,10 +90,10 @@ class Follower:
         """Makes rounds until the process ends."""
         while True:
             self._wake.clear()
-            self.make_round()
+            self.sync_all_accounts()
             self._wake.wait(limits.FOLLOW_EVERY_S)
 
-    def make_round(self) -> None:
+    def sync_all_accounts(self) -> None:
         self._started_at = time.monotonic()
         self._step(None, self._compare_all())
         with self._round:
@@ -139,17 +139,17 @@ class Follower:
     def read_export_page(self, query: Callable[[Projection], _T]) -> _T:
         return self._lister.submit(lambda: query(self._projection())).result()
 
-    def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> Agreement:
+    def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> BalanceCheck:
         """Returns the worst result of the latest comparisons, which must be recent, or have started
         after the monotonic time `since`.
         """
-        found, oldest = {Agreement.AGREES}, since or time.monotonic() - limits.STALE_AFTER_S
+        found, oldest = {BalanceCheck.AGREES}, since or time.monotonic() - limits.STALE_AFTER_S
         for account in accounts:
-            state, checked_at = self._checks.get(account, (Agreement.BEHIND, oldest))
-            found |= {state, Agreement.BEHIND} if checked_at <= oldest else {state}
-        return max(found, key=[*Agreement].index)
+            state, checked_at = self._checks.get(account, (BalanceCheck.BEHIND, oldest))
+            found |= {state, BalanceCheck.BEHIND} if checked_at <= oldest else {state}
+        return max(found, key=[*BalanceCheck].index)
 
-    def why_incomplete(self, selection: Selection, since: float | None = None) -> str:
+    def incomplete_reason(self, selection: Selection, since: float | None = None) -> str:
         """Waits for a comparison. Returns why the selected charges may be incomplete or wrong, or
         an empty string. `since` is as for `agreement`.
         """
@@ -164,9 +164,9 @@ class Follower:
             self.refresh(limits.LEDGER_DEADLINE_S)
         for account in selection.accounts:
             state = self.agreement([account], since)
-            if state is Agreement.DIFFERS:
+            if state is BalanceCheck.DIFFERS:
                 return f"the sums of account {account.hex()} differ from the ledger"
-            if state is Agreement.BEHIND and account not in complete:
+            if state is BalanceCheck.BEHIND and account not in complete:
                 cause = self._problems.get(account) or self._problems.get(None) or "still reading"
                 return f"the sums of account {account.hex()} are behind the ledger ({cause})"
         return ""
@@ -217,13 +217,13 @@ class Follower:
             if signer is self._client.signer:
                 raise
             self._rewind_unreadable(sync, account)
-            differed = self.agreement([account]) is Agreement.DIFFERS
-            state = Agreement.DIFFERS if differed else Agreement.PARTIAL
+            differed = self.agreement([account]) is BalanceCheck.DIFFERS
+            state = BalanceCheck.DIFFERS if differed else BalanceCheck.PARTIAL
         except (sqlite3.IntegrityError, ProjectionDamaged):
-            state = Agreement.DIFFERS
+            state = BalanceCheck.DIFFERS
         else:
             agrees = not differing and reports.check(projection, account).agrees
-            state = Agreement.AGREES if agrees else Agreement.DIFFERS
+            state = BalanceCheck.AGREES if agrees else BalanceCheck.DIFFERS
         self._checks[account] = state, started_at
 
     def _before_rewind(self, projection: Projection, state: Followed, from_ns: int) -> None:

@@ -18,7 +18,7 @@ _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
-class Reading(Generic[_T]):
+class CachedResult(Generic[_T]):
     """The last value that was read and its time, and the error's code if a later read failed.
 
     `is_pending` says that a read is running, and no recent one has ended.
@@ -36,7 +36,7 @@ class Reading(Generic[_T]):
         return response
 
 
-class Refreshed(Generic[_T]):
+class BackgroundCache(Generic[_T]):
     """A value that is read only on demand, and at most once in `every_s`."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Refreshed(Generic[_T]):
         self._last: tuple[_T | None, int, str] = None, 0, ""
         self._ended_at = -math.inf
 
-    def get(self) -> Reading[_T]:
+    def get(self) -> CachedResult[_T]:
         """Starts a read if one is due, and waits briefly for it."""
         with self._lock:
             if self._thread is None and time.monotonic() - self._ended_at >= self._every_s:
@@ -60,7 +60,7 @@ class Refreshed(Generic[_T]):
         if thread is not None:
             thread.join(limits.FRESH_WAIT_S)
         is_old = time.monotonic() - self._ended_at > self._every_s + limits.STALE_AFTER_S
-        return Reading(*self._last, is_pending=is_old)
+        return CachedResult(*self._last, is_pending=is_old)
 
     def _run(self) -> None:
         try:

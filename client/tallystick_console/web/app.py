@@ -30,7 +30,7 @@ from tallystick.errors import AccessDenied
 from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
-from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, Site, Visit
+from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, PageRequest, Site
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.store.logins import CONSOLE_PATH
@@ -51,7 +51,7 @@ _HEADERS: Final = [
 _YEAR_S: Final = 365 * 86_400
 
 
-class Application:
+class ConsoleApp:
     """Serves a site. Each page is called with `context`."""
 
     def __init__(self, site: Site, context: object) -> None:
@@ -63,7 +63,7 @@ class Application:
         self._running: Counter[Hashable] = Counter()
         self._turn = asyncio.Condition()
         self._replays: dict[tuple[Hashable, ...], tuple[float, asyncio.Future[Response]]] = {}
-        missing = Page("GET", "/{path:path}", frozenset(), _missing)
+        missing = Page("GET", "/{path:path}", frozenset(), _not_found_page)
         pages = [
             Route(CONSOLE_PATH + page.path, partial(self._serve, page), methods=[page.method])
             for page in (*login_pages.PAGES, *site.pages, missing)
@@ -105,7 +105,7 @@ class Application:
         if not self._is_own_host(request.headers.get("host", "")):
             advice = self._site.url or "localhost, or set `url` in the console's settings"
             return PlainTextResponse(f"Unknown host. Open the console at {advice}.\n", 421)
-        visit = Visit(self._site, request)
+        visit = PageRequest(self._site, request)
         try:
             if page.method == "POST":
                 _require_same_origin(visit)
@@ -125,23 +125,25 @@ class Application:
             response.set_cookie("language", visit.language, _YEAR_S, path=path)
         return response
 
-    async def _admit(self, page: Page[Any], visit: Visit) -> Response:
+    async def _admit(self, page: Page[Any], visit: PageRequest) -> Response:
         viewer, is_login = visit.viewer, page.handler is login_pages.log_in
         caller = self._address(visit.request)
         if viewer is not None and not is_login:
             caller = viewer.budget
         if self._requests.wait_s(caller):
-            raise _too_many(visit)
+            raise _rate_limit_error(visit)
         self._requests.add(caller)
         if page.roles and viewer is None:
             return visit.redirect("/login")
         if page.roles and visit.who.role not in page.roles:
             raise visit.not_found()
-        respond = partial(self._in_turn, caller, page, visit)
+        respond = partial(self._respond_with_slot, caller, page, visit)
         is_replayed = visit.field("nonce") and (page.roles or is_login)
-        return await (self._once(visit, respond) if is_replayed else respond())
+        return await (self._run_idempotently(visit, respond) if is_replayed else respond())
 
-    async def _in_turn(self, caller: Hashable, page: Page[Any], visit: Visit) -> Response:
+    async def _respond_with_slot(
+        self, caller: Hashable, page: Page[Any], visit: PageRequest
+    ) -> Response:
         """An address's logins run one at a time, so that each sees the failures before it."""
         is_login = page.handler is login_pages.log_in
         most = 1 if is_login else limits.MAX_RUNNING_EACH
@@ -155,7 +157,7 @@ class Application:
             response = await self._run(self._respond, page, visit)
             if is_login and response.status_code == 401:
                 if is_blocked:
-                    raise _too_many(visit)
+                    raise _rate_limit_error(visit)
                 self._failed_logins.add(caller)
             return response
         finally:
@@ -163,7 +165,9 @@ class Application:
                 self._running -= Counter([caller])
                 self._turn.notify_all()
 
-    async def _once(self, visit: Visit, respond: Callable[[], Awaitable[Response]]) -> Response:
+    async def _run_idempotently(
+        self, visit: PageRequest, respond: Callable[[], Awaitable[Response]]
+    ) -> Response:
         """Answers a repeated form with the first response. The ledger's idempotency keys and the
         database's unique columns cover a repetition that reaches another replica.
         """
@@ -184,13 +188,13 @@ class Application:
             if not is_kept:
                 self._replays.pop(key, None)
 
-    def _respond(self, page: Page[Any], visit: Visit) -> Response:
+    def _respond(self, page: Page[Any], visit: PageRequest) -> Response:
         try:
             return page.handler(self._context, visit)
         except TallystickError as error:
             if page.form_page is None:
                 raise
-            problem = _explained(visit, error)
+            problem = _to_page_error(visit, error)
         visit.error = problem.message
         response = page.form_page(self._context, visit)
         response.status_code = problem.status
@@ -221,7 +225,7 @@ class Application:
         return address
 
 
-async def read_body(visit: Visit, limit: int) -> bytes:
+async def read_body(visit: PageRequest, limit: int) -> bytes:
     body = b""
     async for chunk in visit.request.stream():
         body += chunk
@@ -230,30 +234,30 @@ async def read_body(visit: Visit, limit: int) -> bytes:
     return body
 
 
-def _require_same_origin(visit: Visit) -> None:
+def _require_same_origin(visit: PageRequest) -> None:
     headers = visit.request.headers
     source = headers.get("sec-fetch-site")
     if source != "same-origin" and (source or headers.get("origin") != visit.origin):
         raise PageError(visit.gettext("This form was sent from another site."), 403)
 
 
-def _too_many(visit: Visit) -> PageError:
+def _rate_limit_error(visit: PageRequest) -> PageError:
     return PageError(visit.gettext("Too many attempts. Wait for a minute."), 429)
 
 
-def _missing(_: object, visit: Visit) -> Response:
+def _not_found_page(_: object, visit: PageRequest) -> Response:
     raise visit.not_found()
 
 
-def _error_page(visit: Visit, error: Exception) -> Response:
-    problem = _explained(visit, error)
+def _error_page(visit: PageRequest, error: Exception) -> Response:
+    problem = _to_page_error(visit, error)
     visit.error = ""
     response = visit.render("error", problem=problem)
     response.status_code = problem.status
     return response
 
 
-def _explained(visit: Visit, error: Exception) -> PageError:
+def _to_page_error(visit: PageRequest, error: Exception) -> PageError:
     """Returns an error in the visitor's language, without details that are not the visitor's.
 
     Logs the reason for a server error.
@@ -265,7 +269,7 @@ def _explained(visit: Visit, error: Exception) -> PageError:
     return problem
 
 
-def _translated(visit: Visit, error: Exception) -> PageError:
+def _translated(visit: PageRequest, error: Exception) -> PageError:
     _ = visit.gettext
     if isinstance(error, PageError):
         return error

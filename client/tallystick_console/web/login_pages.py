@@ -5,7 +5,7 @@ from typing import Final
 from starlette.responses import Response
 
 from tallystick_console.errors import PageError
-from tallystick_console.web.site import Pages, Visit
+from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.api_keys import PREFIX, hash_of
 from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Role
 
@@ -13,24 +13,24 @@ PAGES: Final = Pages[object]()
 
 
 @PAGES.get("/")
-def home(_: object, visit: Visit) -> Response:
+def home(_: object, visit: PageRequest) -> Response:
     menu = visit.site.menu(visit.viewer)
     return visit.redirect(menu[0].path if menu else "/login")
 
 
 @PAGES.get("/login")
-def login_form(_: object, visit: Visit) -> Response:
+def login_form(_: object, visit: PageRequest) -> Response:
     return visit.render("login", is_link=False)
 
 
 @PAGES.get("/link")
-def link_form(_: object, visit: Visit) -> Response:
+def link_form(_: object, visit: PageRequest) -> Response:
     """Shows a button, so that a link preview does not use up the link."""
     return visit.render("login", is_link=True)
 
 
 @PAGES.post("/login", form_page=login_form)
-def log_in(_: object, visit: Visit) -> Response:
+def log_in(_: object, visit: PageRequest) -> Response:
     site, secret = visit.site, visit.field("secret").removeprefix("Bearer ")
     if secret.startswith(PREFIX):
         login: Login | None = Login(Role.CUSTOMER, hash_of(secret))
@@ -47,14 +47,14 @@ def log_in(_: object, visit: Visit) -> Response:
 
 
 @PAGES.post("/logout")
-def log_out(_: object, visit: Visit) -> Response:
+def log_out(_: object, visit: PageRequest) -> Response:
     visit.site.logins.end(visit.session)
     response = visit.redirect("/login")
     _set_cookie(visit, response, "")
     return response
 
 
-def _set_cookie(visit: Visit, response: Response, secret: str) -> None:
+def _set_cookie(visit: PageRequest, response: Response, secret: str) -> None:
     is_secure = visit.origin.startswith("https:")
     response.set_cookie(
         visit.cookie_name,

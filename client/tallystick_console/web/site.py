@@ -1,9 +1,9 @@
 """A console's pages, who may open each, and what a page knows about its request.
 
-    PAGES = Pages[Console]()
+    PAGES = Pages[ConsoleContext]()
 
     @PAGES.get("/keys", Role.CUSTOMER, menu=translatable("API keys"))
-    def keys(console: Console, visit: Visit) -> Response: ...
+    def keys(console: ConsoleContext, visit: PageRequest) -> Response: ...
 
 Pages block, and run in threads. A page without roles is public.
 """
@@ -62,28 +62,31 @@ class Page(Generic[_C]):
     method: str
     path: str
     roles: frozenset[Role]
-    handler: Callable[[_C, "Visit"], Response]
+    handler: Callable[[_C, "PageRequest"], Response]
     menu: str = ""
-    form_page: Callable[[_C, "Visit"], Response] | None = None
+    form_page: Callable[[_C, "PageRequest"], Response] | None = None
 
 
 class Pages(list[Page[_C]]):
     def get(self, path: str, *roles: Role, menu: str = "") -> Callable[[_T], _T]:
-        return self._adding("GET", path, roles, menu=menu)
+        return self._page_decorator("GET", path, roles, menu=menu)
 
     def post(
-        self, path: str, *roles: Role, form_page: Callable[[_C, "Visit"], Response] | None = None
+        self,
+        path: str,
+        *roles: Role,
+        form_page: Callable[[_C, "PageRequest"], Response] | None = None,
     ) -> Callable[[_T], _T]:
-        return self._adding("POST", path, roles, form_page=form_page)
+        return self._page_decorator("POST", path, roles, form_page=form_page)
 
-    def _adding(
+    def _page_decorator(
         self,
         method: str,
         path: str,
         roles: Sequence[Role],
         **more: Any,  # noqa: ANN401 - fields of `Page`
     ) -> Callable[[Any], Any]:
-        def add(handler: Callable[[_C, Visit], Response]) -> object:
+        def add(handler: Callable[[_C, PageRequest], Response]) -> object:
             self.append(Page(method, path, frozenset(roles), handler, **more))
             return handler
 
@@ -154,7 +157,7 @@ class Period:
 
 
 @dataclass
-class Visit:
+class PageRequest:
     """One request for a page. `error` is shown at the top of it."""
 
     site: Site

@@ -1,6 +1,6 @@
 """The APIs that the gateway serves. Requests and responses are never translated between them.
 
-To add one, subclass `Api` and `Reader` in a module like `embeddings.py`, and list it here.
+To add one, subclass `Api` and `ResponseParser` in a module like `embeddings.py`, and list it here.
 """
 
 from typing import Final

@@ -14,17 +14,17 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.json_codec import (
     Json,
-    Verbatim,
+    RawJson,
     as_object,
     dumps,
     objects_in,
     parse_response,
 )
-from tallystick_gateway.apis.request_allowlist import Builder, Rule, Schema
+from tallystick_gateway.apis.request_allowlist import RequestBuilder, Rule, Schema
 from tallystick_gateway.apis.sse import KEEP_ALIVE
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
-from tallystick_gateway.isolation.fairness import Share
+from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.settings import Route
 
 # Servers know the output cap and the number of choices under these names.
@@ -48,7 +48,7 @@ _GENERATED: Final = frozenset(
 )
 
 
-def _template_arguments(builder: Builder, value: object, path: str) -> object:
+def _template_arguments(builder: RequestBuilder, value: object, path: str) -> object:
     """Keeps a request's chat template variables, except any that would replace the template
     itself.
     """
@@ -58,7 +58,7 @@ def _template_arguments(builder: Builder, value: object, path: str) -> object:
     return builder.rebuild(value, allowed, path)
 
 
-def _logprobs(_: Builder, value: object, path: str) -> object:
+def _logprobs(_: RequestBuilder, value: object, path: str) -> object:
     if not isinstance(value, int) or not 0 <= value <= limits.MAX_LOGPROBS:
         raise request_allowlist.expected(
             path, f"at most {limits.MAX_LOGPROBS} alternatives per token"
@@ -66,7 +66,7 @@ def _logprobs(_: Builder, value: object, path: str) -> object:
     return value
 
 
-def _grammar(_: Builder, value: object, path: str) -> object:
+def _grammar(_: RequestBuilder, value: object, path: str) -> object:
     """Rejects token IDs in a request's grammar, because llama.cpp aborts on a token that is not
     valid UTF-8.
     """
@@ -139,7 +139,7 @@ class Request:
     model: str
     route: Route
     fields: Json
-    prompt: Builder
+    prompt: RequestBuilder
     size_bytes: int = 0
     cap: int = 0
     is_cap_added: bool = False
@@ -153,7 +153,7 @@ class Request:
     asked_cap: int = 0
     id: str = ""
     max_file_tokens: int = 0
-    share: Share | None = None
+    share: ResponseBudget | None = None
 
     @property
     def output_bound(self) -> int:
@@ -236,7 +236,7 @@ class Api(ABC):
             ApiError: The model is not sold here, or a field is invalid or unsupported.
         """
         model, route = self._route(given.get("model"), routes)
-        builder, rules = Builder(route), self._schema
+        builder, rules = RequestBuilder(route), self._schema
         if route.fields:
             checked = {name: rules[name] for name in (*self.required, "tools") if name in rules}
             rules = {**rules, **dict.fromkeys(route.fields, request_allowlist.template_option)}
@@ -302,7 +302,7 @@ class Api(ABC):
         return {}
 
     @abstractmethod
-    def reader(self, request: Request, tracker: UsageTracker) -> "Reader":
+    def reader(self, request: Request, tracker: UsageTracker) -> "ResponseParser":
         """Returns a reader for one response."""
 
     def error_body(self, error: ApiError) -> Json:
@@ -325,7 +325,7 @@ def model_not_found(model: str) -> ApiError:
     return ApiError(404, "model_not_found", message, param="model")
 
 
-def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
+def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> None:
     """Rejects a `tool_choice` that requires a tool the gateway dropped, and removes tool settings
     that no longer apply.
     """
@@ -365,7 +365,7 @@ def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class ChargeReport:
     """The usage, cost and charge details that the gateway reports in a response.
 
     `cost` is a decimal number, and `details` is the response's `tallystick` object.
@@ -384,7 +384,7 @@ class Summary:
         return sum(count for meter, count in self.usage if meter.name.startswith("CACHE_WRITE"))
 
 
-class Reader(ABC):
+class ResponseParser(ABC):
     """Reads one model server response, reports its usage to the usage tracker, and builds the
     client's response.
 
@@ -430,7 +430,7 @@ class Reader(ABC):
             UpstreamError: The response is an error, or is malformed.
         """
 
-    def end_stream(self, _: Summary, /) -> bytes:
+    def end_stream(self, _: ChargeReport, /) -> bytes:
         """Returns the closing events to send after a stream has completed normally."""
         return b""
 
@@ -443,7 +443,7 @@ class Reader(ABC):
         nor any later one.
         """
 
-    def cut_stream(self, error: ApiError, summary: Summary) -> bytes:
+    def cut_stream(self, error: ApiError, summary: ChargeReport) -> bytes:
         """Returns the closing events of a stream that is cut off because its cost exceeds its
         hold.
         """
@@ -453,7 +453,7 @@ class Reader(ABC):
         """Returns the whole response, assembled from its events if necessary."""
         return self._body
 
-    def response_body(self, summary: Summary, paid_share: float = 1.0) -> bytes:
+    def response_body(self, summary: ChargeReport, paid_share: float = 1.0) -> bytes:
         """Returns the full response body with its cost, truncating the output to the fraction that
         was paid for.
         """
@@ -471,7 +471,7 @@ class Reader(ABC):
         reached the output token limit.
         """
 
-    def _usage_object(self, summary: Summary) -> Json:
+    def _usage_object(self, summary: ChargeReport) -> Json:
         """Returns the charged usage in this API's format."""
         usage, output = summary.usage, summary.output_tokens
         return {
@@ -485,13 +485,13 @@ class Reader(ABC):
             "completion_tokens_details": {"reasoning_tokens": usage[Meter.REASONING]},
         }
 
-    def _final_usage(self, summary: Summary) -> Json:
+    def _final_usage(self, summary: ChargeReport) -> Json:
         """Returns the `usage` object for the client, with the gateway's cost added. Reuses the
         model server's object if it matches the charge.
         """
         is_own = self._usage and self._tracker.is_single_report
         usage = without_cost(self._usage) if is_own else self._usage_object(summary)
-        return {**usage, "cost": Verbatim(summary.cost.encode())}
+        return {**usage, "cost": RawJson(summary.cost.encode())}
 
 
 def without_cost(usage: Json) -> Json:
@@ -525,7 +525,7 @@ def logprob_tokens(logprobs: object) -> str:
     return "".join(each for each in tokens if type(each) is str)
 
 
-def shortened(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 - any JSON
+def truncate_text(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 - any JSON
     """Returns a part of a response with each generated text truncated to the given fraction."""
     if type(value) is str and name in _GENERATED:
         # Tokens follow words in some texts, and characters in others.
@@ -534,10 +534,12 @@ def shortened(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 
         return by_words[: int(len(value) * share)]
     if type(value) is list:
         return (
-            [] if name in {"logprobs", "token_ids"} else [shortened(x, share, name) for x in value]
+            []
+            if name in {"logprobs", "token_ids"}
+            else [truncate_text(x, share, name) for x in value]
         )
     if type(value) is dict:
         if name in {"input", "logprobs"}:
             return {}
-        return {key: shortened(each, share, key) for key, each in value.items()}
+        return {key: truncate_text(each, share, key) for key, each in value.items()}
     return value

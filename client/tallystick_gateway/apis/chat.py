@@ -7,18 +7,18 @@ from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
     Api,
-    Reader,
+    ChargeReport,
     Request,
-    Summary,
+    ResponseParser,
     generated_text,
     logprob_tokens,
-    shortened,
+    truncate_text,
     without_cost,
 )
-from tallystick_gateway.apis.chunk_assembly import Assembly
+from tallystick_gateway.apis.chunk_assembly import ChunkAssembler
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.apis.request_allowlist import (
-    Builder,
+    RequestBuilder,
     Schema,
     extra,
     label,
@@ -35,14 +35,14 @@ _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
 _REASONING: Final = ("reasoning", "reasoning_content", "reasoning_details", "thinking_blocks")
 
 
-def _image_url(builder: Builder, value: object, path: str) -> object:
+def _image_url(builder: RequestBuilder, value: object, path: str) -> object:
     if type(value) is not dict:
         return builder.add_image(value, path)
-    return builder.rebuild(value, {"url": Builder.add_image, "detail": option}, path)
+    return builder.rebuild(value, {"url": RequestBuilder.add_image, "detail": option}, path)
 
 
 FILE: Final[Schema] = {
-    "file_data": Builder.add_pdf,
+    "file_data": RequestBuilder.add_pdf,
     "filename": label,
     **dict.fromkeys(("file_id", "file_url"), request_allowlist.refuse_file),
 }
@@ -101,7 +101,7 @@ _TOOL: Final = request_allowlist.tagged(
 )
 
 
-def _message(builder: Builder, value: object, path: str) -> object:
+def _message(builder: RequestBuilder, value: object, path: str) -> object:
     """Rebuilds a chat message, keeping `content: null`, which chat templates expect in a message
     that has only tool calls.
     """
@@ -111,11 +111,11 @@ def _message(builder: Builder, value: object, path: str) -> object:
     return _MESSAGE(builder, value, path)
 
 
-def _only_false(builder: Builder, value: object, path: str) -> object:
+def _only_false(builder: RequestBuilder, value: object, path: str) -> object:
     return False if value is False else builder.drop(path)
 
 
-def _text_only(_: Builder, value: object, path: str) -> object:
+def _text_only(_: RequestBuilder, value: object, path: str) -> object:
     if value != ["text"]:
         raise request_allowlist.unsupported(path, 'Only text output is supported. Send ["text"].')
     return value
@@ -202,7 +202,7 @@ class Chat(ChoicesApi):
         return ChatReader(request, tracker)
 
 
-class ChatReader(Reader):
+class ChatReader(ResponseParser):
     """Reads a chat completion.
 
     The chunk with a finish reason is held back until the next one arrives. So the last chunk can
@@ -213,7 +213,7 @@ class ChatReader(Reader):
 
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         super().__init__(request, tracker)
-        self._assembly = None if request.is_stream else Assembly()
+        self._assembly = None if request.is_stream else ChunkAssembler()
         self._latest: Json = {}
         self._held_back: Json | None = None
         self._usage_chunk: Json | None = None
@@ -290,7 +290,7 @@ class ChatReader(Reader):
             self._add_usage(usage, index if len(choices) == 1 and not is_whole else None)
         return finishes
 
-    def end_stream(self, summary: Summary) -> bytes:
+    def end_stream(self, summary: ChargeReport) -> bytes:
         last, events = self._held_back or self._empty_chunk(), b""
         if self._request.wants_usage:
             events = data_event(last) if self._held_back else b""
@@ -305,7 +305,7 @@ class ChatReader(Reader):
     def cut(self) -> None:
         self._ended = self._released_before
 
-    def cut_stream(self, _: ApiError, summary: Summary) -> bytes:
+    def cut_stream(self, _: ApiError, summary: ChargeReport) -> bytes:
         """Returns events that end each choice as if it had reached the output token limit."""
         nothing: Json = {"delta": {}} if self.is_chat else {"text": ""}
         indexes = sorted(self._is_finished.keys() - self._ended)
@@ -319,7 +319,7 @@ class ChatReader(Reader):
         return self._assembly.response(is_chat=self.is_chat)
 
     def _truncated(self, body: Json, share: float) -> Json:
-        choices = [{**shortened(x, share), "finish_reason": "length"} for x in body["choices"]]
+        choices = [{**truncate_text(x, share), "finish_reason": "length"} for x in body["choices"]]
         return {**body, "choices": choices}
 
     def _forward(self, chunk: Json, *, finishes: bool) -> bytes:

@@ -33,7 +33,7 @@ class StreamedText(bytearray):
         return self.decode("utf-8", "surrogatepass")
 
 
-class Assembly:
+class ChunkAssembler:
     def __init__(self) -> None:
         self._head: Json = {}
         self._choices: dict[int, Json] = {}
@@ -53,7 +53,12 @@ class Assembly:
         """Returns the assembled response, without its `usage` object."""
         choices = []
         for index, parts in sorted(self._choices.items()):
-            choice = {"logprobs": None, "finish_reason": None, **_joined(parts), "index": index}
+            choice = {
+                "logprobs": None,
+                "finish_reason": None,
+                **_join_streamed_text(parts),
+                "index": index,
+            }
             delta = as_object(choice.pop("delta", None))
             if is_chat:
                 # Some servers repeat the whole message in the last chunk, and some send only that.
@@ -79,7 +84,7 @@ class Assembly:
                 items = value if type(value) is list else [{"type": "text", "text": value}]
                 if type(old) is StreamedText:
                     old = [{"type": "text", "text": old}]
-                whole[name] = self._extended(old if type(old) is list else [], items, name)
+                whole[name] = self._append_delta(old if type(old) is list else [], items, name)
             elif type(value) is str and name in _APPENDED:
                 if type(old) is not StreamedText:
                     old = whole[name] = StreamedText()
@@ -87,7 +92,7 @@ class Assembly:
             else:
                 whole[name] = value
 
-    def _extended(self, items: list[Any], parts: list[Any], name: str) -> list[Any]:
+    def _append_delta(self, items: list[Any], parts: list[Any], name: str) -> list[Any]:
         for part in parts:
             if type(part) is not dict:
                 items.append(part)
@@ -134,11 +139,11 @@ def _tool_name(call: Json) -> object:
     return as_object(call.get("function") or call.get("custom")).get("name")
 
 
-def _joined(value: Any) -> Any:  # noqa: ANN401 - any JSON
+def _join_streamed_text(value: Any) -> Any:  # noqa: ANN401 - any JSON
     if type(value) is StreamedText:
         return str(value)
     if type(value) is list:
-        return [_joined(each) for each in value]
+        return [_join_streamed_text(each) for each in value]
     if type(value) is dict:
-        return {name: _joined(each) for name, each in value.items()}
+        return {name: _join_streamed_text(each) for name, each in value.items()}
     return value

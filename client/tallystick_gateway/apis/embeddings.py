@@ -9,10 +9,10 @@ from typing import ClassVar, Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis import request_allowlist
-from tallystick_gateway.apis.base import Api, Reader, Request, Summary
+from tallystick_gateway.apis.base import Api, ChargeReport, Request, ResponseParser
 from tallystick_gateway.apis.json_codec import (
     Json,
-    Verbatim,
+    RawJson,
     as_object,
     dumps,
     utf8_size,
@@ -76,7 +76,7 @@ class Rerank(Embeddings):
         request.size_bytes += utf8_size(query) * repeats
 
 
-class InputOnlyReader(Reader):
+class InputOnlyReader(ResponseParser):
     """Reads a response without output tokens."""
 
     _is_array = False  # SGLang reranks into a bare array, which has no place for the cost
@@ -96,7 +96,7 @@ class InputOnlyReader(Reader):
         self.is_complete = self.is_done = True
         return b""
 
-    def response_body(self, summary: Summary, paid_share: float = 1.0) -> bytes:
+    def response_body(self, summary: ChargeReport, paid_share: float = 1.0) -> bytes:
         if self._is_array:
             return dumps(self._truncated(self._body, paid_share)["results"])
         return super().response_body(summary, paid_share)
@@ -104,12 +104,12 @@ class InputOnlyReader(Reader):
     def _truncated(self, body: Json, share: float) -> Json:
         name = "data" if "data" in body else "results"
         items = body[name]
-        if isinstance(items, Verbatim):
+        if isinstance(items, RawJson):
             with suppress(UpstreamError):  # vectors that cannot be counted are withheld
                 items = self.parse(b'{"data":' + items.text + b"}")["data"]
         return {**body, name: items[: int(len(items) * share)] if type(items) is list else []}
 
-    def _usage_object(self, summary: Summary) -> Json:
+    def _usage_object(self, summary: ChargeReport) -> Json:
         return dict.fromkeys(("prompt_tokens", "total_tokens"), summary.usage.input_length)
 
 
@@ -122,5 +122,5 @@ def _parse_around_vectors(data: bytes, parse: Callable[[bytes], Json]) -> Json:
         with suppress(UpstreamError):  # the last array was not that of `data`
             body = parse(data[: found.end()] + b"0" + data[end:])
             if body.get("data") == 0:
-                return {**body, "data": Verbatim(data[found.end() : end])}
+                return {**body, "data": RawJson(data[found.end() : end])}
     return parse(data)

@@ -17,7 +17,7 @@ from tallystick_gateway.errors import ApiError, invalid_request, malformed_respo
 Json: TypeAlias = dict[str, Any]
 
 
-class Verbatim:
+class RawJson:
     """JSON text that `dumps` inserts unchanged, such as a cost that must not be converted to a
     float.
     """
@@ -85,12 +85,12 @@ def parse_request(body: bytes, bounds: JsonLimits) -> Json:
         # Decoded here, because `loads` would accept UTF-16, which `_check_size` cannot measure.
         value = json.loads(
             body.decode(),
-            object_pairs_hook=_without_duplicates,
+            object_pairs_hook=_reject_duplicate_keys,
             parse_constant=_reject_number,
-            parse_float=_finite,
+            parse_float=_parse_finite_float,
         )
     except RecursionError:
-        raise _too_deep() from None
+        raise _nesting_error() from None
     except ValueError as error:
         raise _invalid_json(f"The request body is not valid JSON: {error}.") from None
     if type(value) is not dict:
@@ -105,7 +105,7 @@ def parse_request(body: bytes, bounds: JsonLimits) -> Json:
         ]
         if not level:
             return value
-    raise _too_deep()
+    raise _nesting_error()
 
 
 def _check_size(body: bytes, bounds: JsonLimits) -> None:
@@ -124,7 +124,7 @@ def _check_size(body: bytes, bounds: JsonLimits) -> None:
         )
 
 
-def _without_duplicates(pairs: list[tuple[str, object]]) -> Json:
+def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> Json:
     found = dict(pairs)
     if len(found) < len(pairs):
         raise ValueError("duplicate key in a JSON object")
@@ -135,12 +135,12 @@ def _reject_number(text: str) -> NoReturn:
     raise ValueError(f"{text[:20]} is not a finite number")
 
 
-def _finite(text: str) -> float:
+def _parse_finite_float(text: str) -> float:
     number = float(text)
     return number if isfinite(number) else _reject_number(text)
 
 
-def _too_deep() -> ApiError:
+def _nesting_error() -> ApiError:
     return _invalid_json(f"The request body is nested more than {limits.MAX_JSON_DEPTH} deep.")
 
 

@@ -9,17 +9,17 @@ from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
     Api,
-    Reader,
+    ChargeReport,
     Request,
-    Summary,
+    ResponseParser,
     generated_text,
-    shortened,
+    truncate_text,
     without_cost,
 )
 from tallystick_gateway.apis.chunk_assembly import StreamedText
 from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.apis.request_allowlist import (
-    Builder,
+    RequestBuilder,
     Schema,
     extra,
     label,
@@ -56,28 +56,28 @@ _CLIENT_TOOL: Final = re.compile(
 )
 
 
-def _image_data(builder: Builder, value: object, path: str) -> object:
+def _image_data(builder: RequestBuilder, value: object, path: str) -> object:
     return builder.add_image(value, path, prefix="")
 
 
-def _media_type(_: Builder, value: object, path: str) -> object:
+def _media_type(_: RequestBuilder, value: object, path: str) -> object:
     if type(value) is not str or not re.fullmatch(r"image/[\w.+-]{1,40}", value):
         raise request_allowlist.expected(path, "an image type, such as image/png")
     return value
 
 
-def _pdf_type(_: Builder, value: object, path: str) -> object:
+def _pdf_type(_: RequestBuilder, value: object, path: str) -> object:
     if value != "application/pdf":
         raise request_allowlist.unsupported_content(path, request_allowlist.SEND_PDF)
     return value
 
 
-def _other_source(_: Builder, kind: str, path: str) -> object:
+def _other_source(_: RequestBuilder, kind: str, path: str) -> object:
     remedy = f"The type {kind!r} is not supported. Send images and PDFs as base64."
     raise request_allowlist.unsupported_content(path, remedy)
 
 
-def _other_block(builder: Builder, kind: str, path: str) -> object:
+def _other_block(builder: RequestBuilder, kind: str, path: str) -> object:
     is_server_side = kind.endswith(("_tool_use", "_tool_result"))
     return (request_allowlist.drop_type if is_server_side else request_allowlist.refuse_part)(
         builder, kind, path
@@ -101,7 +101,7 @@ _MEDIA: Final = _cached(
             "source": request_allowlist.tagged(
                 {
                     "text": {"media_type": label, "data": extra},
-                    "base64": {"media_type": _pdf_type, "data": Builder.add_pdf},
+                    "base64": {"media_type": _pdf_type, "data": RequestBuilder.add_pdf},
                 },
                 _other_source,
             ),
@@ -144,13 +144,13 @@ _CUSTOM_TOOL: Final = request_allowlist.tagged(
 )
 
 
-def _tool(builder: Builder, value: object, path: str) -> object:
+def _tool(builder: RequestBuilder, value: object, path: str) -> object:
     if _CLIENT_TOOL.fullmatch(str(as_object(value).get("type"))):
         return builder.rebuild(value, _TOOL_FIELDS, path)
     return _CUSTOM_TOOL(builder, value, path)
 
 
-def _context_edit(builder: Builder, value: object, path: str) -> object:
+def _context_edit(builder: RequestBuilder, value: object, path: str) -> object:
     """Keeps context edits that clear content and drops the others, because compaction runs the
     model again at a cost that the hold does not cover.
     """
@@ -251,7 +251,7 @@ class Messages(Api):
         return {"type": "error", "error": {"type": kind, "message": message, "code": error.code}}
 
 
-class MessageReader(Reader):
+class MessageReader(ResponseParser):
     """Reads an Anthropic Messages response. The `message_delta` event carries the usage, so it is
     held back until the call is charged.
     """
@@ -304,7 +304,7 @@ class MessageReader(Reader):
         self._body, self.is_complete, self.is_done = body, True, True
         return b""
 
-    def end_stream(self, summary: Summary) -> bytes:
+    def end_stream(self, summary: ChargeReport) -> bytes:
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
         return named_event({**self._last_delta, **own}) + named_event({"type": "message_stop"})
 
@@ -312,7 +312,7 @@ class MessageReader(Reader):
         return named_event({**self._request.api.error_body(error), "tallystick": details})
 
     def response(self) -> Json:
-        content = [_assembled(*each, self.parse) for each in self._blocks.values()]
+        content = [_assemble_block(*each, self.parse) for each in self._blocks.values()]
         body = {**self._body, **self._last_delta["delta"]}
         return {**body, "content": content} if content else body
 
@@ -344,10 +344,10 @@ class MessageReader(Reader):
             self._tracker.add_usage(self._usage | stale, excludes_cache=True)
 
     def _truncated(self, body: Json, share: float) -> Json:
-        content = shortened(body.get("content", []), share)
+        content = truncate_text(body.get("content", []), share)
         return {**body, "content": content, "stop_reason": "max_tokens"}
 
-    def _usage_object(self, summary: Summary) -> Json:
+    def _usage_object(self, summary: ChargeReport) -> Json:
         cached, written = summary.usage[Meter.CACHE_READ], summary.cache_write_tokens
         return {
             "input_tokens": summary.usage.input_length - cached - written,
@@ -365,7 +365,7 @@ def _add_delta(deltas: Json, delta: Json) -> None:
         deltas.setdefault("citations", []).append(delta["citation"])
 
 
-def _assembled(block: Json, deltas: Json, parse: Callable[[bytes], Json]) -> Json:
+def _assemble_block(block: Json, deltas: Json, parse: Callable[[bytes], Json]) -> Json:
     """Returns a content block with its deltas applied."""
     for name, value in deltas.items():
         block[name] = value if name == "citations" else f"{block.get(name) or ''}{value}"

@@ -21,7 +21,7 @@ _SHORT_OPTION_BYTES: Final = 128
 _SHOWN_CHARACTERS: Final = 64
 
 
-class Builder:
+class RequestBuilder:
     """Collects the prompt content and dropped fields of one request while the per-field rules
     rebuild it.
 
@@ -100,7 +100,7 @@ class Builder:
         return data
 
 
-Rule: TypeAlias = Callable[[Builder, Any, str], object]
+Rule: TypeAlias = Callable[[RequestBuilder, Any, str], object]
 Schema: TypeAlias = Mapping[str, Rule]
 
 
@@ -120,7 +120,7 @@ def unsupported_content(path: str, remedy: str) -> ApiError:
     return invalid_request(path, f"Unsupported content in {path}. {remedy}", "unsupported_content")
 
 
-def text(builder: Builder, value: object, path: str) -> str:
+def text(builder: RequestBuilder, value: object, path: str) -> str:
     """Validates a string field that the model reads, and counts it as prompt text."""
     if type(value) is not str:
         raise expected(path, "a string")
@@ -129,7 +129,7 @@ def text(builder: Builder, value: object, path: str) -> str:
     return value
 
 
-def label(builder: Builder, value: object, path: str) -> str:
+def label(builder: RequestBuilder, value: object, path: str) -> str:
     """Validates a field that holds a role, an ID or a name."""
     if type(value) is not str:
         raise expected(path, "a string")
@@ -138,7 +138,7 @@ def label(builder: Builder, value: object, path: str) -> str:
     return value
 
 
-def extra(builder: Builder, value: object, _: str) -> object:
+def extra(builder: RequestBuilder, value: object, _: str) -> object:
     """Accepts any JSON value that a chat template may add to the prompt, and records it for token
     counting.
     """
@@ -147,21 +147,21 @@ def extra(builder: Builder, value: object, _: str) -> object:
     return value
 
 
-def option(_: Builder, value: object, __: str) -> object:
+def option(_: RequestBuilder, value: object, __: str) -> object:
     """Accepts a request setting that is not part of the prompt. Its size affects the hold but not
     the charge.
     """
     return value
 
 
-def template_option(builder: Builder, value: object, path: str) -> object:
+def template_option(builder: RequestBuilder, value: object, path: str) -> object:
     """Accepts a request setting that model servers pass to the chat template. A long value is
     counted as part of the prompt.
     """
     return value if len(dumps(value)) <= _SHORT_OPTION_BYTES else extra(builder, value, path)
 
 
-def tag(_: Builder, value: object, __: str) -> object:
+def tag(_: RequestBuilder, value: object, __: str) -> object:
     """Accepts a `type` field, which `tagged` has already validated."""
     return value
 
@@ -185,7 +185,7 @@ def refuse(remedy: str, *harmless: object) -> Rule:
     otherwise.
     """
 
-    def rule(builder: Builder, value: object, path: str) -> object:
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
         if value not in harmless:
             raise unsupported(path, remedy)
         return builder.drop(path)
@@ -198,7 +198,7 @@ def nested(schema: Schema) -> Rule:
 
 
 def array(item: Rule) -> Rule:
-    def rule(builder: Builder, value: object, path: str) -> object:
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
         if type(value) is not list:
             raise expected(path, "an array")
         path += "[]"
@@ -226,7 +226,7 @@ def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") ->
     """
     with_tags = {name: {"type": tag, **schema} for name, schema in schemas.items()}
 
-    def rule(builder: Builder, value: object, path: str) -> object:
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
         kind = value.get("type") if type(value) is dict else ""
         kind = default if kind is None else kind
         if type(kind) is not str or not kind:
@@ -238,19 +238,19 @@ def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") ->
     return rule
 
 
-def refuse_part(_: Builder, kind: str, path: str) -> object:
+def refuse_part(_: RequestBuilder, kind: str, path: str) -> object:
     """Refuses a content part of an unknown type."""
     raise unsupported_content(
         path, f"The type {kind!r} is not supported. Send text, images or PDFs."
     )
 
 
-def refuse_file(_: Builder, __: object, path: str) -> object:
+def refuse_file(_: RequestBuilder, __: object, path: str) -> object:
     """Refuses a file that the server would have to fetch or look up."""
     raise unsupported_content(path, SEND_PDF)
 
 
-def drop_type(builder: Builder, kind: str, path: str) -> object:
+def drop_type(builder: RequestBuilder, kind: str, path: str) -> object:
     """Drops an item of an unknown type, such as a tool that the server would run."""
     return builder.drop(f"{path}.{kind}")
 
@@ -259,7 +259,7 @@ def conversation(item: Rule) -> Rule:
     """Returns a field rule that accepts a non-empty array of messages."""
     rebuild = array(item)
 
-    def rule(builder: Builder, value: object, path: str) -> object:
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
         if type(value) is not list or not value:
             raise expected(path, "an array with at least one item")
         builder.messages += len(value)
@@ -271,7 +271,7 @@ def conversation(item: Rule) -> Rule:
 def message(schema: Schema) -> Rule:
     """Returns a field rule that accepts a message object, which must have a role."""
 
-    def rule(builder: Builder, value: object, path: str) -> object:
+    def rule(builder: RequestBuilder, value: object, path: str) -> object:
         if type(value) is not dict or type(value.get("role")) is not str:
             raise expected(path, "an object with a role")
         return builder.rebuild(value, schema, path)
@@ -279,7 +279,7 @@ def message(schema: Schema) -> Rule:
     return rule
 
 
-def inputs(builder: Builder, value: Any, path: str) -> object:  # noqa: ANN401 - any JSON
+def inputs(builder: RequestBuilder, value: Any, path: str) -> object:  # noqa: ANN401 - any JSON
     """Validates and counts an input field: a string, an array of token IDs, or an array of
     either.
     """

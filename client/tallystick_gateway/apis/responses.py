@@ -10,16 +10,23 @@ from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
     Api,
-    Reader,
+    ChargeReport,
     Request,
-    Summary,
+    ResponseParser,
     generated_text,
     logprob_tokens,
-    shortened,
+    truncate_text,
 )
 from tallystick_gateway.apis.chat import CUSTOM_TOOL, FILE, FUNCTION
 from tallystick_gateway.apis.json_codec import Json, as_object
-from tallystick_gateway.apis.request_allowlist import Builder, Schema, extra, label, option, text
+from tallystick_gateway.apis.request_allowlist import (
+    RequestBuilder,
+    Schema,
+    extra,
+    label,
+    option,
+    text,
+)
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
@@ -38,7 +45,7 @@ _USAGE_NAMES: Final = {
 }
 
 
-def _other_item(builder: Builder, kind: str, path: str) -> object:
+def _other_item(builder: RequestBuilder, kind: str, path: str) -> object:
     if kind == "item_reference":
         raise request_allowlist.unsupported(f"{path}.item_reference", _SEND_ALL)
     if kind.endswith("_call"):  # the record of a server-side tool
@@ -48,14 +55,14 @@ def _other_item(builder: Builder, kind: str, path: str) -> object:
     )
 
 
-def _only_empty(builder: Builder, value: object, path: str) -> object:
+def _only_empty(builder: RequestBuilder, value: object, path: str) -> object:
     """Keeps `annotations` or `logprobs` only if empty, because strict model servers require these
     fields in output text.
     """
     return value if value == [] else builder.drop(path)
 
 
-def _client_side(builder: Builder, value: object, path: str) -> object:
+def _client_side(builder: RequestBuilder, value: object, path: str) -> object:
     """Rebuilds a tool, but drops a shell that the server would run."""
     tool = as_object(value)
     is_local = as_object(tool.get("environment")).get("type") in (None, "local")
@@ -66,7 +73,7 @@ def _client_side(builder: Builder, value: object, path: str) -> object:
 
 _CACHING: Final = request_allowlist.options("prompt_cache_breakpoint")
 _IMAGE: Final[Schema] = {
-    "image_url": Builder.add_image,
+    "image_url": RequestBuilder.add_image,
     "detail": option,
     "file_id": request_allowlist.refuse("Send images in the request, encoded as base64."),
 }
@@ -161,7 +168,7 @@ _TOOL: Final = request_allowlist.tagged(
 )
 
 
-def _item(builder: Builder, value: object, path: str) -> object:
+def _item(builder: RequestBuilder, value: object, path: str) -> object:
     item = as_object(value)
     if item.get("type") in (None, "message") and type(item.get("role")) is not str:
         if item.keys() == {"id"}:
@@ -213,7 +220,7 @@ class Responses(Api):
         return ResponseReader(request, tracker)
 
 
-class ResponseReader(Reader):
+class ResponseReader(ResponseParser):
     """Reads a Responses API response. The last event repeats the whole response, and is held back
     until the call is charged.
     """
@@ -277,7 +284,7 @@ class ResponseReader(Reader):
         )
         return b""
 
-    def end_stream(self, summary: Summary) -> bytes:
+    def end_stream(self, summary: ChargeReport) -> bytes:
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
         response = {**self._body, "model": self._request.model, **own}
         return named_event({**self._last_event, "response": response})
@@ -313,10 +320,10 @@ class ResponseReader(Reader):
 
     def _truncated(self, body: Json, share: float) -> Json:
         shorter: Json = {
-            x: shortened(body[x], share, "text") for x in ("output", "output_text") if x in body
+            x: truncate_text(body[x], share, "text") for x in ("output", "output_text") if x in body
         }
         reason = {"reason": "max_output_tokens"}
         return {**body, **shorter, "status": "incomplete", "incomplete_details": reason}
 
-    def _usage_object(self, summary: Summary) -> Json:
+    def _usage_object(self, summary: ChargeReport) -> Json:
         return {_USAGE_NAMES[name]: each for name, each in super()._usage_object(summary).items()}

@@ -93,7 +93,7 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
     is_about_request = status < 500 and (status or _CONTEXT.search(f"{code} {kind}"))
     if not is_about_request and not _INPUT_TOO_LARGE.fullmatch(message):
         message = ""  # it can quote the output, which a failed call does not pay for
-    status, message = status or 500, _redacted(route, model, message)
+    status, message = status or 500, _redact(route, model, message)
     if status in _BUSY:
         headers = {"Retry-After": retry_after if _RETRY_AFTER.fullmatch(retry_after) else "1"}
         return UpstreamError(status, code or "upstream_busy", "The model is busy.", headers=headers)
@@ -136,7 +136,7 @@ def _account_error(status: int, names: str, message: str) -> UpstreamError | Non
     return error
 
 
-def broke_off() -> UpstreamError:
+def interrupted_response() -> UpstreamError:
     """Returns the error for a model server response that ended before it was complete."""
     return UpstreamError(
         502, "upstream_unavailable", "The model server's response ended before it was complete."
@@ -159,7 +159,7 @@ def _name(route: Route, value: object) -> str | None:
     return None if route.secret and route.secret in value else value
 
 
-def _redacted(route: Route, model: str, message: str) -> str:
+def _redact(route: Route, model: str, message: str) -> str:
     if route.secret:
         message = message.replace(route.secret, "[redacted]")
     if route.model:

@@ -25,7 +25,7 @@ from tallystick import CaptureSource, Meter, Usage
 from tallystick.prices._server_usage import Counts, read_usage
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 
 
 def estimate_output(chunks: int, size_bytes: int) -> int:
@@ -38,7 +38,7 @@ def estimate_output(chunks: int, size_bytes: int) -> int:
 
 
 @dataclass(slots=True)
-class _Count:
+class _TokenCount:
     """The output of one choice or of all choices, with the model server's latest counts for it.
 
     `reported` has the report's output meters, which cover `covered_chunks`. `uncounted` is the text
@@ -119,8 +119,8 @@ class UsageTracker:
         self._max_output = output_bound + limits.MAX_OVERRUN_TOKENS
         self._choice_count = choices
         self._prompt_count = prompts
-        self._total = _Count()
-        self._choices: dict[int, _Count] = {}
+        self._total = _TokenCount()
+        self._choices: dict[int, _TokenCount] = {}
         self._prompts: dict[int, tuple[int, Counts]] = {}  # each with the choice that reported it
         self._finished: list[int] = []
         self._reports = self._unattached_reports = 0
@@ -227,7 +227,9 @@ class UsageTracker:
         counts = self._reading() if self._reports else self._choices.values() or [self._total]
         return [x.uncounted.decode("utf-8", "surrogatepass") for x in counts if x.uncounted]
 
-    def used(self, prompt_tokens: int | None = None, uncounted_tokens: int | None = None) -> Used:
+    def used(
+        self, prompt_tokens: int | None = None, uncounted_tokens: int | None = None
+    ) -> RecordedUsage:
         """Returns the usage so far. The optional arguments give better estimates for tokens that
         the model server has not counted.
 
@@ -235,7 +237,7 @@ class UsageTracker:
         """
         prompt = self.prompt or {Meter.INPUT: prompt_tokens or self.prompt_tokens}
         source = CaptureSource.PROVIDER_REPORTED if self.is_exact else CaptureSource.GATEWAY_COUNTED
-        return Used(Usage(_sum([prompt, self.output(uncounted_tokens)])), source)
+        return RecordedUsage(Usage(_sum([prompt, self.output(uncounted_tokens)])), source)
 
     def output(self, uncounted_tokens: int | None) -> Counts:
         """Returns the output's part of `used`."""
@@ -244,14 +246,14 @@ class UsageTracker:
             uncounted_tokens = sum(each.estimated_tokens for each in reading)
         return _sum([{Meter.OUTPUT: uncounted_tokens}, *(x.reported for x in reading)])
 
-    def prompt_only(self, prompt_tokens: int | None = None) -> Used:
+    def prompt_only(self, prompt_tokens: int | None = None) -> RecordedUsage:
         """Returns the usage of a call whose client disconnected before any output."""
         prompt = self.prompt or {Meter.INPUT: prompt_tokens or self.prompt_tokens}
-        return Used(Usage(prompt), CaptureSource.GATEWAY_COUNTED)
+        return RecordedUsage(Usage(prompt), CaptureSource.GATEWAY_COUNTED)
 
-    def _choice(self, index: int) -> _Count:
+    def _choice(self, index: int) -> _TokenCount:
         index %= self._choice_count  # bounds the table, whatever the server sends
-        return self._choices.get(index) or self._choices.setdefault(index, _Count())
+        return self._choices.get(index) or self._choices.setdefault(index, _TokenCount())
 
     def _attribute(self, output: Counts, choice: int | None) -> int | None:
         """Adds a usage report to the per-choice token counts, and returns the choice that the
@@ -298,7 +300,7 @@ class UsageTracker:
             return  # the same count without its details must not undo a cache hit
         self.prompt, self.prompt_tokens = prompt, sum(prompt.values())
 
-    def _reading(self) -> list[_Count]:
+    def _reading(self) -> list[_TokenCount]:
         """Returns the counters whose sum is the call's output: either one per choice, or a single
         total.
         """

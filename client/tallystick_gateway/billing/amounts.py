@@ -3,7 +3,7 @@
 from tallystick import AsyncClient
 
 
-class Amounts:
+class AmountFormat:
     def __init__(self, client: AsyncClient, symbol: str) -> None:
         self.symbol = symbol
         self._client = client

@@ -27,7 +27,7 @@ from tallystick import (
 )
 from tallystick.statements._charges import billed
 from tallystick_gateway import limits
-from tallystick_gateway.billing.hold_journal import Journal, Used
+from tallystick_gateway.billing.hold_journal import Journal, RecordedUsage
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.billing.settlement import Settlement
@@ -123,13 +123,13 @@ class Hold:
         )
         self.serve_until = serve_until
 
-    def record(self, used: Used) -> None:
+    def record(self, used: RecordedUsage) -> None:
         """Writes the usage so far to the journal on disk, so that it is charged even after a crash.
 
         Raises:
             JournalFull: It was not written. Serve no more.
         """
-        self._journal.record(self.id, Used(self._pricing.fit(used.usage), used.source))
+        self._journal.record(self.id, RecordedUsage(self._pricing.fit(used.usage), used.source))
 
     def record_more(self, output_tokens: int) -> None:
         """Writes to the journal the estimated output produced since the last call to `record`."""
@@ -137,11 +137,11 @@ class Hold:
             self._journal.record_more(self.id, output_tokens)
 
     @property
-    def recorded(self) -> Used | None:
+    def recorded(self) -> RecordedUsage | None:
         """The call's usage as last written to the journal."""
         return self._journal.open_holds[self.id].used
 
-    async def settle(self, used: Used | None, model: str | None = None) -> Charge:
+    async def settle(self, used: RecordedUsage | None, model: str | None = None) -> Charge:
         """Captures the cost of `used`, up to the hold's amount, and releases the rest. If `used` is
         None, the call is free.
         """
@@ -192,11 +192,11 @@ class NoHold:
     async def cover(self, _: Usage) -> bool:
         return True
 
-    def record(self, _: Used) -> None:
+    def record(self, _: RecordedUsage) -> None:
         pass
 
     def record_more(self, _: int) -> None:
         pass
 
-    async def settle(self, _: Used | None, __: str) -> Charge:
+    async def settle(self, _: RecordedUsage | None, __: str) -> Charge:
         return Charge()

@@ -40,7 +40,7 @@ _TEST_WRITE: Final = " " * 8_192  # without a newline, so a reader ignores it
 
 
 @dataclass(frozen=True, slots=True)
-class Used:
+class RecordedUsage:
     usage: Usage
     source: CaptureSource = CaptureSource.PROVIDER_REPORTED
 
@@ -69,7 +69,7 @@ class OpenHold:
 
     until_ns: int = 0
     quote: str = ""
-    base: Used | None = None
+    base: RecordedUsage | None = None
     more_output: int = 0
     account: str = ""
     is_unverified: bool = False
@@ -77,12 +77,12 @@ class OpenHold:
     cost: int | None = None
 
     @property
-    def used(self) -> Used | None:
+    def used(self) -> RecordedUsage | None:
         """The usage to charge to the hold, or None if there is nothing to charge."""
         if self.base is None or not self.more_output:
             return self.base
         usage = self.base.usage + Usage({Meter.OUTPUT: self.more_output})
-        return Used(usage, CaptureSource.GATEWAY_COUNTED)
+        return RecordedUsage(usage, CaptureSource.GATEWAY_COUNTED)
 
 
 class Journal:
@@ -170,7 +170,7 @@ class Journal:
         self._open[hold] = entry
         self._compact_if_due()
 
-    def record(self, hold: HoldId, used: Used) -> None:
+    def record(self, hold: HoldId, used: RecordedUsage) -> None:
         """Records a call's usage so far.
 
         Raises:
@@ -275,7 +275,7 @@ class Journal:
         elif words[0] == "used":
             usage = parse_usage(words[2]) if words[2] else Usage({})
             entry = self._open[hold]
-            entry.base, entry.more_output = Used(usage, CaptureSource(int(words[3]))), 0
+            entry.base, entry.more_output = RecordedUsage(usage, CaptureSource(int(words[3]))), 0
         elif words[0] == "more":
             self._open[hold].more_output = int(words[2])
         elif words[0] == "done":
@@ -299,5 +299,5 @@ def _open_lines(hold: HoldId, entry: OpenHold, quotes: dict[str, int]) -> str:
     return f"{definition}open {hold.hex()} {entry.until_ns} {reference}{account}\n{claim}"
 
 
-def _used_line(hold: HoldId, used: Used) -> str:
+def _used_line(hold: HoldId, used: RecordedUsage) -> str:
     return f"used {hold.hex()} {used.usage} {used.source:d}\n"

@@ -87,7 +87,7 @@ class Payer:
 
 
 @dataclass(frozen=True, slots=True)
-class Allowance:
+class SpendableAmount:
     """The largest amount that a payer's next hold can reserve, in minor units.
 
     `after_holds` is the same once the payer's running calls have released their holds. `source`
@@ -101,7 +101,7 @@ class Allowance:
 
 async def read_allowance(
     client: AsyncClient, payer: Payer, payee: Payee, held: int
-) -> Allowance | None:
+) -> SpendableAmount | None:
     """Returns the most that a payer can reserve, based on the balance, limits or mandate that the
     gateway can read. Returns None if none is readable.
 
@@ -129,7 +129,7 @@ async def read_allowance(
     if not bounds:
         return None
     amount, _, source = min(bounds)
-    return Allowance(max(0, amount), max(0, min(later for _, later, _ in bounds)), source)
+    return SpendableAmount(max(0, amount), max(0, min(later for _, later, _ in bounds)), source)
 
 
 async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> MandateRow | None:

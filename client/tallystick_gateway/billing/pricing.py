@@ -150,7 +150,7 @@ class Pricing:
         return {names[name]: price for name, price in found.items() if price is not None}
 
 
-def by_card(card: ListedCard, model: str, now_ns: Callable[[], int]) -> Pricing:
+def pricing_from_card(card: ListedCard, model: str, now_ns: Callable[[], int]) -> Pricing:
     """Returns the prices of a model on a published rate card.
 
     Raises:
@@ -205,7 +205,7 @@ class RateCards:
         if card is None or card.row.unit != self._unit:
             raise Unpriced(self._provider.hex(), model, "a request", UnpricedReason.NO_CARD)
         if model not in self._latest or self._latest[model].terms.card != card.row.card:
-            self._latest[model] = by_card(card, model, self._client.now_ns)
+            self._latest[model] = pricing_from_card(card, model, self._client.now_ns)
         return self._latest[model]
 
 
@@ -220,7 +220,7 @@ class RoutePrices(NamedTuple):
         return None if prices is None else cls(model, tuple(prices.items()))
 
 
-class Quotes:
+class QuoteSigner:
     """Signs one provider's quotes, for models whose prices are in routes rather than on a rate
     card.
 
@@ -304,7 +304,7 @@ class Quotes:
                 return None
             model = self._names[NameKind.MODEL, route.model]
             lines = tuple(each for each in found.lines if each.model == model)
-            found = self._cards[route] = by_card(
+            found = self._cards[route] = pricing_from_card(
                 replace(found, lines=lines), route.model, self._client.now_ns
             )
         return found

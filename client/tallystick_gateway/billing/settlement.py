@@ -30,7 +30,7 @@ from tallystick import (
 )
 from tallystick_gateway import limits
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
-from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.billing.payer import Payee, Payer, ProviderState
 from tallystick_gateway.errors import DatabaseUnavailable, JournalFull
@@ -136,7 +136,7 @@ class Settlement:
             self._journal.remove(hold)
             return
 
-        async def capture(used: Used) -> Receipt:
+        async def capture(used: RecordedUsage) -> Receipt:
             charged = await self._client.holds.capture_usage(
                 hold,
                 used.usage,

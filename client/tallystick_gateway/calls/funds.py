@@ -11,13 +11,13 @@ from tallystick import (
 )
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
 from tallystick_gateway.billing.hold import Hold, NoHold
 from tallystick_gateway.billing.holds import Holds
-from tallystick_gateway.billing.payer import Allowance, Payee, Payer, read_allowance
+from tallystick_gateway.billing.payer import Payee, Payer, SpendableAmount, read_allowance
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.calls.mandates import Mandates
+from tallystick_gateway.calls.mandates import MandateRenewals
 from tallystick_gateway.errors import (
     ApiError,
     FundsBusy,
@@ -26,15 +26,15 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.settings import FREE
 
 
-class Funds:
+class HoldSizer:
     def __init__(
-        self, client: AsyncClient, holds: Holds, mandates: Mandates, amounts: Amounts
+        self, client: AsyncClient, holds: Holds, mandates: MandateRenewals, amounts: AmountFormat
     ) -> None:
         self._client = client
         self._holds = holds
         self._mandates = mandates
         self._amounts = amounts
-        self._allowances: WeakKeyDictionary[Exception, Allowance | None] = WeakKeyDictionary()
+        self._allowances: WeakKeyDictionary[Exception, SpendableAmount | None] = WeakKeyDictionary()
 
     async def reserve(
         self, request: Request, payer: Payer, payee: Payee, pricing: Pricing, prompt_tokens: int
@@ -59,7 +59,9 @@ class Funds:
                     if fit < limits.MIN_USEFUL_CAP and not is_busy:
                         fit = _largest_cap(request, pricing, prompt_tokens, allowance.after_holds)
                 if not (request.is_cap_added and attempts_left and fit):
-                    raise self._shortage(error, request, amount, allowance, fit) from error
+                    raise self._insufficient_funds_error(
+                        error, request, amount, allowance, fit
+                    ) from error
                 if fit == request.cap and is_busy:  # the money has come back, but too late
                     raise
                 # If the refused cap seems to fit, the allowance was already outdated.
@@ -68,7 +70,7 @@ class Funds:
 
     async def _allowance(
         self, payer: Payer, payee: Payee, error: TallystickError
-    ) -> Allowance | None:
+    ) -> SpendableAmount | None:
         """Returns how much the payer can still reserve. Reads the ledger only once per rejection,
         because rejections are cached and reused.
         """
@@ -79,12 +81,12 @@ class Funds:
             self._allowances[error] = await read_allowance(self._client, payer, payee, held)
         return self._allowances[error]
 
-    def _shortage(
+    def _insufficient_funds_error(
         self,
         error: TallystickError,
         request: Request,
         amount: int,
-        allowance: Allowance | None,
+        allowance: SpendableAmount | None,
         fit: int,
     ) -> ApiError:
         """Returns the error for insufficient funds, with the amounts that the caller needs in order

@@ -60,7 +60,7 @@ def find_repeat(
     return sorted((x for x in later if x not in taken), key=lambda row: row.created_at_ns)
 
 
-class _Received:
+class _ReceivedMandates:
     """A provider's mandates by paying account, by which the ledger cannot search."""
 
     def __init__(self) -> None:
@@ -92,7 +92,7 @@ class _Received:
         self._ids, self._listed_at = ids, started_at
 
 
-class Mandates:
+class MandateRenewals:
     def __init__(
         self, client: AsyncClient, holds: Holds, keys: ApiKeys, database: AsyncDatabase
     ) -> None:
@@ -101,7 +101,7 @@ class Mandates:
         self._keys = keys
         self._database = database
         self._known = KnownMandates(database.blocking)
-        self._received: defaultdict[AccountId, _Received] = defaultdict(_Received)
+        self._received: defaultdict[AccountId, _ReceivedMandates] = defaultdict(_ReceivedMandates)
         self._searches: WeakKeyDictionary[BaseException, asyncio.Task[Payer]] = WeakKeyDictionary()
 
     async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
@@ -112,13 +112,13 @@ class Mandates:
             if payer.signer or error.code not in _RENEWABLE:
                 raise
             if error not in self._searches:  # a cached refusal is raised again and again
-                self._searches[error] = asyncio.create_task(self._renewed(payer, payee))
+                self._searches[error] = asyncio.create_task(self._find_renewed_payer(payer, payee))
             mandate = (await asyncio.shield(self._searches[error])).mandate_to(payee)
             if mandate is None or mandate == payer.mandate_to(payee):
                 raise
         return await self._holds.reserve(payer.under(mandate, payee), payee, pricing, amount)
 
-    async def _renewed(self, payer: Payer, payee: Payee) -> Payer:
+    async def _find_renewed_payer(self, payer: Payer, payee: Payee) -> Payer:
         with suppress(TimeoutError, TallystickError):  # then the refusal stands
             async with asyncio.timeout(limits.RESERVE_DEADLINE_S):
                 payer, _ = await self.update(payer, payee, time.monotonic())
@@ -139,14 +139,16 @@ class Mandates:
         mandate = await run(partial(known.latest, first))
         (row,) = await client.rows.get(MandateRow, [mandate], signer=payee.signer)
 
-        current, latest = await run(partial(self._decide, payer, payee, mandate, row, given))
+        current, latest = await run(
+            partial(self._choose_successor, payer, payee, mandate, row, given)
+        )
         if current != first:
             move = partial(_move, payee, first, current)
             await run(partial(self._keys.replace_payer, payer, move))
             _LOG.info("The mandate %s has replaced %s.", current.hex(), first.hex())
         return payer.under(current, payee), latest
 
-    def _decide(
+    def _choose_successor(
         self,
         payer: Payer,
         payee: Payee,

@@ -10,7 +10,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold import Charge, Hold, NoHold
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.upstreams.estimates import Estimator
 
@@ -89,7 +89,7 @@ class PaidCall:
             self.hold.record(tracker.used())
             self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
 
-    async def charge(self, used: Used | None) -> Charge:
+    async def charge(self, used: RecordedUsage | None) -> Charge:
         """Charges for the call's usage, and releases the rest of its hold. If the usage is None,
         the call is free.
         """
@@ -104,7 +104,7 @@ class PaidCall:
             self._metrics.unknown_fields(model, sorted(self.tracker.unknown_fields))
         return charge
 
-    def paid_share(self, used: Used, charge: Charge) -> float:
+    def paid_share(self, used: RecordedUsage, charge: Charge) -> float:
         """Returns the fraction of the output that a charge pays for, after the prompt's cost is
         deducted.
         """

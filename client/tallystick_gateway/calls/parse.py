@@ -8,10 +8,10 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Api
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.calls.x402 import PAYMENT_HEADER, X402
-from tallystick_gateway.isolation.fairness import ParseBudget
+from tallystick_gateway.isolation.fairness import CpuBudget
 from tallystick_gateway.isolation.memory import Allocation, size_of
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.routing.plan import Caller, Plan
@@ -25,7 +25,7 @@ _X402_JSON_LIMITS: Final = JsonLimits(
 
 class RequestParser:
     def __init__(
-        self, catalog: Catalog, amounts: Amounts, cpu: ParseBudget, x402: X402 | None
+        self, catalog: Catalog, amounts: AmountFormat, cpu: CpuBudget, x402: X402 | None
     ) -> None:
         self._catalog = catalog
         self._amounts = amounts

@@ -23,7 +23,7 @@ from tallystick_gateway.calls.parse import RequestParser
 from tallystick_gateway.calls.relay import Relay, RelayContext
 from tallystick_gateway.calls.reserve import Reserver
 from tallystick_gateway.calls.route import Router
-from tallystick_gateway.calls.settle import Settled, settle
+from tallystick_gateway.calls.settle import SettlementResult, settle
 from tallystick_gateway.errors import ApiError, DatabaseUnavailable
 from tallystick_gateway.isolation.budgets import WorkerBudgets
 from tallystick_gateway.isolation.fairness import RateLimit
@@ -60,7 +60,7 @@ class Pipeline:
         caller = await self._authenticator.authenticate(exchange.headers)
         if self._budgets.monitor.is_overloaded:
             raise refusals.overloaded()
-        async with self.parsed(api, exchange, caller) as plan:
+        async with self.parse_request(api, exchange, caller) as plan:
             # In a task of its own, the call is settled even if the web server cancels this one.
             task = asyncio.create_task(self._try_upstreams(exchange, plan))
             self._tasks.add(task)
@@ -75,7 +75,9 @@ class Pipeline:
                 watcher.cancel()
 
     @asynccontextmanager
-    async def parsed(self, api: Api, exchange: Exchange, caller: Caller) -> AsyncIterator[Plan]:
+    async def parse_request(
+        self, api: Api, exchange: Exchange, caller: Caller
+    ) -> AsyncIterator[Plan]:
         """Yields a request's plan, while it occupies one of the caller's slots and its memory."""
         budgets, headers = self._budgets, exchange.headers
         memory = budgets.for_request(caller.family)
@@ -110,21 +112,23 @@ class Pipeline:
                 with self._relaying.metrics.hold.time():
                     call = await self._reserver.reserve(plan)
             except ApiError as error:
-                await relay.finish(Settled(), error if error.code in _OWN_FAILURES else None)
+                await relay.finish(
+                    SettlementResult(), error if error.code in _OWN_FAILURES else None
+                )
                 return
 
     async def _relay_and_settle(self, exchange: Exchange, call: PaidCall, relay: Relay) -> bool:
         """Makes one attempt. Returns False if it failed, and another upstream may be tried."""
-        exchange.on_disconnect = relay.client_left
+        exchange.on_disconnect = relay.on_client_disconnect
         if exchange.has_left:
-            relay.client_left()
+            relay.on_client_disconnect()
         if self._is_stopping:
             relay.abort(refusals.shutting_down())
         self._relays.add(relay)
         try:
             outcome = await relay.run()
             settled = await settle(call, outcome, relay.stopped, relay.count_abandoned)
-            if settled.used is None and not settled.has_failed and relay.give_way():
+            if settled.used is None and not settled.has_failed and relay.prepare_fallback():
                 return False
             await relay.finish(settled)
             return True

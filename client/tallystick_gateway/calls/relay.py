@@ -19,16 +19,16 @@ from typing import Final
 
 from tallystick import Usage
 from tallystick_gateway import limits, refusals
-from tallystick_gateway.apis.base import Summary
+from tallystick_gateway.apis.base import ChargeReport
 from tallystick_gateway.apis.json_codec import Json, dumps
-from tallystick_gateway.apis.upstream_errors import broke_off
+from tallystick_gateway.apis.upstream_errors import interrupted_response
 from tallystick_gateway.asgi.responder import Responder
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.hold import Charge
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
-from tallystick_gateway.calls.settle import Settled
+from tallystick_gateway.calls.settle import SettlementResult
 from tallystick_gateway.calls.stopped_call import StoppedCall
 from tallystick_gateway.errors import (
     ApiError,
@@ -53,7 +53,7 @@ _BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, o
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 
 
-class _Progress(IntEnum):
+class _AttemptState(IntEnum):
     """How far an attempt has come. It only moves forward."""
 
     TENTATIVE = auto()  # another upstream can still take over, so events are held back
@@ -62,7 +62,7 @@ class _Progress(IntEnum):
     DELIVERING = auto()  # the client has received output
 
 
-class _Client(Enum):
+class _ClientState(Enum):
     RECEIVING = auto()
     CUT_OFF = auto()  # the usage has outgrown a hold that cannot grow
     DISCONNECTED = auto()
@@ -75,7 +75,7 @@ class RelayContext:
     upstreams: Upstreams
     conversations: Conversations
     monitor: LoopMonitor
-    amounts: Amounts
+    amounts: AmountFormat
     metrics: Metrics
 
 
@@ -107,8 +107,8 @@ class Relay:
         self._on_abandoned: Callable[[], None] | None = on_abandoned  # until it is called
         self._preamble = bytearray()  # events before the first token
         self._error: ApiError | None = None
-        self._progress = _Progress.TENTATIVE
-        self._client = _Client.RECEIVING
+        self._progress = _AttemptState.TENTATIVE
+        self._client = _ClientState.RECEIVING
         self._loop = asyncio.get_running_loop()
         self._started_at = self._read_at = self._loop.time()
         self.written_at: float = self._read_at if previous is None else previous.written_at
@@ -120,28 +120,28 @@ class Relay:
 
     @property
     def _has_left(self) -> bool:
-        return self._client is _Client.DISCONNECTED
+        return self._client is _ClientState.DISCONNECTED
 
-    def client_left(self) -> None:
+    def on_client_disconnect(self) -> None:
         """Handles a client disconnect. Generation stops only when the connection to the model
         server is closed.
         """
-        before, self._client = self._client, _Client.DISCONNECTED
-        if before is _Client.DISCONNECTED:
+        before, self._client = self._client, _ClientState.DISCONNECTED
+        if before is _ClientState.DISCONNECTED:
             return
         self._responder.abandon()
         if self._request.route.finish_abandoned:
             return
-        if before is _Client.CUT_OFF or not self._read_on():
-            self._drain(is_useful=self._progress is _Progress.DELIVERING)
+        if before is _ClientState.CUT_OFF or not self._wait_for_usage():
+            self._drain(is_useful=self._progress is _AttemptState.DELIVERING)
 
-    def _read_on(self) -> bool:
+    def _wait_for_usage(self) -> bool:
         """Starts to wait for the usage if the charge depends on it, and returns whether."""
         is_running = self._deadline is not None and self._attempt.was_sent
         is_unknown = self._request.api.generates and not self._tracker.knows_cache_hit
         if not (is_running and is_unknown and self._upstream.waits_for_usage):
             return False
-        has_delivered = self._progress is _Progress.DELIVERING
+        has_delivered = self._progress is _AttemptState.DELIVERING
         stopped = StoppedCall(self._call, has_delivered=has_delivered)
         if not stopped.needs_usage:
             return False
@@ -171,11 +171,11 @@ class Relay:
             self._responder.headers["payment-response"] = self._caller.payment.response
         if not self._plan.may_fall_back:
             self._commit()
-        self._watch()
+        self._check_timeouts()
         self._upstream.health.running += 1
         try:
             ending = await self._read()
-            self._judge_upstream()
+            self._update_upstream_health()
             if isinstance(self._error, MemoryBusy) and self._error.is_callers:
                 self._commit()  # or more servers would work unpaid
                 self.count_abandoned()
@@ -188,7 +188,7 @@ class Relay:
         return Outcome(
             ending,
             was_sent=self._attempt.was_sent,
-            has_delivered=self._progress is _Progress.DELIVERING,
+            has_delivered=self._progress is _AttemptState.DELIVERING,
             is_empty=self._request.api.generates and not (tracker.has_output or tracker.prompt),
             has_read_on=self.stopped is not None,
             is_json=self._body is not None and self._body.is_json,
@@ -201,14 +201,17 @@ class Relay:
         if self._body is not None:
             self._body.close()
 
-    def give_way(self) -> bool:
+    def prepare_fallback(self) -> bool:
         """Prepares for the next attempt if this one has failed and may be replaced, and returns
         whether. Then nothing was sent: call `finish` if there is no further attempt.
         """
         error = self._error
         if not isinstance(error, UpstreamError) or error.is_about_request:
             return False
-        if self._progress is not _Progress.TENTATIVE or self._client is _Client.DISCONNECTED:
+        if (
+            self._progress is not _AttemptState.TENTATIVE
+            or self._client is _ClientState.DISCONNECTED
+        ):
             return False
         if error.needs_other_account:
             self._plan.allow_another_attempt()
@@ -219,20 +222,20 @@ class Relay:
 
     def _commit(self) -> None:
         """Makes this attempt the last one, and names it in the response's headers."""
-        self._progress = max(self._progress, _Progress.COMMITTED)
+        self._progress = max(self._progress, _AttemptState.COMMITTED)
         self._plan.commit()
         if self._request.id:
             self._responder.headers["x-tallystick-hold"] = self._request.id
         self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
 
     def _note_first_token(self) -> None:
-        self._progress = _Progress.GENERATING
+        self._progress = _AttemptState.GENERATING
         self._commit()
         self._upstream.health.measured(self._loop.time() - self._started_at)
         if self._plan.conversation:
             self._context.conversations.note(self._plan.conversation, self._upstream.id)
 
-    def _judge_upstream(self) -> None:
+    def _update_upstream_health(self) -> None:
         """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway says
         nothing about it.
         """
@@ -240,7 +243,7 @@ class Relay:
         if self._reader.is_complete:
             outcome = "served"
             health.succeeded()
-            if self._progress < _Progress.GENERATING:  # as with embeddings
+            if self._progress < _AttemptState.GENERATING:  # as with embeddings
                 health.measured(self._loop.time() - self._started_at)
         elif isinstance(error, UpstreamError) and not self._has_left:
             outcome = "refused" if error.is_refusal or error.status < 500 else "failed"
@@ -262,7 +265,7 @@ class Relay:
                 self._reader.parse = self._body.parse
                 await self._read_response(self._body)
                 if not (self._reader.is_complete or self._has_stopped_usage):
-                    raise broke_off()
+                    raise interrupted_response()
         except JournalFull:
             self._error, self._reader.is_complete = refusals.journal_full(), False
             return Ending.UNRECORDED
@@ -308,7 +311,7 @@ class Relay:
                 await self._read_events(events, reader.read_event)
                 if self._tracker.chunks != chunks and self._request.share is not None:
                     self._request.share.note_output()
-            size = 0 if self._progress is _Progress.DELIVERING else size + len(data)
+            size = 0 if self._progress is _AttemptState.DELIVERING else size + len(data)
             if size > limits.MAX_RESPONSE_BYTES or self._tracker.is_runaway:
                 raise malformed_response()
             if reader.is_done or self._has_stopped_usage:
@@ -322,7 +325,7 @@ class Relay:
         write.
         """
         reader, tracker, call = self._reader, self._tracker, self._call
-        is_delivering = self._request.is_stream and self._client is _Client.RECEIVING
+        is_delivering = self._request.is_stream and self._client is _ClientState.RECEIVING
         ready: list[bytes] = []
         chunks, pings = tracker.chunks, reader.pings
         try:
@@ -332,8 +335,8 @@ class Relay:
                     chunks = tracker.chunks
                     if not call.is_within_hold and not await call.grow_hold():
                         is_delivering = False
-                        if self._client is _Client.RECEIVING:
-                            self._client = _Client.CUT_OFF
+                        if self._client is _ClientState.RECEIVING:
+                            self._client = _ClientState.CUT_OFF
                         reader.cut()
                         self._drain(is_useful=True)
                 if is_delivering:
@@ -348,29 +351,29 @@ class Relay:
             self._read_at = self._loop.time()
 
     async def _deliver(self, events: bytes) -> None:
-        if self._progress < _Progress.GENERATING and self._tracker.has_output:
+        if self._progress < _AttemptState.GENERATING and self._tracker.has_output:
             self._note_first_token()
         if not self._request.is_stream or self._has_left:
             return
-        if self._tracker.has_output and (events or self._progress < _Progress.DELIVERING):
+        if self._tracker.has_output and (events or self._progress < _AttemptState.DELIVERING):
             self._call.record()
-            self._progress = _Progress.DELIVERING
-        elif self._holds_back and len(self._preamble) < limits.MAX_PREAMBLE_BYTES:
+            self._progress = _AttemptState.DELIVERING
+        elif self._is_buffering and len(self._preamble) < limits.MAX_PREAMBLE_BYTES:
             self._preamble += events
             return
         elif not events:
             return
-        elif self._progress is _Progress.TENTATIVE:
+        elif self._progress is _AttemptState.TENTATIVE:
             self._commit()
         await self._write(events)
 
     @property
-    def _holds_back(self) -> bool:
-        return self._progress is _Progress.TENTATIVE or not self._responder.has_started
+    def _is_buffering(self) -> bool:
+        return self._progress is _AttemptState.TENTATIVE or not self._responder.has_started
 
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
         if (
-            self._progress > _Progress.TENTATIVE
+            self._progress > _AttemptState.TENTATIVE
         ):  # else it is a keep-alive, which belongs to no attempt
             events, self._preamble = bytes(self._preamble) + events, bytearray()
         self.written_at = self._loop.time()
@@ -380,7 +383,7 @@ class Relay:
         if not self._responder.is_blocked:  # or it could end up inside an event
             await self._write(self._request.api.keep_alive)
 
-    async def finish(self, settled: Settled, instead: ApiError | None = None) -> None:
+    async def finish(self, settled: SettlementResult, instead: ApiError | None = None) -> None:
         """Sends the end of the response, or the attempt's error, or another error `instead`."""
         if self._has_left:
             return
@@ -399,7 +402,7 @@ class Relay:
                 responder.headers["payment-response"] = self._caller.payment.settlement(
                     charge.amount
                 )
-        if self._client is _Client.CUT_OFF:
+        if self._client is _ClientState.CUT_OFF:
             message = (
                 "The response was cut off because its cost exceeded your balance, spending limit "
                 "or payment."
@@ -418,14 +421,16 @@ class Relay:
             body = dumps(self._request.api.error_body(error))
             await responder.json(error.status, body, error.headers)
 
-    def _summary(self, used: Used | None, charge: Charge) -> Summary:
+    def _summary(self, used: RecordedUsage | None, charge: Charge) -> ChargeReport:
         cost = self._context.amounts.format(charge.amount)
         details: Json = {"hold": self._request.id or None, "cost": cost}
         details["receipt"] = None if charge.receipt is None else charge.receipt.sequence
         details["provider"] = self._upstream.provider.name
         if used is not None and used.is_estimate:
             details["estimated"] = True
-        return Summary(Usage({}) if used is None else used.usage, cost.partition(" ")[0], details)
+        return ChargeReport(
+            Usage({}) if used is None else used.usage, cost.partition(" ")[0], details
+        )
 
     def _drain(self, *, is_useful: bool) -> None:
         """Stops sending output to the client, but briefly keeps reading if the model server's final
@@ -443,9 +448,9 @@ class Relay:
         if isinstance(error, TimeoutError) and self._context.monitor.has_lagged:
             return refusals.overloaded()
         unreachable = self._context.upstreams.unreachable(self._request.route, error)
-        return unreachable if self._body is None else broke_off()
+        return unreachable if self._body is None else interrupted_response()
 
-    def _watch(self) -> None:
+    def _check_timeouts(self) -> None:
         """Enforces the timeouts and sends keep-alives. One timer serves the whole call."""
         now, timeout_s = self._loop.time(), self._request.route.answer_timeout_s
         is_blocked = self._responder.is_blocked
@@ -457,7 +462,9 @@ class Relay:
             self.abort(UpstreamError(504, "upstream_timeout", message))
         elif now >= due[1]:
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
-        if self._progress is _Progress.TENTATIVE and not (self._has_left or self._reader.has_begun):
+        if self._progress is _AttemptState.TENTATIVE and not (
+            self._has_left or self._reader.has_begun
+        ):
             timeout_s = self._request.route.first_token_timeout_s
             due.append(min(self._silent_since, now) + timeout_s)
             if now >= due[-1]:
@@ -469,4 +476,4 @@ class Relay:
                 self._keep_alive = self._loop.create_task(self._send_keep_alive())
             due.append(self.written_at + limits.KEEP_ALIVE_S)
         wake_at = min((each for each in due if each > now), default=now + limits.KEEP_ALIVE_S)
-        self._timer = self._loop.call_at(wake_at + _TIMER_SLACK_S, self._watch)
+        self._timer = self._loop.call_at(wake_at + _TIMER_SLACK_S, self._check_timeouts)

@@ -13,7 +13,7 @@ from tallystick import (
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.hold import Hold, NoHold
-from tallystick_gateway.calls.funds import Funds
+from tallystick_gateway.calls.funds import HoldSizer
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.route import NO_PRICES, exceeds_ceiling
 from tallystick_gateway.calls.x402 import X402
@@ -36,7 +36,7 @@ class Reserver:
 
     def __init__(
         self,
-        funds: Funds,
+        funds: HoldSizer,
         x402: X402 | None,
         upstreams: Upstreams | None,
         monitor: LoopMonitor,

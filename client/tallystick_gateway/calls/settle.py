@@ -4,19 +4,19 @@ from collections.abc import Callable
 from typing import NamedTuple, assert_never
 
 from tallystick_gateway.billing.hold import Charge
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.calls.outcome import Billable, Ending, Outcome, billable
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.stopped_call import StoppedCall
 from tallystick_gateway.errors import log_bug
 
 
-class Settled(NamedTuple):
+class SettlementResult(NamedTuple):
     """What a call was charged. `used` is None if it was free. `has_failed` if counting the usage
     met a bug.
     """
 
-    used: Used | None = None
+    used: RecordedUsage | None = None
     charge: Charge = Charge()
     has_failed: bool = False
 
@@ -26,7 +26,7 @@ async def settle(
     outcome: Outcome,
     stopped: StoppedCall | None = None,
     on_abandoned: Callable[[], None] = lambda: None,
-) -> Settled:
+) -> SettlementResult:
     """Ends a call's hold. Calls `on_abandoned` if its client has left the server unpaid work."""
     tracker, used = call.tracker, None
     try:
@@ -49,5 +49,7 @@ async def settle(
                 assert_never(other)
     except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
         log_bug(error)
-        return Settled(used := call.hold.recorded, await call.charge(used), has_failed=True)
-    return Settled(used, await call.charge(used))
+        return SettlementResult(
+            used := call.hold.recorded, await call.charge(used), has_failed=True
+        )
+    return SettlementResult(used, await call.charge(used))

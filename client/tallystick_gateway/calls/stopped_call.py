@@ -14,7 +14,7 @@ from math import inf
 
 from tallystick import Meter, TallystickError, Usage
 from tallystick_gateway import limits
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.calls.paid_call import PaidCall
 
 
@@ -78,7 +78,7 @@ class StoppedCall:
         self._has_only_drained |= cost > self._discount and self.drain_s > 0
         return cost > self._discount
 
-    async def used(self, *, is_complete: bool) -> Used:
+    async def used(self, *, is_complete: bool) -> RecordedUsage:
         """Returns the usage to charge. `is_complete` if the model has finished."""
         tracker, estimator, delivered = self._tracker, self._call.estimator, self._delivered
         real = tracker.used() if is_complete and tracker.is_exact else None
@@ -96,7 +96,7 @@ class StoppedCall:
         usage += output
         if real is not None and self._cost(real.usage) <= self._cost(usage):
             return real
-        return Used(usage, prompt.source)
+        return RecordedUsage(usage, prompt.source)
 
     def _discount_on(self, prompt_tokens: int) -> int:
         fresh, cached = (Usage({x: prompt_tokens}) for x in (Meter.INPUT, Meter.CACHE_READ))

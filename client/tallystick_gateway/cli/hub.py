@@ -15,8 +15,8 @@ from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, administer
 from tallystick_gateway.customers.administration import NewCustomer
 from tallystick_gateway.hub import joining
-from tallystick_gateway.hub.providers import Members, ProviderFile
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 
 app = typer.Typer()
 _File = Annotated[Path, typer.Argument(help="The provider file that `gateway join` wrote.")]
@@ -229,7 +229,7 @@ def remove_provider(
     as_json: JsonOption = False,
 ) -> None:
     """Stop routing to a provider. Its running calls finish and are charged."""
-    Members(shared.keys_in(directory).database).remove(name)
+    ProviderStore(shared.keys_in(directory).database).remove(name)
     Report({"name": name}, f"Removed {name}.").print(as_json=as_json)
 
 

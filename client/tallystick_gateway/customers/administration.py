@@ -32,10 +32,10 @@ from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import FULL_PRICE
 from tallystick_gateway.errors import ConfigurationError, NameTaken
-from tallystick_gateway.hub.providers import Member, Members, ProviderFile
 from tallystick_gateway.settings import Settings, commission_rate
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.key_scan import KnownMandates
+from tallystick_gateway.store.providers import JoinedProvider, ProviderFile, ProviderStore
 
 _READS_AT_ONCE: Final = 20
 
@@ -112,7 +112,7 @@ class Administration:
         self, name: str, mandates: set[MandateId], customer: PrincipalId, restrictions: Restrictions
     ) -> str:
         """Like `setup.issue_mandated_key`."""
-        payer = await self._mandated(mandates, customer)
+        payer = await self._load_mandated_payer(mandates, customer)
         return await asyncio.to_thread(self._keys.make, name, payer, restrictions)
 
     async def attach(self, name: str, mandates: set[MandateId], spender: SigningKey | None) -> None:
@@ -140,7 +140,7 @@ class Administration:
                 )
             new = replace(old, signer=signer)
         else:
-            new = await self._mandated(mandates, old.principal)
+            new = await self._load_mandated_payer(mandates, old.principal)
             if new.account != old.account:
                 raise InvalidArgument(f"That mandate is not from the account {key.account}.")
             merged = tuple((dict(old.mandates) | dict(new.mandates)).items())
@@ -149,7 +149,7 @@ class Administration:
             await asyncio.to_thread(KnownMandates(self._keys.database).forget_successor, mandate)
         await asyncio.to_thread(self._keys.replace_payer, old, lambda _: new)
 
-    async def _mandated(self, mandates: set[MandateId], customer: PrincipalId) -> Payer:
+    async def _load_mandated_payer(self, mandates: set[MandateId], customer: PrincipalId) -> Payer:
         joined, rows = await asyncio.to_thread(joined_signers, self._keys), []
         for signer in (self._client.signer, *joined):
             with suppress(AccessDenied):  # that provider has left
@@ -183,31 +183,35 @@ class Administration:
         signer = file.signer(file.meter_key)
         for seed, scope in ((file.meter_key, Scope.METER), (file.price_key, Scope.PRICE)):
             if seed and await self._scope_of(file.signer(seed), signer) is not scope:
-                raise _refused(
+                raise _cannot_add_error(
                     file,
                     f"its {scope.name.lower()}_key is not a valid {scope.name} key for it",
                 )
         row = await self._client.accounts.get(file.account_id, signer=signer)
         if row is None or row.owner != signer.principal or row.account == own.account:
-            raise _refused(
+            raise _cannot_add_error(
                 file,
                 "its account was not found, does not belong to it, or is the hub's own account",
             )
         if row.unit != own.unit:
-            raise _refused(file, f"its account is not denominated in {self._settings.unit}")
+            raise _cannot_add_error(
+                file, f"its account is not denominated in {self._settings.unit}"
+            )
         rate, fee_card = commission_rate(self._settings.commission or "0"), file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
         is_ours = card and (card.row.owner, card.row.unit) == (own.owner, own.unit)
         if (fee_rate(card) if card and is_ours else 0) != rate or (fee_card and not rate):
             percent = format_amount(rate, "%", 4)
-            raise _refused(file, f"it has not agreed to this hub's commission of {percent}")
-        await asyncio.to_thread(Members(self._keys.database).add, file)
+            raise _cannot_add_error(
+                file, f"it has not agreed to this hub's commission of {percent}"
+            )
+        await asyncio.to_thread(ProviderStore(self._keys.database).add, file)
 
     async def providers(self) -> list[Json]:
-        members = await asyncio.to_thread(Members(self._keys.database).all)
+        members = await asyncio.to_thread(ProviderStore(self._keys.database).all)
         return [self._describe(each) for each in members]
 
-    def _describe(self, member: Member) -> Json:
+    def _describe(self, member: JoinedProvider) -> Json:
         file, totals = member.file, member.totals
         amounts = {
             "routed": totals.routed,
@@ -259,7 +263,7 @@ def copy_key(keys: ApiKeys, name: str, original: str, restrictions: Restrictions
 
 def joined_signers(keys: ApiKeys) -> list[Signer]:
     """Returns the METER keys of the providers that have joined."""
-    files = [each.file for each in Members(keys.database).all() if not each.is_removed]
+    files = [each.file for each in ProviderStore(keys.database).all() if not each.is_removed]
     return [file.signer(file.meter_key) for file in files]
 
 
@@ -314,7 +318,7 @@ def set_discount(
         )
     key = replace(keys.get(name), **(restrictions or Restrictions()).model_dump(exclude_unset=True))
     sold = [(model, route, route.provider or settings.name) for model, route in settings.upstreams]
-    for file in (each.file for each in Members(keys.database).all() if not each.is_removed):
+    for file in (each.file for each in ProviderStore(keys.database).all() if not each.is_removed):
         sold += [(model, route, file.name) for model, route in file.routes.items()]
     for model, route, provider in sold if discount else ():
         is_allowed = model in (key.models or [model]) and provider in (key.providers or [provider])
@@ -330,7 +334,7 @@ def set_discount(
     return discount
 
 
-def _refused(file: ProviderFile, reason: str) -> ConfigurationError:
+def _cannot_add_error(file: ProviderFile, reason: str) -> ConfigurationError:
     return ConfigurationError(
         f"Cannot add the provider {file.name}: {reason}.",
         advice="Ask it to run `tallystick gateway join` again.",

@@ -43,7 +43,7 @@ _SUSPENDED_LIFE_S: Final = 60.0  # so that a retry does not get an old list
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class HistoryView:
     """An account whose history has a payer's calls, with a key that may read it."""
 
     account: AccountId
@@ -65,7 +65,7 @@ class Call:
 
 
 @dataclass(slots=True)
-class _Found:
+class _FoundCalls:
     """All of a key's calls from the record `newest` back to `reached_ns`, which is 0 if there are
     no older ones.
     """
@@ -82,8 +82,8 @@ class _Search:
     `waiting` has the records of each hold whose RESERVE is still missing.
     """
 
-    cached: _Found
-    found: _Found = field(default_factory=_Found)
+    cached: _FoundCalls
+    found: _FoundCalls = field(default_factory=_FoundCalls)
     waiting: dict[bytes, list[HistoryRecord]] = field(default_factory=dict)
     is_collecting: bool = True
     oldest_ns: int = 0
@@ -91,7 +91,7 @@ class _Search:
     page_token: bytes = b""
     expires_at: float = 0.0
 
-    def add(self, entry: HistoryRecord, payer: Payer, view: View, size: int) -> bool:
+    def add(self, entry: HistoryRecord, payer: Payer, view: HistoryView, size: int) -> bool:
         """Adds the next older record, and returns whether the search is complete."""
         found, waiting, hold = self.found, self.waiting, entry.made or entry.data[_HOLD]
         found.newest, self.record_count = found.newest or entry, self.record_count + 1
@@ -111,11 +111,11 @@ class _Search:
         return not (self.is_collecting or waiting)
 
 
-def views(payer: Payer, payees: Iterable[Payee]) -> list[View]:
+def history_views(payer: Payer, payees: Iterable[Payee]) -> list[HistoryView]:
     """Returns the payer's own account, or under mandates the accounts of its providers."""
     if payer.signer is not None:
-        return [View(payer.account, payer.signer)]
-    return [View(x.account, x.signer, payer.account) for x in payees if payer.mandate_to(x)]
+        return [HistoryView(payer.account, payer.signer)]
+    return [HistoryView(x.account, x.signer, payer.account) for x in payees if payer.mandate_to(x)]
 
 
 class CallHistory:
@@ -124,12 +124,12 @@ class CallHistory:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._locks = WeakValueDictionary[AccountId, asyncio.Lock]()
-        self._cache: dict[Hashable, _Found] = {}
+        self._cache: dict[Hashable, _FoundCalls] = {}
         self._suspended: dict[Hashable, _Search] = {}
         self._next_page_at = 0.0
 
     async def read(
-        self, payer: Payer, sources: list[View], before_ns: int, size: int
+        self, payer: Payer, sources: list[HistoryView], before_ns: int, size: int
     ) -> tuple[list[Call], int]:
         """Returns up to `size` calls before a time (0 for now), newest first, and the time before
         which to continue (0 at the end). A page can be short, because its search is bounded.
@@ -149,29 +149,31 @@ class CallHistory:
         finally:
             lock.release()
 
-    async def _search(self, payer: Payer, view: View, before_ns: int, size: int) -> _Found:
+    async def _search(
+        self, payer: Payer, view: HistoryView, before_ns: int, size: int
+    ) -> _FoundCalls:
         key = payer.account, payer.tag, view.account, before_ns, size
         search = self._suspended.pop(key, None)
         if search is None or search.expires_at < time.monotonic():
-            search = _Search(self._cache.pop(key, _Found()))
+            search = _Search(self._cache.pop(key, _FoundCalls()))
         for _ in range(_MAX_PAGES):
             try:
                 page = await self._page(view, before_ns, search.page_token)
             except AccessDenied:
                 if view.counterparty is None:
                     raise
-                return _Found()  # the provider has left
+                return _FoundCalls()  # the provider has left
             if any(search.add(x, payer, view, size) for x in page.records) or not page.page_token:
-                found = _Found(search.found.newest, *_merge([search.found], size))
-                _remember(self._cache, key, found, limits.MAX_CACHED_SEARCHES)
+                found = _FoundCalls(search.found.newest, *_merge([search.found], size))
+                _cache_put(self._cache, key, found, limits.MAX_CACHED_SEARCHES)
                 return found
             search.page_token = page.page_token
         if sum(map(len, search.waiting.values())) <= 2 * limits.MAX_SEARCHED_RECORDS:
             search.expires_at = time.monotonic() + _SUSPENDED_LIFE_S
-            _remember(self._suspended, key, search, _MAX_SUSPENDED)
+            _cache_put(self._suspended, key, search, _MAX_SUSPENDED)
         raise refusals.rate_limited("The search for your calls is unfinished. Retry to continue.")
 
-    async def _page(self, view: View, before_ns: int, token: bytes) -> RecordPage:
+    async def _page(self, view: HistoryView, before_ns: int, token: bytes) -> RecordPage:
         started_at = max(time.monotonic(), self._next_page_at)
         self._next_page_at = started_at + 1 / limits.HISTORY_PAGES_PER_S
         await asyncio.sleep(started_at - time.monotonic())
@@ -188,13 +190,13 @@ class CallHistory:
         return page
 
 
-def _remember(cache: dict[Hashable, _T], key: Hashable, value: _T, max_count: int) -> None:
+def _cache_put(cache: dict[Hashable, _T], key: Hashable, value: _T, max_count: int) -> None:
     cache[key] = value
     if len(cache) > max_count:
         del cache[next(iter(cache))]
 
 
-def _merge(results: list[_Found], size: int) -> tuple[list[Call], int]:
+def _merge(results: list[_FoundCalls], size: int) -> tuple[list[Call], int]:
     reached_ns = max((each.reached_ns for each in results), default=0)
     calls = [x for each in results for x in each.calls if x.timestamp_ns >= reached_ns]
     calls.sort(key=lambda each: -each.timestamp_ns)
@@ -206,7 +208,7 @@ def _is_charge(entry: HistoryRecord) -> bool:
     return entry.kind is Kind.CAPTURE and bool(entry.effects and entry.conts)
 
 
-def _calls_of_hold(payer: Payer, view: View, entries: list[HistoryRecord]) -> Iterator[Call]:
+def _calls_of_hold(payer: Payer, view: HistoryView, entries: list[HistoryRecord]) -> Iterator[Call]:
     """Yields the charges among a hold's records, oldest first, if the hold is this API key's."""
     reserve = entries[0].record if payer.tag in entries[0].conts else None  # decoding is slow
     if not isinstance(reserve, Reserve) or reserve.terms is None:

@@ -1,10 +1,10 @@
 """Where the console is, and which of its logins a seller can hand out."""
 
 from tallystick_gateway.errors import ConfigurationError, NotFound
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Role
+from tallystick_gateway.store.providers import ProviderStore
 
 
 def origin_of(settings: Settings) -> str:
@@ -36,7 +36,9 @@ def staff_login(database: Database, settings: Settings, role: Role, provider: st
         )
     if not provider:
         return Login(role)
-    joined = {x.file.name: x.file.account for x in Members(database).all() if not x.is_removed}
+    joined = {
+        x.file.name: x.file.account for x in ProviderStore(database).all() if not x.is_removed
+    }
     if provider == settings.name and settings.commission is not None:
         raise ConfigurationError(
             f"{provider} is the hub itself, whose account shows all providers' commission.",

@@ -23,7 +23,7 @@ from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import ApiKeys, Restrictions, hash_of
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.administration import (
     Administration,
     copy_key,
@@ -43,12 +43,12 @@ from tallystick_gateway.errors import (
     NotFound,
     invalid_request,
 )
-from tallystick_gateway.hub.providers import Id, Members, ProviderFile
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.customers import account_of
 from tallystick_gateway.store.encryption import from_environment
 from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
+from tallystick_gateway.store.providers import Id, ProviderFile, ProviderStore
 from tallystick_gateway.top_up import TopUps, new_batch_id
 from tallystick_gateway.top_up.service import require_outside_source
 
@@ -99,7 +99,7 @@ class AdminApi:
     """Each endpoint takes the name in its path, if any, and returns the response's body."""
 
     def __init__(
-        self, client: AsyncClient, keys: ApiKeys, catalog: Catalog, amounts: Amounts
+        self, client: AsyncClient, keys: ApiKeys, catalog: Catalog, amounts: AmountFormat
     ) -> None:
         """Raises ConfigurationError if the token is too short."""
         token = from_environment(TOKEN_VARIABLE)
@@ -206,7 +206,7 @@ class AdminApi:
         return {"name": file.name, "account": file.account}
 
     async def remove_provider(self, _: Exchange, name: str) -> Json:
-        await asyncio.to_thread(Members(self._keys.database).remove, name)
+        await asyncio.to_thread(ProviderStore(self._keys.database).remove, name)
         return {"name": name}
 
     @property

@@ -31,7 +31,7 @@ _EXPOSED_HEADERS: Final = (
 )
 
 
-class Application:
+class GatewayApp:
     def __init__(
         self, routes: Sequence[HttpRoute], cors_origins: Sequence[str], metrics: Metrics
     ) -> None:

@@ -44,7 +44,7 @@ class TokenCounter:
         if wait_s := self._counts.wait_s(caller.family):
             raise refusals.rate_limited("Too many requests to count tokens.", wait_s)
         self._counts.add(caller.family)
-        async with self._pipeline.parsed(MESSAGES, exchange, caller) as plan:
+        async with self._pipeline.parse_request(MESSAGES, exchange, caller) as plan:
             await self._router.rank(plan)
             while True:
                 request = plan.take()

@@ -8,10 +8,10 @@ from tallystick import AccessDenied, AsyncClient, CaptureSource, LimitRow, Tally
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer, read_limits, read_mandate
 from tallystick_gateway.calls.authenticate import Authenticator
-from tallystick_gateway.customers.call_history import Call, CallHistory, views
+from tallystick_gateway.customers.call_history import Call, CallHistory, history_views
 from tallystick_gateway.errors import ApiError
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
@@ -25,7 +25,7 @@ class CustomerApi:
         authenticator: Authenticator,
         client: AsyncClient,
         providers: ProviderRegistry,
-        amounts: Amounts,
+        amounts: AmountFormat,
         slots: CallSlots,
     ) -> None:
         self._authenticator = authenticator
@@ -119,7 +119,7 @@ class CustomerApi:
 
     async def _calls(self, payer: Payer, before_ns: int, size: int) -> Json:
         client, providers = self._client, self._providers.by_account
-        sources = views(payer, self._providers.payees)
+        sources = history_views(payer, self._providers.payees)
         calls, next_ns = await self._history.read(payer, sources, before_ns, size)
         lines = {x.sequence: x.capture.usage.lines if x.capture.usage else () for x in calls}
         ids = {x.model for x in calls} | {meter for each in lines.values() for meter, _ in each}
@@ -148,7 +148,7 @@ class CustomerApi:
     async def _receipt(self, payer: Payer, sequence: int) -> str:
         """Returns the signed receipt of one of this API key's calls."""
         client = self._client
-        for view in views(payer, self._providers.payees):
+        for view in history_views(payer, self._providers.payees):
             with suppress(*((AccessDenied,) if view.counterparty else ())):
                 receipt = sequence and await client.proofs.receipt(
                     view.account, sequence, signer=view.signer

@@ -5,7 +5,7 @@ from typing import Final
 
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.asgi.exchange import Exchange
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.isolation.budgets import WorkerBudgets
@@ -29,7 +29,7 @@ class ModelsApi:
         catalog: Catalog,
         upstreams: Upstreams,
         ledger: LedgerHealth,
-        amounts: Amounts,
+        amounts: AmountFormat,
         budgets: WorkerBudgets,
     ) -> None:
         self._authenticator = authenticator
@@ -48,7 +48,7 @@ class ModelsApi:
 
 
 def _model_list(
-    amounts: Amounts, found: dict[str, list[PricedUpstream]], *, is_single: bool
+    amounts: AmountFormat, found: dict[str, list[PricedUpstream]], *, is_single: bool
 ) -> Json:
     """Returns a model list that has the fields of both OpenAI's format and Anthropic's. A model's
     own limits and prices come from its cheapest provider.
@@ -70,7 +70,7 @@ def _model_list(
     return {"object": "list", "data": data, **page}
 
 
-def _terms(amounts: Amounts, offer: PricedUpstream) -> Json:
+def _terms(amounts: AmountFormat, offer: PricedUpstream) -> Json:
     pricing: Json | None = None
     if offer.prices:
         prices = {meter.label: amounts.decimal(price) for meter, price in offer.prices.items()}

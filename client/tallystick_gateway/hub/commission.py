@@ -28,7 +28,7 @@ _MAX_QUANTITY: Final = 1 << 62
 
 
 @dataclass(frozen=True, slots=True)
-class Collection:
+class CommissionResult:
     """The result of one collection. `arrears` is what was due and could not be collected."""
 
     amount: int = 0
@@ -42,7 +42,7 @@ def fee_mandates(rows: list[MandateRow], account: AccountId, fee_card: CardId) -
 
 async def collect(
     client: AsyncClient, hub_account: AccountId, payee: Payee, card: ListedCard, totals: Totals
-) -> Collection | None:
+) -> CommissionResult | None:
     """Charges a provider what is due, or as much of it as its balance and mandate allow.
 
     `client` signs with the hub's METER key. `totals` must be current. Returns None if another
@@ -54,7 +54,7 @@ async def collect(
     rate, fee_card, now_ns = fee_rate(card) or 0, card.row.card, client.now_ns()
     due = totals.due(rate)
     if due <= 0 or not card.row.effective_from_ns + limits.CLOCK_MARGIN_S * 1e9 < now_ns:
-        return Collection()
+        return CommissionResult()
     rows = fee_mandates(await client.mandates(signer=payee.signer), payee.account, fee_card)
     room, mandate = max(
         ((min(x.cap - x.used, x.cap_each), x.mandate) for x in rows if not x.is_over(now_ns)),
@@ -85,4 +85,4 @@ async def collect(
             return None
         except RecordRefused as error:
             amount, reason = 0, f"the ledger refused it with {error.code}"
-    return Collection(amount, due - amount, reason if due > amount else "")
+    return CommissionResult(amount, due - amount, reason if due > amount else "")

@@ -12,7 +12,7 @@ _KEPT_DAYS: Final = 40
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class CommissionCursor:
     """A position in the history of one restore epoch, with the last one of each earlier day."""
 
     position: Position = field(default_factory=Position)
@@ -24,11 +24,11 @@ class Progress:
         earlier = (*self.earlier, self.position) if is_new_day else self.earlier
         return replace(self, position=position, earlier=earlier[-_KEPT_DAYS:])
 
-    def rewound(self, restore: Restore) -> "Progress":
+    def rewound(self, restore: Restore) -> "CommissionCursor":
         """Returns the latest progress that includes no lost record."""
         known = (*self.earlier, self.position)
         *earlier, last = Position(), *(x for x in known if 0 < x.sequence <= restore.last_sequence)
-        return Progress(Position(last.totals, last.sequence), restore.epoch, tuple(earlier))
+        return CommissionCursor(Position(last.totals, last.sequence), restore.epoch, tuple(earlier))
 
     def encode(self) -> object:
         return {"epoch": self.epoch, "positions": [*map(astuple, (*self.earlier, self.position))]}

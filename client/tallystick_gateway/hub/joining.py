@@ -36,8 +36,8 @@ from tallystick.statements.commission import FEE_METER, FEE_MODEL, fee_rate
 from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import limits
 from tallystick_gateway.hub.commission import fee_mandates
-from tallystick_gateway.hub.providers import ProviderFile
 from tallystick_gateway.settings import FREE, Route, commission_rate
+from tallystick_gateway.store.providers import ProviderFile
 
 _MANDATE_S: Final = 399 * 86_400  # the ledger allows 400 days
 _MAX_COMMISSION: Final = "1000"

@@ -23,15 +23,15 @@ from tallystick import (
 from tallystick.statements._restores import Restore, restore_since
 from tallystick.statements.commission import Position, Totals, advance
 from tallystick_gateway import background, limits
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.errors import DatabaseUnavailable, NotFound, log_bug
 from tallystick_gateway.hub.commission import collect
-from tallystick_gateway.hub.commission_progress import Progress
-from tallystick_gateway.hub.providers import Member, Members
+from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
 from tallystick_gateway.store.status import write_removal
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -46,7 +46,7 @@ class ProviderMonitor:
         client: AsyncClient,
         database: AsyncDatabase,
         providers: ProviderRegistry,
-        amounts: Amounts,
+        amounts: AmountFormat,
         metrics: Metrics,
         max_arrears: int,
     ) -> None:
@@ -56,19 +56,19 @@ class ProviderMonitor:
         self._amounts = amounts
         self._metrics = metrics
         self._max_arrears = max_arrears
-        self._members = Members(database.blocking)
+        self._members = ProviderStore(database.blocking)
         self._collecting: set[AccountId] = set()
         self._problems: dict[tuple[str, object], str] = {}
 
     async def start(self) -> None:
         """Finds the providers that have left, before any call is routed."""
-        await asyncio.gather(*(self._try(self._check_key, each) for each in self._providers))
+        await asyncio.gather(*(self._run_job(self._check_key, each) for each in self._providers))
 
     async def run(self, *, collects: bool, publishes: bool) -> None:
         """`collects` is for one worker of each replica, and `publishes` for one of them all."""
         jobs: dict[_Job, float] = {
             self._check_key: limits.PROVIDER_CHECK_S,
-            partial(self._cards, publishes=publishes): limits.CARD_CHECK_S,
+            partial(self._sync_rate_cards, publishes=publishes): limits.CARD_CHECK_S,
             **({self._collect: limits.COMMISSION_EVERY_S} if collects else {}),
         }
         running: dict[tuple[_Job, Provider], asyncio.Task[None]] = {}
@@ -77,23 +77,23 @@ class ProviderMonitor:
             # Each provider has a task of its own, so that none delays the others.
             for each in self._providers:
                 if (job, each) not in running or running[job, each].done():
-                    running[job, each] = tasks.create_task(self._try(job, each))
+                    running[job, each] = tasks.create_task(self._run_job(job, each))
 
         async with asyncio.TaskGroup() as tasks:
             for job, every_s in jobs.items():
                 tasks.create_task(background.repeat(partial(start_round, job), every_s))
 
-    async def _try(self, job: _Job, provider: Provider) -> None:
+    async def _run_job(self, job: _Job, provider: Provider) -> None:
         try:
             await job(provider)
         except (ConnectionFailed, NoLeader, DatabaseUnavailable):
             pass  # reported elsewhere
         except TallystickError as error:
-            self._report(provider, job, str(error))
+            self._log_problem(provider, job, str(error))
         except Exception as error:  # noqa: BLE001 - the next round must still come
             log_bug(error)
 
-    def _report(self, provider: Provider, topic: object, problem: str) -> None:
+    def _log_problem(self, provider: Provider, topic: object, problem: str) -> None:
         if problem and self._problems.get((provider.name, topic)) != problem:
             _LOG.error("Provider %s: %s", provider.name, problem)
         self._problems[provider.name, topic] = problem
@@ -151,7 +151,7 @@ class ProviderMonitor:
         self._collecting.add(account)
         self._metrics.arrears.labels(provider.name).set(result.arrears)
         problem = result.reason and f"the commission is in arrears, because {result.reason}."
-        self._report(provider, "arrears", problem)
+        self._log_problem(provider, "arrears", problem)
         record = partial(
             self._members.record,
             member.file.account,
@@ -161,11 +161,15 @@ class ProviderMonitor:
         )
         await self._database.run(record)
 
-    async def _catch_up(self, provider: Provider, member: Member, fee_card: CardId) -> Totals:
+    async def _catch_up(
+        self, provider: Provider, member: JoinedProvider, fee_card: CardId
+    ) -> Totals:
         """Returns a provider's current totals, and stores the progress after each step."""
         database, name = self._database.blocking, f"commission {member.file.account}"
         stored = await self._database.run(partial(database.read_document, name))
-        progress = Progress.decode(stored) if stored else Progress(Position(member.totals))
+        progress = (
+            CommissionCursor.decode(stored) if stored else CommissionCursor(Position(member.totals))
+        )
         if provider.payee.has_left and not progress.position.sequence:
             return progress.position.totals  # they could never be recomputed
         # Later records are left to the next round, so that no stream of them prevents its end.
@@ -176,7 +180,9 @@ class ProviderMonitor:
                 if 0 <= progress.position.totals.until_ns - pace[1] < spent_s * 10**9:
                     await self._suspend(provider, member, progress.position.totals)
                 pace = time.monotonic(), progress.position.totals.until_ns
-            position, is_current = await self._step(provider, fee_card, progress.position)
+            position, is_current = await self._read_history_step(
+                provider, fee_card, progress.position
+            )
             is_current = is_current or position.totals.until_ns > target_ns
             # Asked after the step, so that nothing is charged for a mix of two histories.
             if restore := await restore_since(self._client, progress.epoch):
@@ -188,7 +194,9 @@ class ProviderMonitor:
             await self._database.run(partial(database.write_document, name, progress.encode()))
         return progress.position.totals
 
-    async def _rewind(self, member: Member, progress: Progress, restore: Restore) -> Progress:
+    async def _rewind(
+        self, member: JoinedProvider, progress: CommissionCursor, restore: Restore
+    ) -> CommissionCursor:
         rewound = progress.rewound(restore)
         if (old := progress.position.totals) != (new := rewound.position.totals):
             _LOG.warning(
@@ -201,12 +209,14 @@ class ProviderMonitor:
             await self._database.run(partial(record, member.file.account, new, 0))
         return rewound
 
-    async def _suspend(self, provider: Provider, member: Member, totals: Totals) -> None:
-        self._report(provider, "arrears", "suspended: its history grows faster than it is read.")
+    async def _suspend(self, provider: Provider, member: JoinedProvider, totals: Totals) -> None:
+        self._log_problem(
+            provider, "arrears", "suspended: its history grows faster than it is read."
+        )
         record = partial(self._members.record, is_suspended=True)
         await self._database.run(partial(record, member.file.account, totals, member.arrears))
 
-    async def _step(
+    async def _read_history_step(
         self, provider: Provider, fee_card: CardId, at: Position
     ) -> tuple[Position, bool]:
         payee, is_current = provider.payee, provider.payee.has_left
@@ -225,7 +235,7 @@ class ProviderMonitor:
             await asyncio.sleep(time.monotonic() - started_at)  # calls get half of the time
         return at, is_current
 
-    async def _cards(self, provider: Provider, *, publishes: bool) -> None:
+    async def _sync_rate_cards(self, provider: Provider, *, publishes: bool) -> None:
         quotes, database = provider.quotes, self._database.blocking
         if quotes is None or quotes.has_cards is not None or not provider.is_selling:
             return

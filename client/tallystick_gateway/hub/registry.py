@@ -6,10 +6,10 @@ from typing import Self
 
 from tallystick import AccountId, AsyncClient, UnitId, read_key_file
 from tallystick_gateway.billing.payer import Payee, ProviderState
-from tallystick_gateway.billing.pricing import Quotes, RateCards
+from tallystick_gateway.billing.pricing import QuoteSigner, RateCards
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.hub.providers import Member
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.providers import JoinedProvider
 
 
 @dataclass(eq=False, slots=True)
@@ -27,8 +27,8 @@ class Provider:
     name: str
     payee: Payee
     cards: RateCards
-    quotes: Quotes | None = None
-    member: Member | None = None
+    quotes: QuoteSigner | None = None
+    member: JoinedProvider | None = None
 
     @property
     def is_selling(self) -> bool:
@@ -66,7 +66,7 @@ class ProviderRegistry:
         own = Provider(settings.name, Payee(row.account, client.signer), cards)
         if (key := settings.price_key) and (settings.quoted_names or settings.file(key).exists()):
             signer = read_key_file(settings.file(key)).signer(client.principal)
-            own.quotes = Quotes(client, signer, row.unit, settings.unit)
+            own.quotes = QuoteSigner(client, signer, row.unit, settings.unit)
         return cls(client, own, row.unit, settings.unit)
 
     def __iter__(self) -> Iterator[Provider]:
@@ -79,11 +79,11 @@ class ProviderRegistry:
     def is_suspended(self, name: str) -> bool:
         return any(x.name == name and x.is_suspended and not x.is_removed for x in self)
 
-    def update(self, members: Sequence[Member]) -> list[Provider]:
+    def update(self, members: Sequence[JoinedProvider]) -> list[Provider]:
         """Applies what the database says, and returns the providers that are not removed."""
         return [self.own, *(x for x in map(self._update, members) if not x.is_removed)]
 
-    def _update(self, member: Member) -> Provider:
+    def _update(self, member: JoinedProvider) -> Provider:
         file, client = member.file, self._client
         signer, provider = file.signer(file.meter_key), self.by_account.get(file.account_id)
         if provider is None:
@@ -96,7 +96,9 @@ class ProviderRegistry:
         if before and before.meter_key != file.meter_key:
             payee.signer, payee.state = signer, payee.state & ~ProviderState.KEY_REVOKED
         if file.price_key and file.price_key != (before and before.price_key):
-            provider.quotes = Quotes(client, file.signer(file.price_key), self.unit, self._symbol)
+            provider.quotes = QuoteSigner(
+                client, file.signer(file.price_key), self.unit, self._symbol
+            )
         payee.mark(ProviderState.REMOVED, applies=member.is_removed)
         payee.mark(ProviderState.SUSPENDED, applies=member.is_suspended)
         provider.name, provider.member = file.name, member

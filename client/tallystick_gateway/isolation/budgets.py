@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tallystick_gateway.isolation.fairness import CallSlots, LoopMonitor, ParseBudget, Share
+from tallystick_gateway.isolation.fairness import CallSlots, CpuBudget, LoopMonitor, ResponseBudget
 from tallystick_gateway.isolation.memory import Allocation, MemoryBudget
 from tallystick_gateway.settings import Settings
 
@@ -12,7 +12,7 @@ _MEMORY_PER_BODY_BYTE: Final = 16  # so that one API key's share fits the larges
 class WorkerBudgets:
     def __init__(self, settings: Settings) -> None:
         self.slots = CallSlots(settings.max_calls, settings.max_calls_each)
-        self.cpu = ParseBudget()
+        self.cpu = CpuBudget()
         self.memory = MemoryBudget(
             max(settings.max_buffered_bytes, _MEMORY_PER_BODY_BYTE * settings.max_body_bytes)
         )
@@ -27,5 +27,5 @@ class WorkerBudgets:
         self.cpu.note_caller(caller)
         return Allocation(self.memory, {caller: 1})
 
-    def for_response(self, caller: str, joined_provider: str) -> Share:
-        return Share(self.memory, self.cpu, caller, joined_provider)
+    def for_response(self, caller: str, joined_provider: str) -> ResponseBudget:
+        return ResponseBudget(self.memory, self.cpu, caller, joined_provider)

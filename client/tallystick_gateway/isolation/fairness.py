@@ -76,7 +76,7 @@ class RateLimit:
         return max(0.0, times[0] + _MINUTE_S - time.monotonic())
 
 
-class ParseBudget:
+class CpuBudget:
     """Delays a party whose requests or responses take more than its share of the event loop's time.
 
     The share shrinks with the number of parties that are waiting, which bounds their total. It is a
@@ -131,14 +131,14 @@ class ParseBudget:
         self._ready_at[caller] = max(self._ready_at.get(caller, 0.0), earliest) + cost_s
 
 
-class Share:
+class ResponseBudget:
     """One call's access to the budgets for responses.
 
     A joined provider may use more than a caller, so that no caller can use up a provider's budget.
     """
 
     def __init__(
-        self, memory: MemoryBudget, parsing: ParseBudget, caller: str, provider: str = ""
+        self, memory: MemoryBudget, parsing: CpuBudget, caller: str, provider: str = ""
     ) -> None:
         self.memory = memory
         self.callers_weight = {f"responses to {caller}": 1}

@@ -21,7 +21,7 @@ from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.upstreams.client import Upstreams
 
 
-class Publisher:
+class StatusPublisher:
     """Publishes one worker's status. Worker 0 also publishes the offers, and probes the servers."""
 
     def __init__(
@@ -49,7 +49,7 @@ class Publisher:
         jobs = [self._publish_worker]
         jobs += [self._publish_catalog] if self._index == 0 else []
         await asyncio.gather(
-            *(background.repeat(partial(self._try, x), limits.STATUS_EVERY_S) for x in jobs)
+            *(background.repeat(partial(self._run_job, x), limits.STATUS_EVERY_S) for x in jobs)
         )
 
     async def close(self) -> None:
@@ -59,7 +59,7 @@ class Publisher:
                 partial(status.delete_worker, self._database.blocking, self._index)
             )
 
-    async def _try(self, job: Callable[[], Awaitable[None]]) -> None:
+    async def _run_job(self, job: Callable[[], Awaitable[None]]) -> None:
         try:
             await job()
         except TallystickError:
@@ -76,7 +76,7 @@ class Publisher:
         holds, health = self._holds, dict[str, list[float]]()
         for each in self._catalog.upstreams:
             if not (own := each.health).is_idle:
-                key = f"{_account(each)} {each.route.upstream}"
+                key = f"{_account_hex(each)} {each.route.upstream}"
                 more = own.is_unhealthy, own.latency_s, bool(own.latency_s), own.running
                 health[key] = [*map(sum, zip(health.get(key, [0] * 4), more, strict=True))]
         attempts = [
@@ -100,12 +100,12 @@ class Publisher:
         if version == self._version and time.monotonic() < self._refresh_at:
             return
         models = await list_offers(catalog, self._upstreams, self._holds.health, anybody)
-        offers = [_offer(each) for found in models.values() for each in found]
+        offers = [_offer_row(each) for found in models.values() for each in found]
         await self._publish(status.write_offers, limits.CATALOG_STATUS_LIFE_S, offers)
         upstreams, served = [*catalog.upstreams], dict[tuple[str, str, str], list[str]]()
         probed = await self._upstreams.check(each.route for each in upstreams)
         for each in upstreams:
-            server = each.provider.name, _account(each), each.route.upstream
+            server = each.provider.name, _account_hex(each), each.route.upstream
             served.setdefault(server, []).append(each.model)
         servers = [
             {
@@ -121,14 +121,14 @@ class Publisher:
         self._version, self._refresh_at = version, time.monotonic() + limits.CATALOG_REFRESH_S
 
 
-def _account(upstream: Upstream) -> str:
+def _account_hex(upstream: Upstream) -> str:
     return upstream.provider.payee.account.hex()
 
 
-def _offer(offer: PricedUpstream) -> status.Fields:
+def _offer_row(offer: PricedUpstream) -> status.Fields:
     upstream = offer.upstream
     prices = {meter.label: price for meter, price in (offer.prices or {}).items()} or None
-    seller = upstream.provider.name, _account(upstream), upstream.region
+    seller = upstream.provider.name, _account_hex(upstream), upstream.region
     return asdict(
         status.Offer(
             upstream.model, *seller, offer.context_length, upstream.route.max_output, prices

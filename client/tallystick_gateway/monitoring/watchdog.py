@@ -20,7 +20,7 @@ from tallystick_gateway import background
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
-from tallystick_gateway.monitoring.expiry_scan import ExpiryScan, Found, Kind
+from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
 from tallystick_gateway.store import status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.payments import backlog
@@ -36,11 +36,13 @@ class Findings:
     """The results of one check, by kind. `due` has each sentence by its subject."""
 
     def __init__(self) -> None:
-        self.due: dict[Kind | None, dict[str, str]] = {kind: {} for kind in (None, *Kind)}
-        self.ends_s = dict.fromkeys(Kind, inf)
-        self.ratios = dict.fromkeys(Kind, inf)
+        self.due: dict[ExpiryKind | None, dict[str, str]] = {
+            kind: {} for kind in (None, *ExpiryKind)
+        }
+        self.ends_s = dict.fromkeys(ExpiryKind, inf)
+        self.ratios = dict.fromkeys(ExpiryKind, inf)
 
-    def add(self, kind: Kind, expiry: Expiry, now_ns: int) -> None:
+    def add(self, kind: ExpiryKind, expiry: Expiry, now_ns: int) -> None:
         if expiry.ends_ns:
             self.ends_s[kind] = min(self.ends_s[kind], expiry.ends_ns / 1e9)
         if expiry.total:
@@ -72,11 +74,11 @@ class Watchdog:
         self._metrics = metrics
         self._lost_calls_command = "console lost-calls" if has_console else "reconcile"
         self._checks: dict[str, _Check] = {
-            "top-ups": self._top_ups,
-            "removed providers": self._removals,
-            "restores": self._restores,
-            "the gateway's expiries": partial(self._scan, scan.of_gateway),
-            "the customers' expiries": partial(self._scan, scan.of_customers),
+            "top-ups": self._check_top_ups,
+            "removed providers": self._check_removals,
+            "restores": self._check_restores,
+            "the gateway's expiries": partial(self._scan, scan.gateway_expiries),
+            "the customers' expiries": partial(self._scan, scan.customer_expiries),
         }
         # Of each check, the last complete run and the current one.
         self._findings = {name: [Findings()] for name in self._checks}
@@ -84,10 +86,10 @@ class Watchdog:
         self._logged_ns: dict[str, int] = {}
         self._has_news = asyncio.Event()
         metrics.checks_failing.set_function(lambda: len(self._failures))
-        for kind in Kind:
-            metrics.renewals_due.labels(kind).set_function(partial(self._count, kind))
+        for kind in ExpiryKind:
+            metrics.renewals_due.labels(kind).set_function(partial(self._count_due, kind))
             metrics.seconds_left.labels(kind).set_function(partial(self._seconds_left, kind))
-            metrics.amount_left.labels(kind).set_function(partial(self._ratio, kind))
+            metrics.amount_left.labels(kind).set_function(partial(self._amount_left_ratio, kind))
 
     async def run(self) -> None:
         checks = (partial(self._check, name) for name in self._checks)
@@ -116,8 +118,8 @@ class Watchdog:
         await self._has_news.wait()
         self._has_news.clear()
         now_ns, problems = self._client.now_ns(), dict(self._failures)
-        for kind in (None, *Kind):
-            problems |= self._due(kind)
+        for kind in (None, *ExpiryKind):
+            problems |= self._due_renewals(kind)
         logged = {
             x: at for x, at in self._logged_ns.items() if x in problems and now_ns < at + DAY_NS
         }
@@ -128,27 +130,31 @@ class Watchdog:
         with suppress(TallystickError):  # the poll reports an outage
             await self._database.run(publish)
 
-    def _all(self) -> Iterator[Findings]:
+    def _all_findings(self) -> Iterator[Findings]:
         return (each for runs in self._findings.values() for each in runs)
 
-    def _due(self, kind: Kind | None) -> dict[str, str]:
+    def _due_renewals(self, kind: ExpiryKind | None) -> dict[str, str]:
         # Copied, because scrapes come from another thread.
-        return {x: text for each in self._all() for x, text in each.due[kind].copy().items()}
+        return {
+            x: text for each in self._all_findings() for x, text in each.due[kind].copy().items()
+        }
 
-    def _count(self, kind: Kind) -> int:
-        return min(MAX_LISTED, len(self._due(kind)))
+    def _count_due(self, kind: ExpiryKind) -> int:
+        return min(MAX_LISTED, len(self._due_renewals(kind)))
 
-    def _seconds_left(self, kind: Kind) -> float:
-        return max(0, min(each.ends_s[kind] for each in self._all()) - self._client.now_ns() / 1e9)
+    def _seconds_left(self, kind: ExpiryKind) -> float:
+        return max(
+            0, min(each.ends_s[kind] for each in self._all_findings()) - self._client.now_ns() / 1e9
+        )
 
-    def _ratio(self, kind: Kind) -> float:
-        return max(0, min(each.ratios[kind] for each in self._all()))
+    def _amount_left_ratio(self, kind: ExpiryKind) -> float:
+        return max(0, min(each.ratios[kind] for each in self._all_findings()))
 
     async def _scan(self, scan: Callable[[], Found], found: Findings) -> None:
         async for kind, expiry in scan():
             found.add(kind, expiry, self._client.now_ns())
 
-    async def _top_ups(self, found: Findings) -> None:
+    async def _check_top_ups(self, found: Findings) -> None:
         metrics, advice = self._metrics, "`tallystick top-up list` shows why."
         waiting = await self._database.run(partial(backlog, self._database.blocking))
         failed = waiting.failed_count + waiting.held_count
@@ -160,14 +166,14 @@ class Watchdog:
         if failed:
             found.note("Top-ups that failed or are held for review:", f"{failed:,}. {advice}")
 
-    async def _removals(self, found: Findings) -> None:
+    async def _check_removals(self, found: Findings) -> None:
         removals = await self._database.run(partial(status.read_removals, self._database.blocking))
         selling = {x.name for x in self._providers if x.is_selling}
         for name in removals.keys() - selling:
             found.note(f"The provider {name}", f"was removed: it {removals[name]}.")
         self._metrics.providers_removed.set(len(found.due[None]))
 
-    async def _restores(self, found: Findings) -> None:
+    async def _check_restores(self, found: Findings) -> None:
         if restore := await restore_since(self._client, 0):
             self._metrics.restored_at.set(restore.epoch / 1e9)
             if (

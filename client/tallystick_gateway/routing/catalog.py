@@ -11,10 +11,10 @@ from typing import Final
 from tallystick import ConnectionFailed, TallystickError
 from tallystick_gateway.billing.pricing import RoutePrices
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.hub.providers import Member
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
-from tallystick_gateway.routing.health import Health
+from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.settings import Route, Settings
+from tallystick_gateway.store.providers import JoinedProvider
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -30,7 +30,7 @@ class Upstream:
     provider: Provider
     region: str | None
     prices: RoutePrices | None
-    health: Health
+    health: UpstreamHealth
     tokenizer: Tokenizer | None
 
     @property
@@ -78,7 +78,7 @@ class Catalog:
         """Whether any upstream of a provider is unhealthy."""
         return any(x.provider.name == name and x.health.is_unhealthy for x in self.upstreams)
 
-    async def load(self, settings: Settings, members: Sequence[Member]) -> None:
+    async def load(self, settings: Settings, members: Sequence[JoinedProvider]) -> None:
         """Replaces the models. After an error the old ones stay. A joined provider whose prices are
         invalid is logged and left out, so that it cannot stop the hub.
 
@@ -94,10 +94,10 @@ class Catalog:
         sellers = self._providers.update(members)
         known = {(each.model, each.id): each.health for each in self.upstreams}
         models = {name: Model(route.order) for name, route in settings.routes.items()}
-        for model, route, provider in _listed(settings, sellers):
+        for model, route, provider in _configured_upstreams(settings, sellers):
             prices = RoutePrices.of(route.sold_as or model, route.prices)
             home = settings.region if provider.member is None else provider.member.file.region
-            health = known.get((model, f"{provider.name} {route.upstream}")) or Health()
+            health = known.get((model, f"{provider.name} {route.upstream}")) or UpstreamHealth()
             region, tokenizer = route.region or home, self._tokenizers.get(route.tokenizer)
             upstream = Upstream(model, route, provider, region, prices, health, tokenizer)
             models.setdefault(model, Model()).upstreams.append(upstream)
@@ -113,7 +113,9 @@ class Catalog:
         self.models, self.settings = models, settings
 
 
-def _listed(settings: Settings, sellers: list[Provider]) -> Iterator[tuple[str, Route, Provider]]:
+def _configured_upstreams(
+    settings: Settings, sellers: list[Provider]
+) -> Iterator[tuple[str, Route, Provider]]:
     """Yields all upstreams in the order of their priority: the settings' first."""
     by_name = {each.name: each for each in reversed(sellers)}
     for model, route in settings.upstreams:

@@ -8,7 +8,7 @@ from tallystick_gateway import limits
 _SMOOTHING: Final = 0.2
 
 
-class Health:
+class UpstreamHealth:
     """The recent failures and the speed of one upstream.
 
     `latency_s` is the moving average of the time to the first token; 0 until one was measured.

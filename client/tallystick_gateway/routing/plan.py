@@ -130,8 +130,10 @@ class Plan:
         if not caller.may_call(str(name)):
             raise refusals.forbidden("model_not_allowed", "This API key may not call this model.")
         # A route can forward the field instead, to an upstream that is itself a router.
-        upstreams = [each for each in model.upstreams if _own(each) or not is_own_only]
-        routers = [x for x in upstreams if _own(x) and FIELD in x.route.fields and FIELD in given]
+        upstreams = [each for each in model.upstreams if _is_own(each) or not is_own_only]
+        routers = [
+            x for x in upstreams if _is_own(x) and FIELD in x.route.fields and FIELD in given
+        ]
         wishes = None if routers else given.pop(FIELD, None)
         self.preferences = read_preferences(wishes, headers, read_price)
         self.caller, self.attempts = caller, 0
@@ -139,11 +141,11 @@ class Plan:
         self.first: tuple[Upstream, int, int] | None = None
         self._api, self._given, self._order = api, given, self.preferences.sort or model.order
         self._headers = api.forwarded_headers(headers)
-        self.candidates = self._allowed(routers or upstreams)
+        self.candidates = self._filter_allowed(routers or upstreams)
         self._parse_first()
         self.conversation, self.is_continued = "", False
         if len(model.upstreams) > 1:
-            self.conversation, self.is_continued = _conversation(caller, given)
+            self.conversation, self.is_continued = _conversation_id(caller, given)
 
     @property
     def may_fall_back(self) -> bool:
@@ -157,10 +159,10 @@ class Plan:
 
         def position(upstream: Upstream) -> tuple[float, ...]:
             health, name = upstream.health, upstream.provider.name
-            merit = 0 if isinstance(order, str) else _index(order, name)
+            merit = 0 if isinstance(order, str) else _position_in(order, name)
             return (
                 health.is_unhealthy or health.has_failed(customer),
-                _index(self.preferences.order, name),
+                _position_in(self.preferences.order, name),
                 upstream.id != warm,
                 upstream.route.max_output < self.request.asked_cap,
                 health.latency_s if order == "latency" else merit,
@@ -188,7 +190,7 @@ class Plan:
         """Gives up the other candidates, and the memory that they need."""
         self.candidates, self._given = [], {}
 
-    def _allowed(self, upstreams: list[Upstream]) -> list[Upstream]:
+    def _filter_allowed(self, upstreams: list[Upstream]) -> list[Upstream]:
         caller, wishes = self.caller, self.preferences
         if not upstreams:
             raise refusals.no_provider()
@@ -210,7 +212,7 @@ class Plan:
         """Parses the request for the first candidate that accepts it, and drops those before."""
         errors: dict[object, ApiError] = {}
         for index, upstream in enumerate(self.candidates):
-            rules = _rules(upstream.route)
+            rules = _validation_settings(upstream.route)
             if rules not in errors and len(errors) < limits.MAX_ATTEMPTS:
                 try:
                     self.request, self.upstream = self._parse(upstream), upstream
@@ -219,7 +221,9 @@ class Plan:
                     errors[rules] = error
                 else:
                     rest = self.candidates[index:]
-                    self.candidates = [x for x in rest if _rules(x.route) not in errors]
+                    self.candidates = [
+                        x for x in rest if _validation_settings(x.route) not in errors
+                    ]
                     return
         raise next(iter(errors.values()))
 
@@ -229,21 +233,21 @@ class Plan:
         return request
 
 
-def _own(upstream: Upstream) -> bool:
+def _is_own(upstream: Upstream) -> bool:
     return upstream.provider.payee.is_own
 
 
-def _rules(route: Route) -> object:
+def _validation_settings(route: Route) -> object:
     """Returns the settings that decide whether a route accepts a request."""
     media = bool(route.image_tokens), bool(route.file_tokens)
     return bool(route.max_output), media, route.fields, route.refused_fields
 
 
-def _index(names: Sequence[str], name: str) -> int:
+def _position_in(names: Sequence[str], name: str) -> int:
     return names.index(name) if name in names else len(names)
 
 
-def _conversation(caller: Caller, given: Json) -> tuple[str, bool]:
+def _conversation_id(caller: Caller, given: Json) -> tuple[str, bool]:
     """Identifies a conversation by its `prompt_cache_key`, or else by the text up to the user's
     first message. Also returns whether the request can be a later turn.
     """

@@ -11,13 +11,13 @@ from tallystick import AsyncClient, HoldId, InvalidArgument
 from tallystick.environment import MACHINE, Environment
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.api_keys import ApiKeys
-from tallystick_gateway.billing.amounts import Amounts
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.calls.authenticate import Authenticator
-from tallystick_gateway.calls.funds import Funds
-from tallystick_gateway.calls.mandates import Mandates
+from tallystick_gateway.calls.funds import HoldSizer
+from tallystick_gateway.calls.mandates import MandateRenewals
 from tallystick_gateway.calls.parse import RequestParser
 from tallystick_gateway.calls.pipeline import Pipeline
 from tallystick_gateway.calls.relay import RelayContext
@@ -39,7 +39,7 @@ from tallystick_gateway.hub.monitor import ProviderMonitor
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.budgets import WorkerBudgets
 from tallystick_gateway.monitoring.expiry_scan import ExpiryScan
-from tallystick_gateway.monitoring.publisher import Publisher
+from tallystick_gateway.monitoring.publisher import StatusPublisher
 from tallystick_gateway.monitoring.watchdog import Watchdog
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.routing.conversations import Conversations
@@ -80,7 +80,7 @@ class Components:
         self.client, self.keys, self.providers = client, keys, providers
         self.metrics = metrics.Metrics()
         self.budgets = budgets = WorkerBudgets(settings)
-        self.amounts = amounts = Amounts(client, settings.unit)
+        self.amounts = amounts = AmountFormat(client, settings.unit)
         self.catalog = Catalog(providers, settings)
         is_shared = keys.database.is_remote or worker.count > 1
         self.database = database = AsyncDatabase(keys.database, is_shared=is_shared)
@@ -90,9 +90,9 @@ class Components:
         self.queue = WaitQueue(limits_report_holds=reports_holds, is_shared=is_shared)
         journal = Journal(journal_path(settings.directory, worker.index))
         self.holds = holds = Holds(client, journal, self.queue, self._store_uncharged)
-        self.mandates = Mandates(client, holds, keys, database)
+        self.mandates = MandateRenewals(client, holds, keys, database)
         x402 = X402(client, providers.unit, holds, journal, database) if settings.x402 else None
-        funds = Funds(client, holds, self.mandates, amounts)
+        funds = HoldSizer(client, holds, self.mandates, amounts)
         self.authenticator = Authenticator(
             self.key_cache, client.now_ns, accepts_x402=settings.x402
         )
@@ -186,7 +186,7 @@ async def open_components(
     await reloader.start()
     jobs: list[background.Job] = []
     if settings.console and upstreams:
-        publisher = Publisher(
+        publisher = StatusPublisher(
             database, providers, parts.catalog, upstreams, holds, parts.metrics, worker.index
         )
         stack.push_async_callback(publisher.close)  # after the last charges
@@ -202,7 +202,7 @@ async def open_components(
     )
     _add_gauges(parts)
     if settings.metrics is not None and worker.socket is None:
-        stack.enter_context(metrics.serving(settings.metrics, parts.metrics.registry))
+        stack.enter_context(metrics.serve_metrics(settings.metrics, parts.metrics.registry))
     monitor = ProviderMonitor(
         client, database, providers, parts.amounts, parts.metrics, max_arrears
     )

@@ -15,11 +15,11 @@ from typing import Final
 from tallystick import TallystickError
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
-from tallystick_gateway.hub.providers import Member, Members
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _RETRY_EVERY: Final = 10  # checks; a missing name can be registered without a change of the file
@@ -47,7 +47,7 @@ class Reloader:
         self._keys = keys
         self._on_load = on_load
         self._checks = 0
-        self._members: list[Member] = []
+        self._members: list[JoinedProvider] = []
         self._providers_revision = self._synced_revision = -1
         self._syncs = syncs_replicas
         self._directory = catalog.settings.directory
@@ -68,7 +68,7 @@ class Reloader:
     async def _load(self) -> None:
         """Loads the catalog with the providers in the database."""
         revision = self._keys.providers_revision
-        self._members = await self._database.run(Members(self._database.blocking).all)
+        self._members = await self._database.run(ProviderStore(self._database.blocking).all)
         await self._catalog.load(self._catalog.settings, self._members)
         self._on_load()
         self._providers_revision = revision

@@ -30,7 +30,7 @@ from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.http.app import Application
+from tallystick_gateway.http.app import GatewayApp
 from tallystick_gateway.http.console_proxy import ConsoleProxy
 from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.runtime.supervisor import (
@@ -105,7 +105,7 @@ class Gateway:
             pipeline = parts.create_pipeline(upstreams)
             stack.push_async_callback(pipeline.close)
             routes = parts.create_routes(pipeline, upstreams, proxy)
-            application = Application(routes, settings.cors_origins, parts.metrics)
+            application = GatewayApp(routes, settings.cors_origins, parts.metrics)
             idle = IdleConnections(_idle_capacity(self.settings))
             background.start(stack, idle.expire)
             server = _Server(self.settings, application, idle, pipeline.abort_calls)
@@ -114,7 +114,7 @@ class Gateway:
             if console is not None:
                 console.start(self.url)
             if worker.socket is not None:
-                scraped = metrics.serving("127.0.0.1:0", parts.metrics.registry)
+                scraped = metrics.serve_metrics("127.0.0.1:0", parts.metrics.registry)
                 notify_ready(stack.enter_context(scraped) if settings.metrics else 0)
             self._stack = stack.pop_all()
         return self
@@ -149,7 +149,7 @@ def run(
         supervisor = Supervisor(settings, workers, releases_strangers=releases_strangers)
         asyncio.run(_until_signal(partial(supervisor.run, ready)))
     else:
-        _run_here(partial(Gateway, settings, releases_strangers=releases_strangers), ready)
+        _run_in_process(partial(Gateway, settings, releases_strangers=releases_strangers), ready)
 
 
 def run_worker() -> None:
@@ -157,12 +157,14 @@ def run_worker() -> None:
 
     def serve(message: StartMessage) -> None:
         settings, worker, releases = message.settings, message.worker, message.releases_strangers
-        _run_here(partial(Gateway, settings, releases_strangers=releases, worker=worker), None)
+        _run_in_process(
+            partial(Gateway, settings, releases_strangers=releases, worker=worker), None
+        )
 
     run_child(serve)
 
 
-def _run_here(create: Callable[[], Gateway], ready: Callable[[str], None] | None) -> None:
+def _run_in_process(create: Callable[[], Gateway], ready: Callable[[str], None] | None) -> None:
     async def serve(stop: asyncio.Event) -> None:
         async with AsyncExitStack() as stack:
             while not stop.is_set():
@@ -190,7 +192,7 @@ async def _until_signal(serve: Callable[[asyncio.Event], Awaitable[None]]) -> No
     await serve(stop)
 
 
-def allow_files(count: int) -> int:
+def raise_open_file_limit(count: int) -> int:
     """Raises this process's limit of open files to `count` if it can; returns the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
@@ -207,7 +209,7 @@ def _idle_capacity(settings: Settings) -> int:
     """
     forwarded = limits.MAX_CONSOLE_REQUESTS if settings.console else 0
     for_calls = 2 * (settings.max_calls + forwarded) + limits.OWN_FILES
-    allowed = allow_files(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
+    allowed = raise_open_file_limit(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
     return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
 
 
@@ -217,7 +219,7 @@ class _Server(uvicorn.Server):
     def __init__(
         self,
         settings: Settings,
-        app: Application,
+        app: GatewayApp,
         idle: IdleConnections,
         abort_calls: Callable[[], None],
     ) -> None:

@@ -113,7 +113,7 @@ def _encode(message: BaseModel) -> bytes:
 
 
 @dataclass
-class _Child:
+class _ChildProcess:
     """A child process. `on_exit` is awaited before each restart."""
 
     name: str
@@ -198,7 +198,7 @@ class ConsoleProcess:
         """Starts the console in the background. `url` is where the gateway listens."""
         address = url.removeprefix("http://").removesuffix("/v1")
         settings = self._settings.model_copy(update={"listen": address})
-        child = _Child(
+        child = _ChildProcess(
             "The console",
             _CONSOLE_COMMAND,
             StartMessage(settings=settings, socket=self._listening.fileno()),
@@ -249,7 +249,7 @@ class Supervisor:
         self._settings = settings
         self._count = count
         self._releases_strangers = releases_strangers
-        self._workers: list[_Child] = []
+        self._workers: list[_ChildProcess] = []
         self._metrics = _SummedMetrics(self._workers)
 
     async def run(self, ready: Callable[[str], None] | None, stop: asyncio.Event) -> None:
@@ -265,7 +265,7 @@ class Supervisor:
             listening, url = listen(settings.listen, "The gateway", LISTEN_ADVICE)
             stack.enter_context(listening)
             if settings.metrics is not None:
-                stack.enter_context(metrics.serving(settings.metrics, self._metrics.registry))
+                stack.enter_context(metrics.serve_metrics(settings.metrics, self._metrics.registry))
             console = None
             if settings.console is not None:
                 console = await stack.enter_async_context(open_console(settings))
@@ -283,7 +283,9 @@ class Supervisor:
                 )
                 command = sys.executable, "-P", "-c", _WORKER_PROGRAM
                 retire = partial(self._metrics.retire, index)
-                self._workers.append(_Child(f"Worker {index}", command, message, retire, (lock,)))
+                self._workers.append(
+                    _ChildProcess(f"Worker {index}", command, message, retire, (lock,))
+                )
 
             def announce() -> None:
                 if console:
@@ -316,7 +318,7 @@ class _SummedMetrics:
     with their last known values, so that no total falls.
     """
 
-    def __init__(self, workers: Sequence[_Child]) -> None:
+    def __init__(self, workers: Sequence[_ChildProcess]) -> None:
         self._workers = workers
         self.registry = CollectorRegistry()
         self.registry.register(self)
@@ -328,7 +330,7 @@ class _SummedMetrics:
     async def retire(self, index: int) -> None:
         with self._lock:
             counters = [each for each in self._latest.pop(index, []) if each.type != "gauge"]
-            self._retired = _merged([*self._retired, *counters])
+            self._retired = _merge_samples([*self._retired, *counters])
 
     def collect(self) -> Iterator[Metric]:
         for index, worker in enumerate(self._workers):
@@ -344,10 +346,10 @@ class _SummedMetrics:
                         self._latest[index] = families
         with self._lock:
             families = [*self._retired, *(x for each in self._latest.values() for x in each)]
-        return iter(_merged(families))
+        return iter(_merge_samples(families))
 
 
-def _merged(families: list[Metric]) -> list[Metric]:
+def _merge_samples(families: list[Metric]) -> list[Metric]:
     merged: dict[str, tuple[Metric, dict[_Series, float]]] = {}
     for family in (each for each in families if not each.name.endswith("_created")):
         empty = Metric(family.name, family.documentation, family.type)

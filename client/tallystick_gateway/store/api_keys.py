@@ -176,7 +176,7 @@ class ApiKeys:
             same_name = API_KEYS.c.name == name
             change.connection.execute(API_KEYS.delete().where(same_name, API_KEYS.c.revoked_at > 0))
             if change.connection.execute(select(API_KEYS.c.name).where(same_name)).first():
-                raise _taken(name)
+                raise _name_taken_error(name)
             self._insert(change, [(key, payer.signer)])
         return secret
 
@@ -200,7 +200,7 @@ class ApiKeys:
             parent, payer = found
             if parent.parent:
                 raise InvalidArgument("A child key cannot create keys.", advice="Use its parent.")
-            _require_room(self.children(parent), label)
+            _check_new_child(self.children(parent), label)
             name = f"key-{MACHINE.random_bytes(_TAG_BYTES).hex()}"
             child = replace(parent, name=name, hash=hash_of(secret), made_at=self.database.now_s())
             self._insert(change, [(replace(child, parent=parent.tag, label=label), payer.signer)])
@@ -218,7 +218,7 @@ class ApiKeys:
             ConfigurationError: A key has it. The name of a revoked key can be used again.
         """
         if self._select(API_KEYS.c.name == require_name(name), API_KEYS.c.revoked_at == 0):
-            raise _taken(name)
+            raise _name_taken_error(name)
 
     def rotate(self, name: str) -> str:
         """Replaces an API key's secret and returns the new secret. Its children are revoked,
@@ -265,7 +265,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        return self._alter(name, revoked_at=self.get(name).revoked_at or self.database.now_s())
+        return self._update_row(name, revoked_at=self.get(name).revoked_at or self.database.now_s())
 
     def set_discount(self, name: str, discount: int) -> None:
         """Sets an API key's discount in basis points (below 10,000), from its next call on.
@@ -273,7 +273,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        self._alter(name, discount=discount)
+        self._update_row(name, discount=discount)
 
     def restrict(self, name: str, restrictions: Restrictions) -> ApiKey:
         """Changes those restrictions of an API key that were passed to `Restrictions`.
@@ -281,7 +281,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        return self._alter(name, **restrictions.model_dump(exclude_unset=True))
+        return self._update_row(name, **restrictions.model_dump(exclude_unset=True))
 
     def get(self, name: str) -> ApiKey:
         """Returns a key by its name.
@@ -349,7 +349,7 @@ class ApiKeys:
         ((row, seed),) = self.database.decrypted(query)
         return _key_of(row), seed
 
-    def _alter(self, name: str, **values: object) -> ApiKey:
+    def _update_row(self, name: str, **values: object) -> ApiKey:
         with self.database.change() as change:
             key = self.get(name)
             if key.parent and "revoked_at" not in values:
@@ -414,7 +414,7 @@ class ApiKeys:
                     continue
                 try:
                     if key.name in known:
-                        raise _taken(key.name)
+                        raise _name_taken_error(key.name)
                     moved.append((key, _old_signer(folder, key)))
                 except (ConfigurationError, ValueError) as error:
                     _LOG.error("The API key %s stays in %s, unused: %s", key.name, path, error)
@@ -446,7 +446,7 @@ def _new_secret() -> str:
     return PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
 
 
-def _taken(name: str) -> NameTaken:
+def _name_taken_error(name: str) -> NameTaken:
     return NameTaken(
         f"API key {name} already exists.",
         advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
@@ -463,7 +463,7 @@ def _update_children(change: Change, parent: ApiKey, /, **values: object) -> Non
     change.connection.execute(update.values(revision=change.revision, **values))
 
 
-def _require_room(children: list[ApiKey], label: str) -> None:
+def _check_new_child(children: list[ApiKey], label: str) -> None:
     labels = [each.label for each in children if not each.revoked_at]
     if label in labels:
         raise NameTaken(f"A key with the label {label} already exists.")

@@ -14,7 +14,7 @@ _NEVER: Final = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class FloatCursor:
     """A position in the float's history, up to which the cache is complete.
 
     Attributes:
@@ -49,18 +49,18 @@ class FloatCache:
         self._database = database
         self._account = float_account
 
-    def progress(self) -> Progress:
+    def progress(self) -> FloatCursor:
         query = select(FLOAT_PROGRESS).where(FLOAT_PROGRESS.c.float_account == self._account)
         with self._database.connect() as connection:
             x = connection.execute(query).first()
         if x is None:
-            return Progress()
-        return Progress(x.epoch, x.sequence, x.timestamp_ns, int(x.debits), x.is_verified)
+            return FloatCursor()
+        return FloatCursor(x.epoch, x.sequence, x.timestamp_ns, int(x.debits), x.is_verified)
 
     def advance(
         self,
-        old: Progress,
-        new: Progress,
+        old: FloatCursor,
+        new: FloatCursor,
         transfers: Sequence[CachedTransfer],
         lost: Sequence[Credit],
         *,
@@ -70,14 +70,14 @@ class FloatCache:
         process has changed the progress. Returns whether it did.
         """
         with self._database.connect() as connection:
-            if not self._swap(connection, old, new):
+            if not self._compare_and_swap(connection, old, new):
                 return False
             self._replace(connection, old.sequence, _NEVER if is_last else new.sequence, transfers)
             for credit in lost:
                 Payments(self._database).reopen(connection, credit)
         return True
 
-    def _swap(self, connection: Connection, old: Progress, new: Progress) -> bool:
+    def _compare_and_swap(self, connection: Connection, old: FloatCursor, new: FloatCursor) -> bool:
         seen, row = (
             asdict(x) | {"float_account": self._account, "debits": str(x.debits)}
             for x in (old, new)
@@ -86,7 +86,7 @@ class FloatCache:
         insert = self._database.insert(FLOAT_PROGRESS).values(row).on_conflict_do_nothing()
         return bool(
             connection.execute(update).rowcount
-            or (old == Progress() and connection.execute(insert).rowcount)
+            or (old == FloatCursor() and connection.execute(insert).rowcount)
         )
 
     def _replace(

@@ -65,7 +65,7 @@ class ProviderFile(Section):
 
     @field_validator("routes")
     @classmethod
-    def _are_for_providers(cls, routes: dict[str, Route]) -> dict[str, Route]:
+    def _validate_routes(cls, routes: dict[str, Route]) -> dict[str, Route]:
         for model, route in routes.items():
             if names := sorted(route.model_dump(exclude_defaults=True).keys() & _HUB_ONLY):
                 raise ValueError(f"{model!r} sets {names[0]}, which only the hub may set")
@@ -122,7 +122,7 @@ class ProviderFile(Section):
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class JoinedProvider:
     """A provider that has joined the hub.
 
     Attributes:
@@ -140,18 +140,18 @@ class Member:
     arrears: int
 
 
-class Members:
+class ProviderStore:
     """The providers in a hub's database. All methods block."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def all(self) -> list[Member]:
+    def all(self) -> list[JoinedProvider]:
         """Returns the providers in the order in which they joined."""
         rows = sorted(
             self._database.decrypted(select_sealed(PROVIDERS)), key=lambda each: each[0]["position"]
         )
-        return [_member(row, content) for row, content in rows]
+        return [_decode_provider(row, content) for row, content in rows]
 
     def revision(self) -> int:
         """Returns the revision of the latest change to any provider."""
@@ -219,7 +219,7 @@ class Members:
             execute(changed.values(is_suspended=is_suspended, revision=change.revision))
 
 
-def _member(row: Any, content: bytes) -> Member:  # noqa: ANN401 - a mapping of columns
+def _decode_provider(row: Any, content: bytes) -> JoinedProvider:  # noqa: ANN401 - a mapping of columns
     amounts = {name: int(value) for name, value in row["totals"].items()}
     arrears, file = amounts.pop("arrears", 0), ProviderFile.model_validate_json(content)
-    return Member(file, row["is_removed"], row["is_suspended"], Totals(**amounts), arrears)
+    return JoinedProvider(file, row["is_removed"], row["is_suspended"], Totals(**amounts), arrears)

@@ -166,7 +166,7 @@ UNCHARGED_CALLS: Final = Table(
     Column("model", Text),
     Column("reason", Text, nullable=False),
 )
-# How far `float_transfers` is complete: see `float_cache.Progress`.
+# How far `float_transfers` is complete: see `float_cache.FloatCursor`.
 FLOAT_PROGRESS: Final = Table(
     "float_progress",
     METADATA,

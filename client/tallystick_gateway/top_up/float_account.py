@@ -35,7 +35,7 @@ from tallystick.statements._restores import restore_since
 from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.codes import CODE_SOURCE, Codes
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, Progress
+from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, FloatCursor
 from tallystick_gateway.store.payments import Credit, Payments, require_amount
 
 _TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
@@ -76,10 +76,10 @@ def open_float(
 
 
 @dataclass(frozen=True, slots=True)
-class _Step:
+class _HistoryPage:
     """The float's transfers up to a new position. `is_last` if it had made no later ones."""
 
-    progress: Progress
+    progress: FloatCursor
     transfers: list[CachedTransfer]
     is_last: bool
 
@@ -166,7 +166,9 @@ class FloatHistory:
             else:
                 lost_count, starts_over = lost_count + len(lost), False
 
-    async def _read(self, old: Progress, paid: list[Credit], *, starts_over: bool) -> _Step:
+    async def _read(
+        self, old: FloatCursor, paid: list[Credit], *, starts_over: bool
+    ) -> _HistoryPage:
         """Reads the next step. The order matters: `paid`, the newest transfer, then the debits.
         Each then includes all transfers that the one before does.
         """
@@ -176,16 +178,18 @@ class FloatHistory:
         )
         debits = (await self.row()).debits_posted
         if starts_over or restore or debits < old.debits:
-            return _Step(Progress(restore.epoch if restore else old.epoch), [], is_last=False)
+            return _HistoryPage(
+                FloatCursor(restore.epoch if restore else old.epoch), [], is_last=False
+            )
         known = paid if old.is_verified else []
         if not newest.records or old.debits + sum(x.amount for x in known) != debits:
             return await self._read_page(old, debits)
         sequence, time_ns = newest.records[0].sequence, newest.records[0].timestamp_ns
         transfers = [self._cached(x.key, x.account, x.amount, x.sequence, time_ns) for x in known]
-        new = Progress(old.epoch, sequence, time_ns, debits, is_verified=True)
-        return _Step(new, transfers, is_last=True)
+        new = FloatCursor(old.epoch, sequence, time_ns, debits, is_verified=True)
+        return _HistoryPage(new, transfers, is_last=True)
 
-    async def _read_page(self, old: Progress, posted_debits: int) -> _Step:
+    async def _read_page(self, old: FloatCursor, posted_debits: int) -> _HistoryPage:
         read = partial(
             self._client.history.page,
             self._account,
@@ -208,8 +212,8 @@ class FloatHistory:
                     )
         if is_last := not page.page_token:
             debits = max(debits, posted_debits)  # the rest were not transfers
-        new = Progress(old.epoch, *position, debits, old.is_verified or is_last)
-        return _Step(new, transfers, is_last)
+        new = FloatCursor(old.epoch, *position, debits, old.is_verified or is_last)
+        return _HistoryPage(new, transfers, is_last)
 
     def _cached(
         self, key: int, account: AccountId, amount: int, sequence: int, time_ns: int
@@ -217,7 +221,9 @@ class FloatHistory:
         own = self._account.hex()
         return CachedTransfer(f"{key:x}", own, account.hex(), str(amount), sequence, time_ns)
 
-    def _store(self, old: Progress, step: _Step, paid: list[Credit]) -> list[Credit] | None:
+    def _store(
+        self, old: FloatCursor, step: _HistoryPage, paid: list[Credit]
+    ) -> list[Credit] | None:
         """Stores a step and returns the lost payments, or None if another process was faster."""
         new = step.progress
         due = {*self._payments.paid_by(self._account.hex(), old.sequence, new.sequence)}

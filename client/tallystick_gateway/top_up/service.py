@@ -162,7 +162,7 @@ class TopUps:
         values = source, payment_id, account, amount
         wanted, replaces = Credit(*values, created_at_ns=0, note=note), True
         if source == refunds.STRIPE_SOURCE and not is_automatic:
-            note = await asyncio.to_thread(self._review, payment_id, note)
+            note = await asyncio.to_thread(self._accept_refunds, payment_id, note)
         elif intent := refunds.intent_of(wanted):  # after a refund, only the seller sets the amount
             replaces = not await asyncio.to_thread(refunds.has_any, self._database, intent)
         is_new = await asyncio.to_thread(self._payments.record, *values, note, replaces=replaces)
@@ -173,7 +173,7 @@ class TopUps:
                 _log_problem(wanted, error)
             raise
 
-    def _review(self, payment_id: str, note: str) -> str:
+    def _accept_refunds(self, payment_id: str, note: str) -> str:
         """Accepts the refunds of a held payment. Returns the note, with the PaymentIntent's id."""
         require_note(note)
         with suppress(NotFound):
@@ -198,7 +198,7 @@ class TopUps:
             refunds.record, self._database, intent, refunded, disputed, is_full=is_full
         )
         for credit in await asyncio.to_thread(self._payments.with_note_ending, intent):
-            await self._apply_objection(credit)
+            await self._apply_blocking_failure(credit)
         found = await asyncio.to_thread(self._payments.with_note_ending, intent)
         return [each for each in found if refunds.intent_of(each) == intent]
 
@@ -209,7 +209,7 @@ class TopUps:
         values = source, payment_id, NO_ACCOUNT, amount, note, failure
         await asyncio.to_thread(self._payments.record, *values)
         credit, _ = await asyncio.to_thread(self._payments.get, source, payment_id)
-        await self._apply_objection(credit)
+        await self._apply_blocking_failure(credit)
 
     async def retry_forever(self) -> None:
         await background.repeat(self.retry_pending, RETRY_EVERY_S)
@@ -308,7 +308,7 @@ class TopUps:
         with suppress(CreditPending):
             for credit in await asyncio.to_thread(self._payments.open):
                 if credit.source == CODE_SOURCE:
-                    await self._apply_objection(credit)
+                    await self._apply_blocking_failure(credit)
 
     async def credits(
         self,
@@ -359,15 +359,15 @@ class TopUps:
             "failure": credit.failure or None,
         }
 
-    def _objection(self, credit: Credit) -> str:
+    def _blocking_failure(self, credit: Credit) -> str:
         """Returns the `failure` that a payment must get instead of a transfer, or ""."""
         if credit.source == CODE_SOURCE and self._codes.is_revoked(credit.payment_id):
             return CANCELLED
         intent = refunds.intent_of(credit)
         return intent and refunds.failure_of(self._database, intent)
 
-    async def _apply_objection(self, credit: Credit) -> None:
-        if await asyncio.to_thread(self._objection, credit):
+    async def _apply_blocking_failure(self, credit: Credit) -> None:
+        if await asyncio.to_thread(self._blocking_failure, credit):
             with suppress(CreditFailed, CreditConflict):
                 await self._complete(credit)
 
@@ -403,7 +403,9 @@ class TopUps:
                     if credit.sequence:
                         return credit
                     failure = (
-                        CANCELLED if cancels else await asyncio.to_thread(self._objection, credit)
+                        CANCELLED
+                        if cancels
+                        else await asyncio.to_thread(self._blocking_failure, credit)
                     )
                     if credit.failure and failure != CANCELLED:
                         raise CreditFailed(
@@ -414,7 +416,7 @@ class TopUps:
         except (CreditPending, CreditConflict, CreditFailed):
             raise
         except (InsufficientFunds, FundsHeld, LimitExceeded) as error:
-            raise _exhausted(is_empty=not isinstance(error, LimitExceeded)) from None
+            raise _float_exhausted_error(is_empty=not isinstance(error, LimitExceeded)) from None
         except TallystickError as error:
             raise CreditPending(f"{name} is pending. {error.code}: {error.message}") from error
         except TimeoutError as error:
@@ -456,7 +458,7 @@ class TopUps:
         if old_envelope:  # so that retries do not fill the ledger with refused transfers
             available, remaining = await self._funds(row)
             if credit.amount > min(available, available if remaining is None else remaining):
-                raise _exhausted(is_empty=credit.amount > available)
+                raise _float_exhausted_error(is_empty=credit.amount > available)
         draft, swap = self._client.draft(self._signer), self._payments.swap
         draft.add(Transfer(row.account, credit.account, credit.amount, credit.key, unique=True))
         new = draft.seal().envelope
@@ -466,7 +468,7 @@ class TopUps:
         if failure := _BAD_ACCOUNT.get(code := receipt[0].code):
             row = await self._usable_float(credit)  # the code does not say which account it means
             if code is Code.NOT_A_MEMBER and not row.available:  # only a member has funds
-                raise _exhausted(is_empty=True)
+                raise _float_exhausted_error(is_empty=True)
             await asyncio.to_thread(
                 swap, credit, new, failure=failure, envelope=b"", float_account=""
             )
@@ -513,6 +515,6 @@ def _log_problem(credit: Credit, error: TallystickError) -> None:
     _log.warning("%s", error.message if is_named else f"{credit.name}: {error.message}")
 
 
-def _exhausted(*, is_empty: bool) -> FloatExhausted:
+def _float_exhausted_error(*, is_empty: bool) -> FloatExhausted:
     reason = "has too little money" if is_empty else "has reached its daily limit"
     return FloatExhausted(f"The payment is recorded and pending: the float {reason}.")

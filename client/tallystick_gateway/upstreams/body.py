@@ -12,7 +12,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, parse_response
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import MemoryBusy, UpstreamError
-from tallystick_gateway.isolation.fairness import Share
+from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.isolation.memory import Allocation, size_of, size_when_parsed
 
 
@@ -22,7 +22,7 @@ class UpstreamBody:
     What was read or parsed counts as in use until `close`, or until `split` measures it.
     """
 
-    def __init__(self, response: aiohttp.ClientResponse, share: Share) -> None:
+    def __init__(self, response: aiohttp.ClientResponse, share: ResponseBudget) -> None:
         self.response = response
         self.is_json = False  # a body instead of a stream, once its start has been read
         self._share = share
@@ -42,15 +42,17 @@ class UpstreamBody:
 
     async def read(self) -> bytes:
         """Returns the next slice of a stream, which is empty at its end."""
-        return await self._received(await self.response.content.read(limits.STREAM_SLICE_BYTES))
+        return await self._count_received(
+            await self.response.content.read(limits.STREAM_SLICE_BYTES)
+        )
 
     async def read_all(self, start: bytes = b"", limit: int = limits.MAX_RESPONSE_BYTES) -> bytes:
         """Returns the rest of the body, appended to `start`."""
         whole = bytearray(start)
-        while data := await self._received(await self.response.content.readany()):
+        while data := await self._count_received(await self.response.content.readany()):
             whole += data
             if len(whole) > limit:
-                raise _too_large(limit)
+                raise _too_large_error(limit)
         return bytes(whole)
 
     def split(self, data: bytes, retained: Callable[[], object]) -> list[bytes]:
@@ -68,7 +70,7 @@ class UpstreamBody:
         self._add(size_when_parsed(data, self._share.memory.max_bytes_each))
         return parse_response(data)
 
-    async def _received(self, data: bytes) -> bytes:
+    async def _count_received(self, data: bytes) -> bytes:
         self._read_bytes += len(data)
         self._add(len(data))
         await self._share.wait(len(data))
@@ -82,11 +84,11 @@ class UpstreamBody:
         if self._allocation.resize(size):
             return
         if size > self._share.memory.max_bytes_each:
-            raise _too_large(self._share.memory.max_bytes_each)
+            raise _too_large_error(self._share.memory.max_bytes_each)
         more = size - self._allocation.size_bytes
         raise MemoryBusy(is_callers=not self._share.memory.allows(self._share.callers_weight, more))
 
 
-def _too_large(max_bytes: int) -> UpstreamError:
+def _too_large_error(max_bytes: int) -> UpstreamError:
     message = f"The model server's response needs more than {max_bytes:,} bytes of memory."
     return UpstreamError(502, "bad_upstream", message)

@@ -24,7 +24,7 @@ from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.json_codec import Json, as_object, dumps, objects_in
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
 from tallystick_gateway.errors import UpstreamError
-from tallystick_gateway.isolation.fairness import ParseBudget, Share
+from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import MemoryBudget
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
@@ -75,7 +75,7 @@ class Upstreams:
             trace_configs=[tracing],
             read_bufsize=limits.STREAM_SLICE_BYTES,
         )
-        self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), ParseBudget()  # outside calls
+        self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), CpuBudget()  # outside calls
         self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
 
@@ -110,7 +110,7 @@ class Upstreams:
             stream_options = body.get("stream_options", {})
             if _RUNNING_USAGE in stream_options and _RUNNING_USAGE in error.message:
                 del stream_options[_RUNNING_USAGE]
-            elif not detected and _refuses_name(request, error, name):
+            elif not detected and _rejects_cap_field(request, error, name):
                 (detected,) = {*_CAP_NAMES} - {name}
                 body[detected] = body.pop(name)
                 # Only a plain answer may change what other customers' calls send.
@@ -165,7 +165,7 @@ class Upstreams:
         )
 
     def body_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamBody:
-        return UpstreamBody(response, request.share or Share(*self._budgets, ""))
+        return UpstreamBody(response, request.share or ResponseBudget(*self._budgets, ""))
 
     async def error_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamError:
         """Reads and logs an error response, and returns the client's error."""
@@ -196,13 +196,13 @@ class Upstreams:
         for address, route in {route.upstream: route for route in routes}.items():
             started, check = self._checks.get(address, (0.0, None))
             if check is None or (check.done() and now > started + limits.UPSTREAM_CHECK_CACHE_S):
-                share = Share(*self._budgets, "")
+                share = ResponseBudget(*self._budgets, "")
                 check = asyncio.create_task(share.run(self._check(route, share)))
                 self._checks[address] = now, check
             checks[address] = check
         return {address: await asyncio.shield(check) for address, check in checks.items()}
 
-    async def _check(self, route: Route, share: Share) -> ServerStatus:
+    async def _check(self, route: Route, share: ResponseBudget) -> ServerStatus:
         status = ServerStatus(is_up=False)
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
             async with (
@@ -244,7 +244,7 @@ def _proxy_for(address: str) -> str | None:
     return proxy and (proxy if "://" in proxy else f"http://{proxy}")
 
 
-def _refuses_name(request: Request, error: UpstreamError, name: str) -> bool:
+def _rejects_cap_field(request: Request, error: UpstreamError, name: str) -> bool:
     """Whether an error says that the model server does not recognize the field name used for the
     output token limit.
     """

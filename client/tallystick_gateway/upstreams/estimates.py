@@ -23,7 +23,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.base import CHOICE_FIELDS, Request
 from tallystick_gateway.apis.json_codec import Json, utf8_size
 from tallystick_gateway.apis.usage_tracker import UsageTracker
-from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Upstreams
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
@@ -83,7 +83,7 @@ class Estimator:
         self._upstreams = upstreams
         self._counted: int | None = None
 
-    async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> Used:
+    async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> RecordedUsage:
         """Returns a call's total usage, estimating any missing counts. `may_probe` allows a
         one-token request to learn the prompt's token count.
         """
@@ -92,7 +92,7 @@ class Estimator:
         prompt = None if tracker.prompt else await self.prompt(may_probe=may_probe)
         return tracker.used(prompt, await self.output(tracker))
 
-    async def prompt_only(self, tracker: UsageTracker) -> Used:
+    async def prompt_only(self, tracker: UsageTracker) -> RecordedUsage:
         """Returns the usage of a call whose client disconnected before any output."""
         return tracker.prompt_only(None if tracker.prompt else await self.prompt(may_probe=True))
 

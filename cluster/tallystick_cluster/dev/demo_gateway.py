@@ -22,11 +22,11 @@ from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, demo_model
 from tallystick_gateway.hub.joining import join_hub, register_prices
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.setup import issue_api_key, note_account, open_gateway, register_names
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE
+from tallystick_gateway.store.providers import ProviderStore
 
 MODEL: Final = "demo"
 PRICES: Final = {"input": "0.15", "output": "0.60"}
@@ -108,7 +108,7 @@ def set_up_gateway(
                 api_key=issue_api_key(client, place.gateway, name, account, owner=owner)
             )
         with closing(Database(place.gateway)) as database:
-            _set_providers(place, client, Members(database), joining)
+            _set_providers(place, client, ProviderStore(database), joining)
     return settings.model_copy(update={"x402": True}), demo
 
 
@@ -124,7 +124,7 @@ def _routes(url: str, prices: Prices, **settings: object) -> dict[str, Route]:
 
 
 def _set_providers(
-    place: DevMarket, client: Client, members: Members, wanted: Mapping[str, dict[str, Route]]
+    place: DevMarket, client: Client, members: ProviderStore, wanted: Mapping[str, dict[str, Route]]
 ) -> None:
     """Replaces the providers of the previous start. Each keeps its account and keys, and those that
     were added with `gateway add-provider` stay.

@@ -17,7 +17,7 @@ from tallystick.cli.support.options import session
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.auditor import server as audit
-from tallystick_console.auditor.reports import Follower, read_reads
+from tallystick_console.auditor.reports import AuditSync, read_audit_log
 
 __all__ = ["run"]
 
@@ -118,12 +118,12 @@ def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):
 def test_totals_resume_incrementally_and_detect_tampering(say, tmp_path):
     path = tmp_path / "totals"
     with session(None, "auditor") as opened:
-        follower = Follower(opened, path, UTC)
+        follower = AuditSync(opened, path, UTC)
         follower.update()
         say("issue bob.usd 1 USD -k city")
-        before = len(read_reads(opened).reads)
-        figures = Follower(opened, path, UTC).update()
-        assert len(read_reads(opened).reads) - before <= 7
+        before = len(read_audit_log(opened).reads)
+        figures = AuditSync(opened, path, UTC).update()
+        assert len(read_audit_log(opened).reads) - before <= 7
         assert [(each.issued, each.agrees) for each in figures.money] == [(201 * 10**9, True)]
         for amounts, change in zip(follower.totals.amounts.values(), (1, -1), strict=True):
             amounts["credits"] += change

@@ -28,7 +28,7 @@ from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_console.web import login_pages
 from tallystick_console.web.site import Period
 from tallystick_gateway import Restrictions, Route
-from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.store.providers import ProviderStore
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 HOSTILE = '=1+1<img src=x onerror="alert(1)">'
@@ -377,7 +377,7 @@ def test_names_are_escaped_in_pages_and_exports(shop):
         "m-small": evil.file.routes["m-small"],
         HOSTILE: Route(upstream=lab.model.url, max_output=1),
     }
-    Members(shop.keys.database).add(evil.file.model_copy(update={"routes": routes}))
+    ProviderStore(shop.keys.database).add(evil.file.model_copy(update={"routes": routes}))
     child = shop.keys.make_child(shop.keys.get("named"), HOSTILE)
     eventually(lambda: shop.chat(child, provider="evil").is_success)
     number, visitor, seller = (
@@ -398,10 +398,10 @@ def test_names_are_escaped_in_pages_and_exports(shop):
     }
     assert f"'{HOSTILE}" in {each["model_name"] for each in rows_of(seller.get("/invoice.csv"))}
     provider = shop.staff("provider", "evil")
-    Members(shop.keys.database).remove("evil")
+    ProviderStore(shop.keys.database).remove("evil")
     assert provider.get("/earnings").status_code == 303
     assert visitor.get(f"/calls/{number}").is_success
-    Members(shop.keys.database).add(evil.file)
+    ProviderStore(shop.keys.database).add(evil.file)
     assert provider.get("/earnings").status_code == 303
     revoked = evil.file.signer(evil.file.meter_key).public_key
     shop.run(shop.hub.client.keys.revoke(revoked, signer=evil.owner))
@@ -511,7 +511,7 @@ def test_an_export_waits_for_a_projection_that_is_behind(shop):
 def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
     monkeypatch.setattr(limits, "EXPORT_WAIT_S", 0)
     written, month = [Future(), Future()], Period(date.min, date.min, UTC)
-    for name in ("check_exportable", "selection_of"):
+    for name in ("check_exportable", "visible_charges"):
         monkeypatch.setattr(invoice, name, lambda *_: None)
     follower = SimpleNamespace(submit=lambda *_, **__: written.pop())
     console, first = SimpleNamespace(follower=follower), written[-1]

@@ -16,7 +16,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.testing import running
 from tallystick_gateway import ApiKeys, Settings
-from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.store.providers import ProviderStore
 from tallystick_ledger.state_rows import QuoteRow
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -52,7 +52,7 @@ def stated(directory, accounts, zone, start, end) -> int:
 def test_months_and_days_equal_the_statements(directory, zone):
     with running(directory, "--time-zone", zone) as dev:
         origin, keys = dev.base_url.removesuffix("/v1"), ApiKeys(directory / "gateway")
-        joined = [each.file.account for each in Members(keys.database).all()]
+        joined = [each.file.account for each in ProviderStore(keys.database).all()]
         sellers = [Settings.load(directory / "gateway").account, *joined]
         for role, path, accounts in (
             ("seller", "/revenue", sellers),

@@ -21,9 +21,9 @@ from tallystick.statements.reports import EntryKind, Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_console.reports import call_details
-from tallystick_console.reports.projection_sync import FILE_NAME, Agreement, Follower
+from tallystick_console.reports.projection_sync import FILE_NAME, BalanceCheck, ProjectionSync
 from tallystick_gateway import limits
-from tallystick_gateway.customers.call_history import CallHistory, views
+from tallystick_gateway.customers.call_history import CallHistory, history_views
 from tallystick_gateway.errors import ApiError
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -103,7 +103,7 @@ def test_repeated_and_retried_lists_do_not_search_the_same_records_again(shop, m
 
     async def read(count, size=20):
         pages.clear()
-        reads = (history.read(payer, views(payer, ()), 0, size) for _ in range(count))
+        reads = (history.read(payer, history_views(payer, ()), 0, size) for _ in range(count))
         found = await asyncio.gather(*reads)
         return {tuple(each.sequence for each in calls) for calls, _ in found}, len(pages)
 
@@ -126,8 +126,8 @@ def test_a_flood_of_transfers_delays_only_the_charges_behind_it(shop, tmp_path, 
         client.payments.transfer_many(*transfers, signer=flooder.signer)
         give_grant(shop, "flooder", 10**6, "1")  # so its balance does not show its calls
         number = shop.call(keys["flooder"], provider="lab-a")
-        follower = Follower(client, tmp_path, lambda: signers, None)
-        monkeypatch.setattr(follower, "refresh", lambda _: follower.make_round())
+        follower = ProjectionSync(client, tmp_path, lambda: signers, None)
+        monkeypatch.setattr(follower, "refresh", lambda _: follower.sync_all_accounts())
         monkeypatch.setattr("tallystick_console.limits.LEDGER_DEADLINE_S", 0)
         refunds = Selection([flooded], customers=[flooder.account], kinds=[EntryKind.CORRECTION])
         for selection in (
@@ -135,16 +135,16 @@ def test_a_flood_of_transfers_delays_only_the_charges_behind_it(shop, tmp_path, 
             Selection(signers, customers=[quiet.account]),
             refunds,
         ):
-            assert not follower.why_incomplete(selection, time.monotonic())
-        assert "still reading" in follower.why_incomplete(Selection([flooded]))
-        assert follower.why_incomplete(Selection(signers, customers=[flooder.account]))
+            assert not follower.incomplete_reason(selection, time.monotonic())
+        assert "still reading" in follower.incomplete_reason(Selection([flooded]))
+        assert follower.incomplete_reason(Selection(signers, customers=[flooder.account]))
         client.payments.refund(number, 1, signer=signers[flooded])
         for _ in range(2):
             follower.read_backlog_page()
-            assert "still reading" in follower.why_incomplete(refunds)
-        while follower.agreement([flooded]) is Agreement.BEHIND:
+            assert "still reading" in follower.incomplete_reason(refunds)
+        while follower.agreement([flooded]) is BalanceCheck.BEHIND:
             follower.read_backlog_page()
-        assert not follower.why_incomplete(Selection(signers), time.monotonic())
+        assert not follower.incomplete_reason(Selection(signers), time.monotonic())
 
 
 @pytest.mark.parametrize("accepted", [None, 0, 3])

@@ -16,7 +16,7 @@ from tests.gateway.processes import TALLYSTICK
 from tallystick.cli.support.options import session
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_console.auditor.reports import Follower
+from tallystick_console.auditor.reports import AuditSync
 from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_node.admin.key_backup import back_up_keys
 
@@ -37,7 +37,7 @@ def command(shop, *arguments) -> bytes:
 
 def audited_output_tokens(shop) -> int:
     with session(shop.hub.home, "auditor") as opened:
-        figures = Follower(opened, shop.hub.home / "totals.json", UTC).update()
+        figures = AuditSync(opened, shop.hub.home / "totals.json", UTC).update()
     return sum(each["output"] for month in figures.usage.values() for each in month.values())
 
 

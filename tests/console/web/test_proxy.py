@@ -20,7 +20,7 @@ from tallystick import ConnectionFailed
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.errors import PageError
 from tallystick_console.web import app, login_pages
-from tallystick_console.web.site import Site, Visit
+from tallystick_console.web.site import PageRequest, Site
 from tallystick_gateway import Gateway
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.http.console_proxy import client_address
@@ -102,7 +102,7 @@ def test_links_forms_cookies_and_the_webhook_work_under_a_path(proxied):
 
 def visit_of(url):
     scope = {"type": "http", "headers": [], "query_string": b"lang=zh", "path": "/console/calls"}
-    return Visit(Site("", None, url, None, None, ()), Request(scope))
+    return PageRequest(Site("", None, url, None, None, ()), Request(scope))
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_an_https_cookie_is_not_sent_to_other_services_of_the_host(prefix, name,
 
 @pytest.mark.parametrize("error", [ConnectionFailed("the cause"), PageError("", 503, "the cause")])
 def test_a_server_error_is_logged_with_its_reason(error, caplog):
-    assert app._explained(visit_of(None), error).status == 503
+    assert app._to_page_error(visit_of(None), error).status == 503
     assert re.search("503.*/calls.*the cause", caplog.text)
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from tallystick_gateway import limits
-from tallystick_gateway.apis.chunk_assembly import Assembly
-from tallystick_gateway.apis.json_codec import Verbatim, dumps, parse_response
+from tallystick_gateway.apis.chunk_assembly import ChunkAssembler
+from tallystick_gateway.apis.json_codec import RawJson, dumps, parse_response
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
 
@@ -30,11 +30,11 @@ def test_oversized_event_raises_upstream_error():
 def test_json_encoding_preserves_lone_surrogates_and_exact_costs():
     chunk = parse_response(b'{"content": "\\ud83d"}')
     assert dumps(chunk) == b'{"content":"\\ud83d"}'
-    assert dumps({"cost": Verbatim(b"0.000000100")}) == b'{"cost":0.000000100}'
+    assert dumps({"cost": RawJson(b"0.000000100")}) == b'{"cost":0.000000100}'
 
 
 def message(*deltas):
-    assembly = Assembly()
+    assembly = ChunkAssembler()
     for delta in deltas:
         assembly.add({"choices": [{"index": 0, "delta": delta}]})
     return assembly.response(is_chat=True)["choices"][0]["message"]
@@ -82,7 +82,7 @@ def test_parts_and_reasoning_details_are_merged():
 
 
 def test_an_empty_first_chunk_sets_nothing():
-    assembly = Assembly()
+    assembly = ChunkAssembler()
     assembly.add({"id": "", "created": 0, "choices": [], "prompt_filter_results": [1]})
     assembly.add({"id": "c", "created": 5, "choices": None})
     response = assembly.response(is_chat=True)

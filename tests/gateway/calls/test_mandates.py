@@ -12,10 +12,10 @@ from tallystick.statements._restores import Restore, combine
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
 from tallystick_gateway.calls.mandates import find_renewal, find_repeat
-from tallystick_gateway.hub.commission_progress import Progress
-from tallystick_gateway.hub.providers import Members, ProviderFile
-from tallystick_gateway.monitoring.expiry_scan import Kind
+from tallystick_gateway.hub.commission_progress import CommissionCursor
+from tallystick_gateway.monitoring.expiry_scan import ExpiryKind
 from tallystick_gateway.monitoring.watchdog import MAX_LISTED, Findings
+from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_ledger.governance.restore import Restoration
 
 CONTROLS = "\n\r\x1b\x85\x9b\u2028\u202e\u2066"
@@ -71,8 +71,8 @@ def test_a_mandate_is_due_30_days_ahead_or_in_its_last_quarter(days, day, used, 
 def test_findings_stay_bounded_but_keep_the_earliest_expiry():
     found = Findings()
     for second in range(10 * MAX_LISTED, 0, -1):
-        found.add(Kind.MANDATE, Expiry(str(second), "", second * 10**9), 0)
-    assert (len(found.due[Kind.MANDATE]), found.ends_s[Kind.MANDATE]) == (MAX_LISTED, 1)
+        found.add(ExpiryKind.MANDATE, Expiry(str(second), "", second * 10**9), 0)
+    assert (len(found.due[ExpiryKind.MANDATE]), found.ends_s[ExpiryKind.MANDATE]) == (MAX_LISTED, 1)
 
 
 @pytest.mark.parametrize(
@@ -86,10 +86,12 @@ def test_restores_since_an_epoch_keep_only_the_common_records(epoch, expected):
 
 @pytest.mark.parametrize(("kept", "routed"), [(990, 99), (985, 98), (700, 70), (100, 0)])
 def test_a_restore_rewinds_the_totals_to_the_last_day_that_it_kept(kept, routed):
-    progress = Progress()
+    progress = CommissionCursor()
     for day in range(1, 100):
         progress = progress.at(Position(Totals(day, 0, day * DAY_NS), 10 * day, 7, "ab"))
-    rewound = Progress.decode(json.loads(json.dumps(progress.encode()))).rewound(Restore(3, kept))
+    rewound = CommissionCursor.decode(json.loads(json.dumps(progress.encode()))).rewound(
+        Restore(3, kept)
+    )
     assert rewound.position == Position(Totals(routed, 0, routed * DAY_NS), 10 * routed)
     assert rewound.epoch == 3
 
@@ -109,4 +111,4 @@ def test_a_provider_with_a_control_character_in_a_model_is_refused(control, tmp_
         name="lab", principal="0" * 32, account="0" * 32, meter_key="0" * 64, routes=routes
     )
     with pytest.raises(ConfigurationError, match="printable"):
-        Members(ApiKeys(tmp_path).database).add(file)
+        ProviderStore(ApiKeys(tmp_path).database).add(file)

@@ -18,7 +18,7 @@ from tests.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick import CaptureSource, Scope, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, limits
-from tallystick_gateway.runtime.server import allow_files
+from tallystick_gateway.runtime.server import raise_open_file_limit
 from tallystick_ledger.records import Reserve
 
 HELLO = [{"role": "user", "content": "Hello!"}]
@@ -169,7 +169,7 @@ def test_open_file_limit_is_raised_for_concurrent_calls() -> None:
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (1_024, before[1]))
         for count, allowed in ((2_000, 2_000), (1_500, 2_000)):
-            allow_files(count)
+            raise_open_file_limit(count)
             assert resource.getrlimit(resource.RLIMIT_NOFILE) == (allowed, before[1])
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)

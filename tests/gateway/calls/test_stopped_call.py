@@ -21,8 +21,10 @@ WHOLE = 10 * INPUT + CACHED + 100 * OUTPUT
 @pytest.fixture
 def stop(place, monkeypatch):
     """Makes a call, and returns its cost. The model pauses until the gateway sees a disconnect."""
-    left, client_left = asyncio.Event(), Relay.client_left
-    monkeypatch.setattr(Relay, "client_left", lambda relay: (client_left(relay), left.set()))
+    left, on_client_disconnect = asyncio.Event(), Relay.on_client_disconnect
+    monkeypatch.setattr(
+        Relay, "client_left", lambda relay: (on_client_disconnect(relay), left.set())
+    )
     monkeypatch.setattr(limits, "DRAIN_S", 0)
 
     async def run(gateway, path=CHAT, *, model=place.model, stream=True, meanwhile=None, **script):

@@ -29,7 +29,7 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.joining import leave_hub
-from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.store.providers import ProviderStore
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 TOKEN = "t" * 32
@@ -318,7 +318,7 @@ async def test_arrears_stop_routing_until_they_are_paid(place, monkeypatch):
         return (await place.chat(api_key)).json["tallystick"]["provider"] == name
 
     await eventually(lambda: serves("lab-b"))
-    member = Members(ApiKeys(hub.directory).database).all()[0]
+    member = ProviderStore(ApiKeys(hub.directory).database).all()[0]
     assert (member.is_suspended, member.arrears > 30, member.totals.collected) == (True, True, 0)
     await client.mandates.give(
         a.file.account_id,

@@ -14,11 +14,11 @@ from tests.gateway.conftest import HELLO, MODEL
 from tests.gateway.routing.test_routing import chat, hub, served_by  # noqa: F401 - a fixture
 
 from tallystick_gateway import ApiKeys, Gateway, limits
-from tallystick_gateway.apis.chunk_assembly import Assembly
-from tallystick_gateway.apis.request_allowlist import Builder
+from tallystick_gateway.apis.chunk_assembly import ChunkAssembler
+from tallystick_gateway.apis.request_allowlist import RequestBuilder
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.isolation import budgets as worker_budgets
-from tallystick_gateway.isolation.fairness import ParseBudget, Share
+from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import Allocation, MemoryBudget, size_of, size_when_parsed
 
 MB = 1 << 20
@@ -159,7 +159,7 @@ async def test_a_response_counts_until_its_client_has_read_it(place):
 
 async def test_a_request_is_freed_without_the_cycle_collector(place, hub):  # noqa: F811
     def count_requests():
-        return sum(type(each) is Builder for each in gc.get_objects())
+        return sum(type(each) is RequestBuilder for each in gc.get_objects())
 
     unfunded, _ = await hub.customer("bob", 0)
     hub.labs["lab-a"].model.status = 500
@@ -180,23 +180,23 @@ async def test_a_request_is_freed_without_the_cycle_collector(place, hub):  # no
 def test_a_chunk_with_thousands_of_tool_calls_is_refused():
     calls = [{"index": index} for index in range(2_000)]
     with pytest.raises(UpstreamError):
-        Assembly().add({"choices": [{"delta": {"tool_calls": calls}}]})
+        ChunkAssembler().add({"choices": [{"delta": {"tool_calls": calls}}]})
 
 
 async def test_an_expensive_response_delays_only_large_reads_of_its_parties(monkeypatch):
-    budgets = MemoryBudget(MB), ParseBudget()
+    budgets = MemoryBudget(MB), CpuBudget()
     for clock in ("thread_time", "perf_counter"):
         monkeypatch.setattr(time, clock, count(step=100).__next__)
-    await Share(*budgets, "eve", "lab-a").run(asyncio.sleep(0))
+    await ResponseBudget(*budgets, "eve", "lab-a").run(asyncio.sleep(0))
     monkeypatch.undo()
     same_key, same_provider, neither = (
-        asyncio.create_task(Share(*budgets, *parties).wait(limits.BULK_BYTES))
+        asyncio.create_task(ResponseBudget(*budgets, *parties).wait(limits.BULK_BYTES))
         for parties in (("eve", "lab-b"), ("ann", "lab-a"), ("bob", "lab-b"))
     )
     await neither
 
     async def read(has_output):
-        share = Share(*budgets, "eve", "lab-a")
+        share = ResponseBudget(*budgets, "eve", "lab-a")
         for _ in range(100):
             await share.wait(300)
             if has_output:

@@ -9,7 +9,7 @@ from tests.gateway.calls.test_disconnects import until
 
 from tallystick import Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
-from tallystick_gateway.isolation.fairness import ParseBudget
+from tallystick_gateway.isolation.fairness import CpuBudget
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 
@@ -79,7 +79,7 @@ async def test_callers_without_a_key_get_smaller_limits(place):
 
 
 async def test_expensive_requests_delay_only_their_sender(monkeypatch):
-    budget, clock = ParseBudget(), iter([0, 100])
+    budget, clock = CpuBudget(), iter([0, 100])
     monkeypatch.setattr(time, "perf_counter", lambda: next(clock, 100))
     with budget.spend("eve"):
         pass

@@ -36,14 +36,14 @@ from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Payer, limits
-from tallystick_gateway.hub import monitor as housekeeping
-from tallystick_gateway.hub.providers import Members
+from tallystick_gateway.hub import monitor
 from tallystick_gateway.monitoring import expiry_scan, watchdog
 from tallystick_gateway.runtime.replicas import copy_profile
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import Payments
+from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.status import read_problems
 from tallystick_gateway.top_up.float_account import open_float
 
@@ -352,26 +352,26 @@ async def test_a_low_float_and_a_waiting_top_up_are_announced_until_the_refill(p
 async def test_a_provider_whose_history_outruns_the_hub_is_suspended_but_delays_no_other(
     place, monkeypatch
 ):
-    (a, b), members = place.hub.labs.values(), Members(ApiKeys(place.hub.directory).database)
+    (a, b), members = place.hub.labs.values(), ProviderStore(ApiKeys(place.hub.directory).database)
 
     async def never_ends_for_a(client, account, card, start, signer):
         position, is_current = await commission.advance(client, account, card, start, signer)
         return position, is_current and account != a.file.account_id
 
-    monkeypatch.setattr(housekeeping, "advance", never_ends_for_a)
-    monkeypatch.setattr(housekeeping, "_MAX_BEHIND_S", 0.3)
+    monkeypatch.setattr(monitor, "advance", never_ends_for_a)
+    monkeypatch.setattr(monitor, "_MAX_BEHIND_S", 0.3)
     key, _ = await place.hub.customer("ann")
     await place.start()
     await place.receipt(key, provider="lab-b")
     await until(lambda: members.all()[0].is_suspended)
     await until(lambda: members.all()[1].totals.collected == commission_of(b.cost()))
-    monkeypatch.setattr(housekeeping, "advance", commission.advance)
+    monkeypatch.setattr(monitor, "advance", commission.advance)
     await until(lambda: not members.all()[0].is_suspended)
 
 
 async def test_the_commission_resumes_its_search_and_follows_a_restore(place, monkeypatch, caplog):
     hub, a, advance, starts = place.hub, place.hub.labs["lab-a"], commission.advance, []
-    members, backup = Members(ApiKeys(hub.directory).database), hub.directory / "backup"
+    members, backup = ProviderStore(ApiKeys(hub.directory).database), hub.directory / "backup"
 
     async def fails_after_each_page(client, account, card, start, signer):
         starts.append(account)
@@ -384,8 +384,8 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
         await until(lambda: astuple(members.all()[0].totals)[:2] == expected)
         assert await place.commission() == commission_of(routed)
 
-    monkeypatch.setattr(housekeeping, "advance", fails_after_each_page)
-    monkeypatch.setattr(housekeeping, "_STEP_PAGES", 1)
+    monkeypatch.setattr(monitor, "advance", fails_after_each_page)
+    monkeypatch.setattr(monitor, "_STEP_PAGES", 1)
     monkeypatch.setattr(commission, "limits", SimpleNamespace(MAX_PAGE_RECORDS=2))
     monkeypatch.setattr(commission, "_MAX_LOOKUPS", 1)
     (_, payer), b = await hub.customer("ann"), hub.labs["lab-b"]

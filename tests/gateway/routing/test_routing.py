@@ -19,9 +19,9 @@ from tallystick.environment import Environment
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
 from tallystick_gateway.errors import NotFound
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.providers import ProviderStore
 
 thorough = pytest.mark.thorough
 LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]
@@ -426,7 +426,7 @@ async def test_a_provider_that_captures_a_hold_itself_is_removed(
     place, hub, monkeypatch, breaks_after
 ):
     monkeypatch.setattr(limits, "PROVIDER_CHECK_S", 0.05)
-    a, members = hub.labs["lab-a"], Members(ApiKeys(place.directory).database)
+    a, members = hub.labs["lab-a"], ProviderStore(ApiKeys(place.directory).database)
     a.model.stops_at = 0
     async with Gateway(settings(place)) as gateway:
         running = asyncio.create_task(place.chat(gateway, stream=True))
@@ -515,7 +515,7 @@ async def test_one_denied_read_does_not_remove_a_provider(place, hub, monkeypatc
 
 @thorough
 async def test_a_worker_with_an_old_key_does_not_remove_the_new_one(place, hub):
-    members, old = Members(ApiKeys(place.directory).database), hub.labs["lab-a"].file
+    members, old = ProviderStore(ApiKeys(place.directory).database), hub.labs["lab-a"].file
     new = old.model_copy(update={"meter_key": "1" * 64})
     members.add(new)
     with pytest.raises(NotFound):

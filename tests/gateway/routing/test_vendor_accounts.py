@@ -101,7 +101,7 @@ async def test_a_model_that_has_begun_to_reason_outlasts_the_first_token_timeout
         if not has_waited.is_set():
             relay._silent_since -= 60
             relay._timer.cancel()
-            relay._watch()
+            relay._check_timeouts()
             has_waited.set()
         await deliver(relay, events)
 

@@ -25,10 +25,10 @@ from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.http import console_proxy
 from tallystick_gateway.http.console_proxy import client_address, network_of
-from tallystick_gateway.hub.providers import Members
 from tallystick_gateway.runtime import supervisor
 from tallystick_gateway.runtime.supervisor import Supervisor
 from tallystick_gateway.store import status, uncharged_calls
+from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.uncharged_calls import UnchargedCall
 
 __all__ = ["hub"]  # a fixture
@@ -213,7 +213,7 @@ async def test_published_offers_update_when_providers_change(place, hub):
 
     async with Gateway(place.settings(console={})):
         await until(lambda: sellers() == ["lab-a", "lab-b", "default"])
-        Members(database).remove("lab-a")
+        ProviderStore(database).remove("lab-a")
         await hub.join("lab-c", (9, 9))
         await until(lambda: sellers() == ["lab-b", "default", "lab-c"])
 

@@ -12,12 +12,12 @@ from tests.gateway.conftest import INPUT, OUTPUT, Place
 
 from tallystick import CaptureSource, ConfigurationError, HoldId, Meter, Usage
 from tallystick_gateway import Gateway
-from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
-from tallystick_gateway.billing.pricing import by_card
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
+from tallystick_gateway.billing.pricing import pricing_from_card
 from tallystick_gateway.errors import JournalFull
 
 HOLDS = [HoldId(bytes([number]) * 16) for number in range(4)]
-USED = Used(Usage({Meter.INPUT: 5, Meter.OUTPUT: 7}), CaptureSource.GATEWAY_COUNTED)
+USED = RecordedUsage(Usage({Meter.INPUT: 5, Meter.OUTPUT: 7}), CaptureSource.GATEWAY_COUNTED)
 
 
 def begun(path: Path) -> Journal:
@@ -32,7 +32,7 @@ def test_journal_persists_open_holds(tmp_path: Path) -> None:
     assert journal.is_new
     for number, hold in enumerate(HOLDS):
         journal.add(hold, OpenHold(number, "ab" * number))
-    journal.record(HOLDS[0], Used(Usage({Meter.INPUT: 5})))
+    journal.record(HOLDS[0], RecordedUsage(Usage({Meter.INPUT: 5})))
     journal.record(HOLDS[0], USED)
     journal.remove(HOLDS[1])
     journal.remove(HOLDS[1])
@@ -123,7 +123,7 @@ async def hold(place: Place) -> HoldId:
         market.payer_account,
         market.payee_account,
         500,
-        terms=by_card(card, "m-small", time.time_ns).terms,
+        terms=pricing_from_card(card, "m-small", time.time_ns).terms,
         expires_in_s=900,
     )
     return made.id
@@ -133,7 +133,7 @@ async def test_startup_settles_holds_left_by_the_previous_process(place: Place) 
     used, unused, unnoted = [await hold(place) for _ in range(3)]
     journal = begun(place.directory / "journal")
     journal.add(used, OpenHold())
-    journal.record(used, Used(Usage({Meter.INPUT: 7, Meter.OUTPUT: 3})))
+    journal.record(used, RecordedUsage(Usage({Meter.INPUT: 7, Meter.OUTPUT: 3})))
     journal.add(unused, OpenHold())
     journal.add(HOLDS[0], OpenHold())  # the ledger has never seen it
     journal.close()
@@ -213,7 +213,7 @@ async def test_startup_on_a_full_disk_charges_only_outstanding_usage(
     charged, uncharged = await hold(place), await hold(place)
     for each in (charged, uncharged):
         journal.add(each, OpenHold())
-        journal.record(each, Used(usage))
+        journal.record(each, RecordedUsage(usage))
     journal.close()
     await place.market.client.holds.capture_usage(
         charged, usage, final=True, signer=place.market.payee
@@ -230,7 +230,7 @@ def test_the_fast_path_journals_the_same_usage(tmp_path: Path) -> None:
     for hold in HOLDS[:2]:
         journal.add(hold, OpenHold())
     journal.record(HOLDS[0], USED)
-    journal.record(HOLDS[1], Used(Usage({Meter.INPUT: 5, Meter.OUTPUT: 1})))
+    journal.record(HOLDS[1], RecordedUsage(Usage({Meter.INPUT: 5, Meter.OUTPUT: 1})))
     journal.record_more(HOLDS[1], 2)
     journal.compact()
     journal.record_more(HOLDS[1], 6)

@@ -14,13 +14,13 @@ from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.customers.administration import copy_key, revoke_key
-from tallystick_gateway.hub.providers import ProviderFile
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import schema
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.directory import lock_directory
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE
 from tallystick_gateway.store.maintenance import back_up, restore, rotate_secret
+from tallystick_gateway.store.providers import ProviderFile
 
 ACCOUNT, PRINCIPAL, KEY = AccountId(b"a" * 16), PrincipalId(b"p" * 16), SigningKey(b"seed" * 8)
 PAYER = Payer(ACCOUNT, PRINCIPAL, Signer(KEY, PRINCIPAL, "ann"))
