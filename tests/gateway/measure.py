@@ -1,10 +1,12 @@
 """Measures the gateway's cost per call, its memory, and how both grow with API keys and models.
 
-    python -m tests.gateway.measure growth
-    python -m tests.gateway.measure cost [--checkout DIR] [--litellm PROGRAM] [--database URL]
+    python -m tests.gateway.measure proxy      # processor time, beside Caddy
+    python -m tests.gateway.measure streams    # memory with 1,000 open streams, beside Caddy
+    python -m tests.gateway.measure cost       # providers, workers, and the options of --help
+    python -m tests.gateway.measure growth     # many API keys and models
 
 One node, the gateways and this program share the machine. This program is both the load and the
-model server. The gateways take turns, and each ratio is the median over the rounds.
+model server. The servers take turns, and each ratio is the median over the rounds.
 """
 
 import argparse
@@ -12,6 +14,7 @@ import asyncio
 import json
 import os
 import random
+import resource
 import subprocess
 import tempfile
 import time
@@ -22,11 +25,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from statistics import median
+from urllib.parse import urlsplit
 
 import aiohttp
 import psutil
 import uvloop
 from aiohttp import web
+from tests.earlier_clock import earlier_clock
 from tests.gateway.processes import ACME, MONEY, SHOP, TALLYSTICK, ledger, whose
 
 from tallystick import Client, Signer, SigningKey
@@ -37,20 +42,32 @@ from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.providers import ProviderStore
 
-CALLERS, CUSTOMERS, CACHED_KEYS = 16, 50, 10_000
+CALLERS, CUSTOMERS, CACHED_KEYS, OPEN_STREAMS = 16, 50, 10_000, 1_000
 CARD_NOTICE_S = 100  # until a new rate card is in effect
-HELLO = {"messages": [{"role": "user", "content": "Hello!"}], "stream": True}
-USAGE = {"prompt_tokens": 5, "completion_tokens": 1, "total_tokens": 6}
-CHOICE = {"index": 0, "delta": {"role": "assistant", "content": "Hi"}, "finish_reason": "stop"}
 HEAD = {"id": "chatcmpl-1", "object": "chat.completion.chunk", "created": 1, "model": "m"}
-RESPONSE = f"data: {json.dumps(HEAD | {'choices': [CHOICE], 'usage': USAGE})}\n\ndata: [DONE]\n\n"
+DONE = b"data: [DONE]\n\n"
 LITELLM_ENVIRONMENT = {"LITELLM_LOCAL_MODEL_COST_MAP": "True", "LITELLM_TELEMETRY": "False"}
 Figures = dict[str, float]
 
 
+@dataclass(frozen=True)
+class Shape:
+    """A kind of streamed call. The model server recognizes it by its prompt."""
+
+    prompt: str
+    chunks: int = 1
+    pause_s: float = 0
+    callers: int = CALLERS
+
+
+ONE_CHUNK = Shape("Hello!")
+PACED = Shape("Paced!", chunks=100, pause_s=0.04, callers=100)
+SLOW = Shape("Slow!", chunks=20, pause_s=1)
+
+
 @dataclass
 class Server:
-    """A gateway under test. Calls draw their API key and their model at random."""
+    """A gateway or proxy under test. Calls draw their API key and their model at random."""
 
     directory: Path
     address: str
@@ -67,6 +84,10 @@ class Server:
     @property
     def processor_s(self) -> float:
         return sum(sum(each.cpu_times()[:2]) for each in self.family)
+
+    @property
+    def resident_mb(self) -> float:
+        return max(each.memory_info().rss for each in self.family) / 1e6
 
     def stop(self) -> None:
         if self.process is not None and self.process.poll() is None:
@@ -94,23 +115,36 @@ class Server:
         async with self._session() as session:
             await asyncio.gather(*(use(self.keys[x:CACHED_KEYS:CALLERS]) for x in range(CALLERS)))
 
-    async def load(self, seconds: float, keys: int | None = None) -> Figures:
-        """Makes streamed calls for so long, with all API keys or only the first `keys`."""
+    async def load(
+        self,
+        seconds: float,
+        keys: int | None = None,
+        shape: Shape = ONE_CHUNK,
+        min_processor_s: float = 0,
+    ) -> Figures:
+        """Makes streamed calls with all API keys, or only the first `keys`.
+
+        It starts calls until `seconds` have passed and the server has used `min_processor_s`.
+        """
         secrets, latencies = self.keys[:keys], []
 
+        async def wait_for_end() -> None:
+            await asyncio.sleep(seconds)
+            while self.processor_s - before < min_processor_s:  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
+
         async def caller() -> None:
-            while (sent := time.monotonic()) < began + seconds:
-                body = HELLO | {"model": random.choice(self.models)}
-                headers = bearer(random.choice(secrets))
-                response = await session.post("/v1/chat/completions", json=body, headers=headers)
-                text = await response.text()
-                assert text.endswith("[DONE]\n\n"), text
-                assert '"error"' not in text, text
+            # Chunks that arrived together would share a wake-up, and so cost less.
+            await asyncio.sleep(random.uniform(0, shape.chunks * shape.pause_s))
+            while not end.done():
+                sent = time.monotonic()
+                await read_to_end(await self._call(session, random.choice(secrets), shape))
                 latencies.append(time.monotonic() - sent)
 
         before, began = self.processor_s, time.monotonic()
+        end = asyncio.create_task(wait_for_end())
         async with self._session() as session:
-            await asyncio.gather(*(caller() for _ in range(CALLERS)))
+            await asyncio.gather(*(caller() for _ in range(shape.callers)))
         elapsed = time.monotonic() - began
         self.calls += len(latencies)
         await asyncio.sleep(0.1)  # for the last charges
@@ -118,8 +152,26 @@ class Server:
             "processor ms": 1000 * (self.processor_s - before) / len(latencies),
             "calls/s": len(latencies) / elapsed,
             "slowest ms": 1000 * max(latencies),
-            "MB": max(each.memory_info().rss for each in self.family) / 1e6,
+            "MB": self.resident_mb,
         }
+
+    async def hold_streams(self) -> Figures:
+        """Returns the memory of a new process after a warm-up, and with `OPEN_STREAMS` open."""
+        await self.restart()
+        idle_mb, responses = (await self.load(1))["MB"], []
+
+        async def open_streams(first: int) -> None:
+            for index in range(first, OPEN_STREAMS, CALLERS):
+                response = await self._call(session, self.keys[index % len(self.keys)], SLOW)
+                responses.append(response)
+
+        async with self._session() as session:
+            await asyncio.gather(*map(open_streams, range(CALLERS)))
+            await asyncio.sleep(2 * SLOW.pause_s)
+            open_mb = self.resident_mb
+            assert not any(x.content.is_eof() for x in responses), "A stream ended too early."
+            await asyncio.gather(*map(read_to_end, responses))
+        return {"MB idle": idle_mb, "MB with streams": open_mb}
 
     async def load_during_key_changes(self, seconds: float) -> Figures:
         """Like `load`, while a key is added and revoked four times a second."""
@@ -130,8 +182,18 @@ class Server:
             await asyncio.to_thread(keys.revoke, "changing")
         return load.result()
 
+    async def _call(
+        self, session: aiohttp.ClientSession, key: str, shape: Shape
+    ) -> aiohttp.ClientResponse:
+        messages = [{"role": "user", "content": shape.prompt}]
+        body = {"model": random.choice(self.models), "messages": messages, "stream": True}
+        response = await session.post("/v1/chat/completions", json=body, headers=bearer(key))
+        assert response.ok, await response.text()
+        return response
+
     def _session(self) -> aiohttp.ClientSession:
-        return aiohttp.ClientSession(f"http://{self.address}")
+        connector = aiohttp.TCPConnector(limit=0)
+        return aiohttp.ClientSession(f"http://{self.address}", connector=connector)
 
 
 class Market:
@@ -197,6 +259,24 @@ class Market:
         command += ["--host", "127.0.0.1", "--port", address.rpartition(":")[2]]
         return self._own(Server(self.home, address, command, [key]))
 
+    def caddy(self) -> Server:
+        """Creates a bare reverse proxy: no TLS, access log or admin endpoint."""
+        file, (address,) = self.home / "caddy.json", free_addresses(1)
+        upstreams = [{"dial": urlsplit(self.upstream).netloc}]
+        # Without the buffer, Caddy can abort a stream that starts while it still reads the request.
+        handler = {"handler": "reverse_proxy", "upstreams": upstreams, "buffer_requests": True}
+        routes = [{"handle": [handler]}]
+        server = {"listen": [address], "routes": routes, "automatic_https": {"disable": True}}
+        settings = {
+            "admin": {"disabled": True, "config": {"persist": False}},
+            "logging": {"logs": {"default": {"level": "ERROR"}}},
+            "storage": {"module": "file_system", "root": str(self.home / "caddy")},
+            "apps": {"http": {"servers": {"proxy": server}}},
+        }
+        file.write_text(json.dumps(settings))
+        command = ["caddy", "run", "--config", str(file)]
+        return self._own(Server(self.home, address, command, ["unused"]))
+
     def add_keys(self, server: Server, count: int = 5) -> Figures:
         """Times `issue_api_key`, which also registers a SPEND key on the ledger."""
         before, began = time.process_time(), time.monotonic()
@@ -230,12 +310,41 @@ def bearer(key: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {key}"}
 
 
-async def start_model_server() -> str:
-    """Starts a server that responds to every request with one chunk, and returns its URL."""
+async def read_to_end(response: aiohttp.ClientResponse) -> None:
+    body = await response.read()
+    assert body.endswith(DONE), body
+    assert b'"error"' not in body, body
 
-    async def complete(request: web.BaseRequest) -> web.Response:
-        await request.read()
-        return web.Response(text=RESPONSE, content_type="text/event-stream")
+
+def events_of(shape: Shape) -> list[bytes]:
+    """Returns a response's chunks. Each has one token, and the usage so far."""
+    events = []
+    for count in range(1, shape.chunks + 1):
+        delta = {"content": "Hi"} | ({"role": "assistant"} if count == 1 else {})
+        reason = "stop" if count == shape.chunks else None
+        usage = {"prompt_tokens": 5, "completion_tokens": count, "total_tokens": 5 + count}
+        chunk = {"choices": [{"index": 0, "delta": delta, "finish_reason": reason}], "usage": usage}
+        events.append(f"data: {json.dumps(HEAD | chunk)}\n\n".encode())
+    return [*events[:-1], events[-1] + DONE]
+
+
+async def start_model_server() -> str:
+    """Starts a server that responds in the shape that the prompt selects, and returns its URL."""
+    events = {shape: events_of(shape) for shape in (ONE_CHUNK, PACED, SLOW)}
+
+    async def complete(request: web.BaseRequest) -> web.StreamResponse:
+        body = await request.read()
+        shape = next((x for x in events if x.prompt.encode() in body), ONE_CHUNK)
+        *first, last = events[shape]
+        if not first:
+            return web.Response(body=last, content_type="text/event-stream")
+        response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+        await response.prepare(request)
+        for event in first:
+            await response.write(event)
+            await asyncio.sleep(shape.pause_s)
+        await response.write_eof(last)
+        return response
 
     server = await asyncio.get_running_loop().create_server(web.Server(complete), "127.0.0.1", 0)
     return f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/v1"
@@ -275,9 +384,31 @@ async def growth(market: Market, options: argparse.Namespace) -> None:
     await report("The same during key changes", lambda x: x.load_during_key_changes(seconds))
 
 
-async def cost(market: Market, options: argparse.Namespace) -> None:
+async def beside_caddy(market: Market) -> dict[str, Server]:
+    gateway = await asyncio.to_thread(market.gateway, "one", keys=CUSTOMERS)
+    return {"Caddy": market.caddy(), "gateway": gateway}
+
+
+async def proxy(market: Market, options: argparse.Namespace) -> None:
+    servers = await beside_caddy(market)
+    for server in servers.values():
+        await server.restart()
+        await server.load(1)  # warm-up
+    for title, shape in (("One chunk", ONE_CHUNK), ("100 chunks, 25 a second", PACED)):
+        seconds = max(options.seconds, shape.chunks * shape.pause_s)  # until all callers have begun
+        run = partial(Server.load, seconds=seconds, shape=shape, min_processor_s=options.seconds)
+        await compare(servers, options.rounds, title, run)
+
+
+async def streams(market: Market, options: argparse.Namespace) -> None:
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # two for each stream
+    title = f"{OPEN_STREAMS:,} open streams"
+    await compare(await beside_caddy(market), options.rounds, title, Server.hold_streams)
+
+
+async def cost(market: Market, options: argparse.Namespace, hub: Server) -> None:
     create = partial(asyncio.to_thread, market.gateway)
-    hub, ready = await create("hub", models=0), time.monotonic() + CARD_NOTICE_S
     servers = {"other checkout": market.gateway_of(options.checkout)} if options.checkout else {}
     servers |= {"one provider": await create("one"), "three providers": hub}
     servers["two workers"] = await create("two", workers=2)
@@ -286,10 +417,10 @@ async def cost(market: Market, options: argparse.Namespace) -> None:
     for workers in (1, 2) if options.litellm else ():
         servers[f"LiteLLM, {workers} worker(s)"] = market.litellm(options.litellm, workers)
     await asyncio.gather(*(each.restart() for each in servers.values()))
-    await asyncio.sleep(ready - time.monotonic())
     for server in servers.values():
         await server.load(1)  # warm-up
-    await compare(servers, options.rounds, "Calls", lambda x: x.load(options.seconds))
+    run = partial(Server.load, seconds=options.seconds, min_processor_s=options.seconds)
+    await compare(servers, options.rounds, "Calls", run)
 
 
 def main(options: argparse.Namespace) -> None:
@@ -297,15 +428,18 @@ def main(options: argparse.Namespace) -> None:
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         runner = stack.enter_context(asyncio.Runner(loop_factory=uvloop.new_event_loop))
-        market = Market(stack, home, runner.run(start_model_server()))
-        runner.run({"growth": growth, "cost": cost}[options.part](market, options))
+        with earlier_clock():  # so that the providers' rate cards are in effect afterwards
+            market = Market(stack, home, runner.run(start_model_server()))
+            hub = market.gateway("hub", models=0)
+        parts = {"proxy": proxy, "streams": streams, "growth": growth}
+        runner.run((parts | {"cost": partial(cost, hub=hub)})[options.part](market, options))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("part", choices=("growth", "cost"))
+    parser.add_argument("part", choices=("proxy", "streams", "cost", "growth"))
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=2, help="Length of one gateway's turn.")
+    parser.add_argument("--seconds", type=float, default=2, help="Minimum length of one turn.")
     parser.add_argument("--checkout", type=Path, help="Another built checkout to compare with.")
     parser.add_argument("--litellm", help="The path of the `litellm` program.")
     parser.add_argument("--database", help="The URL of an empty PostgreSQL database.")
