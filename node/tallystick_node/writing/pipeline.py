@@ -6,7 +6,7 @@ A *message* is one or more concatenated envelopes, up to 1 MiB. Its stages are:
            ─▶ ready ─▶ order (one block = one Raft entry) ─▶ committed ─▶ applied ─▶ respond
 
 Everything except verification runs on the event loop, and nothing here loops over records or
-envelopes. Responses with mixed outcomes are built in responses.py.
+envelopes. The last stage is in responder.py.
 
 Group commit keeps each small message from costing its own fsync:
 
@@ -31,7 +31,7 @@ Invariants:
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 import structlog
@@ -40,12 +40,10 @@ from tallystick_core import Admission, Applied, build_block
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import EnvelopeId, id_time_ns
-from tallystick_ledger.limits import RESULT_BYTES
-from tallystick_node.applying.applied_rows import ROW_BYTES
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import AdmissionError, NotLeaderError, ProposalRefusedError
 from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation
-from tallystick_node.fatal_errors import fatal, is_failure
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
     BULK_ENTRIES_IN_FLIGHT,
@@ -59,12 +57,11 @@ from tallystick_node.limits import (
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
 from tallystick_node.writing.quota_enforcement import Budget, find_payer
+from tallystick_node.writing.responder import Responder
 from tallystick_node.writing.responses import (
     NOTHING_ORDERED,
     OUTCOME,
-    BlockSlice,
     Lookups,
-    build_mixed_response,
     count_bad_signatures,
     reject_message,
     reject_untrusted,
@@ -138,7 +135,13 @@ class Pipeline:
         self._leading = False
         self._wake = asyncio.Event()
         self._latest_valid_until_ns = 0
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._responder = Responder(
+            originals=self.originals,
+            log_time_ns=lambda: self.proposer.tip.min_next_timestamp_ns,
+            clock_ns=self.clock_ns,
+            leader_hint=self.leader_hint,
+            on_failure=self.on_failure,
+        )
 
     # -- submission ------------------------------------------------------------------------------
 
@@ -244,7 +247,7 @@ class Pipeline:
                 self._propose([submission])
             self.metrics.verify.observe(took_s)
         except AdmissionError as error:
-            self._fail(submission, error)
+            self._responder.fail(submission, error)
         except BaseException as error:  # noqa: BLE001 - as in `run`; includes Rust panics
             fatal("pipeline", error)
         if self.idle:  # rejected: disable the fast path, or a flood could block the loop
@@ -271,7 +274,7 @@ class Pipeline:
         try:
             if standing is Reputation.BARRED:
                 # It was queued before its connection was blocked.
-                self._refuse(batch[0], Code.OVERLOADED)
+                self._responder.refuse(batch[0], Code.OVERLOADED)
             elif standing is Reputation.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
                 await self._verify_untrusted(batch[0], now_ns)
             else:
@@ -283,7 +286,7 @@ class Pipeline:
                     self._on_verified(submission, admission, position)
         except AdmissionError as error:
             if len(batch) == 1:
-                self._fail(batch[0], error)
+                self._responder.fail(batch[0], error)
             else:  # only the message that caused it may fail
                 for submission in batch:
                     await self._verify(standing, [submission])
@@ -327,16 +330,16 @@ class Pipeline:
         submission.changes_members = admission.changes_members(position)
         self.metrics.admit.observe(self._loop.time() - submission.arrived_s)
         if submission.ordered_envelopes == 0:
-            self._respond_later(submission, NOTHING_ORDERED)
+            self._responder.respond_later(submission, NOTHING_ORDERED)
             return False
         if not self._leading:
-            self._fail_unavailable(submission)
+            self._responder.fail_unavailable(submission)
             return False
         submission.body = admission.body(position)
         extra_bytes = CORRECTION_BYTES * admission.ok_extra_work(position)
         submission.weight_bytes = min(len(submission.body) + extra_bytes, MAX_BLOCK_BODY_BYTES)
         if (refusal := self._rejection_code(submission)) is not None:
-            self._refuse(submission, refusal)
+            self._responder.refuse(submission, refusal)
             return False
         if submission.connection:
             # Clients only: otherwise each tick's own expiry would require another tick.
@@ -448,7 +451,7 @@ class Pipeline:
         except NotLeaderError:
             self.leadership_changed(leading=False)
             for submission in group:
-                self._fail_unavailable(submission)
+                self._responder.fail_unavailable(submission)
             return False
         except ProposalRefusedError:
             # Raft has too much uncommitted data. Retry the same messages first.
@@ -487,22 +490,9 @@ class Pipeline:
             return
         if applied is None or proposed.term != term:
             for submission in proposed.submissions:
-                self._fail_unavailable(submission)
+                self._responder.fail_unavailable(submission)
             return
-        envelope = record = 0
-        outcomes, results = applied.outcomes, b"" if applied.plain else applied.results
-        for submission in proposed.submissions:
-            next_envelope = envelope + submission.ordered_envelopes
-            next_record = record + submission.ordered_records
-            share = BlockSlice(
-                outcomes[envelope * OUTCOME.size : next_envelope * OUTCOME.size],
-                b""
-                if applied.plain
-                else results[record * RESULT_BYTES : next_record * RESULT_BYTES],
-                applied.envelopes[envelope * ROW_BYTES : next_envelope * ROW_BYTES],
-            )
-            self._respond(submission, share)
-            envelope, record = next_envelope, next_record
+        self._responder.respond_to_block(proposed.submissions, applied)
         self.metrics.answer.observe(self._loop.time() - proposed.proposed_s)
 
     def leadership_changed(self, *, leading: bool) -> None:
@@ -514,81 +504,10 @@ class Pipeline:
             self._propose_blocks()
             return
         for submission in self._waiting.drain() + self._ready.drain():
-            self._fail_unavailable(submission)
+            self._responder.fail_unavailable(submission)
         for proposed in self._proposed.values():
             for submission in proposed.submissions:
-                self._fail_unavailable(submission)
+                self._responder.fail_unavailable(submission)
         self._proposed.clear()
         self._uncommitted = 0
         self._group_commit.reset()
-
-    # -- responses -------------------------------------------------------------------------------
-
-    def _respond(self, submission: Submission, share: BlockSlice) -> None:
-        """Responds to a submission, immediately if all its envelopes were executed."""
-        if submission.reply.done():
-            return
-        admission = submission.admission
-        count = submission.ordered_envelopes
-        all_ordered = admission is not None and (
-            len(admission.codes(submission.position)) == 2 * count
-        )
-        # Checks the low code byte of all outcomes at once. Zero means "executed now".
-        executed = share.outcomes[0 :: OUTCOME.size].count(0) == count
-        if all_ordered and executed:
-            plain = share.results.count(0) == len(share.results)
-            submission.reply.set_result(
-                SubmitResponse(share.outcomes, b"" if plain else share.results)
-            )
-            if submission.on_executed is not None:
-                submission.on_executed()
-            return
-        self._respond_later(submission, share)
-
-    def _respond_later(self, submission: Submission, share: BlockSlice) -> None:
-        """Builds a response that may need lookups, in a background task."""
-        task = self._loop.create_task(self._respond_mixed(submission, share))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _respond_mixed(self, submission: Submission, share: BlockSlice) -> None:
-        """Responds to a message with a mix of executed, duplicate and rejected envelopes."""
-        admission = submission.admission
-        if admission is None or submission.reply.done():
-            return
-        try:
-            answer = await build_mixed_response(
-                admission, submission.position, share, self.originals
-            )
-        except BaseException as error:
-            if not is_failure(error):
-                raise
-            # Nothing awaits this task, so it must always respond. A resend reveals the outcome.
-            self._fail(submission, error)
-            return
-        log_time_ns = self.proposer.tip.min_next_timestamp_ns
-        if Code.TOO_LATE in answer.outcomes[0 :: OUTCOME.size] and log_time_ns >= self.clock_ns():
-            answer = replace(answer, log_time_ns=log_time_ns)
-        if submission.retry_after_ms:
-            answer = replace(
-                answer,
-                retry_after_ms=submission.retry_after_ms,
-                storage_full=submission.storage_full,
-            )
-        if not submission.reply.done():
-            submission.reply.set_result(answer)
-
-    def _fail(self, submission: Submission, error: BaseException) -> None:
-        self.on_failure(error)
-        self._fail_unavailable(submission)
-
-    def _fail_unavailable(self, submission: Submission) -> None:
-        """Responds with UNAVAILABLE: the outcome is unknown, and the client should retry."""
-        if not submission.reply.done():
-            submission.reply.set_result(
-                reject_message(submission.message, Code.UNAVAILABLE, leader=self.leader_hint())
-            )
-
-    def _refuse(self, submission: Submission, code: Code) -> None:
-        if not submission.reply.done():
-            submission.reply.set_result(reject_message(submission.message, code))
