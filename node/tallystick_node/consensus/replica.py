@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import structlog
-from tallystick_core import ProposalDropped, RaftCore, RaftMessageType
+from tallystick_core import ProposalDropped, RaftMessageType
 
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.config import NodeConfig
@@ -48,30 +48,20 @@ from tallystick_node.consensus.alarms import Alarms
 from tallystick_node.consensus.block_check import BlockChecker
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.catch_up_reads import CatchUpReader
-from tallystick_node.consensus.elections import Timeouts
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.persist import Persister
-from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.stale_replica import refresh_marker_forever
+from tallystick_node.consensus.startup import restore_consensus
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, get_status
 from tallystick_node.environment import THIS_MACHINE, Environment, What
-from tallystick_node.errors import (
-    NotLeaderError,
-    ProposalRefusedError,
-    RefusedByPeerError,
-    StartRefusedError,
-)
+from tallystick_node.errors import NotLeaderError, ProposalRefusedError, RefusedByPeerError
 from tallystick_node.fatal_errors import ExitCode, exit_if_task_failed, fatal
 from tallystick_node.limits import (
     FAST_PATH_VERIFY_BYTES,
     HEARTBEATS_TO_HAND_OVER,
     MAX_EMPTY_APPEND_BYTES,
-    MAX_SIZE_PER_MESSAGE,
     MAX_UNSTEPPED_BYTES,
-    NO_CAMPAIGN_S,
-    RELUCTANT_S,
-    STALLED_LEADER_S,
     TRANSFER_TIMEOUT_S,
 )
 from tallystick_node.metrics import NodeMetrics
@@ -143,7 +133,9 @@ class Replica:
         self._machine = machine
         self._end_process = end_process
         self._loop = asyncio.get_running_loop()
-        self._consensus = self._make_consensus(applied_index, applied_tip)
+        self._consensus = restore_consensus(
+            config, membership, store, machine, applied_index=applied_index, applied_tip=applied_tip
+        )
         self._halted = self._carrying_out = self._led = False
         self._room = asyncio.Event()
         self._role_changed = asyncio.Event()
@@ -201,50 +193,6 @@ class Replica:
             lost=lost_peers(self._store, self._peers),
             proved_until=self._store.proved_until,
             companions=accepting_peers(self._store, config.raft_id),
-        )
-
-    def _make_consensus(self, applied_index: int, applied_tip: ChainTip) -> Consensus:
-        config, store = self._config, self._store
-        found = store.recovered
-        if applied_index != found.hard_state.commit:
-            raise StartRefusedError(
-                f"the state is applied up to index {applied_index}, but the log is committed up "
-                f"to {found.hard_state.commit}: replay the log first"
-            )
-        tail = list(_read_all(store, applied_index + 1, found.last_index + 1))
-        settings = config.raft
-        core = RaftCore(
-            config.raft_id,
-            sorted(self._membership.voters),
-            learners=sorted(self._membership.learners),
-            term=found.hard_state.term,
-            vote=found.hard_state.vote,
-            commit=found.hard_state.commit,
-            applied=applied_index,
-            term_runs=list(found.runs),
-            last_index=found.last_index,
-            tail=[(entry.index, entry.term, entry.payload) for entry in tail],
-            election_tick=settings.election_ticks,
-            heartbeat_tick=settings.heartbeat_ticks,
-            max_inflight_msgs=settings.max_inflight_messages,
-            max_size_per_msg=MAX_SIZE_PER_MESSAGE,
-            max_uncommitted_bytes=settings.max_uncommitted_bytes,
-            seed=int.from_bytes(self._machine.random(8), "little"),
-            nonce=int.from_bytes(self._machine.random(8), "little"),
-        )
-        patience = Timeouts(
-            max_clock_ahead_ns=settings.max_clock_ahead_ms * _NS_PER_MS,
-            stalled_ticks=_seconds_to_ticks(STALLED_LEADER_S, settings.tick_ms),
-            silent_ticks=_seconds_to_ticks(NO_CAMPAIGN_S, settings.tick_ms),
-            reluctant_ticks=_seconds_to_ticks(RELUCTANT_S, settings.tick_ms),
-        )
-        return Consensus(
-            core,
-            raft_id=config.raft_id,
-            applied_index=applied_index,
-            applied_tip=applied_tip,
-            tail=tail,
-            patience=patience,
         )
 
     # -- lifecycle -------------------------------------------------------------------------------
@@ -577,15 +525,3 @@ class Replica:
     def _notify_leadership(self, *, leading: bool) -> None:
         for tell in self._on_leading:
             tell(leading=leading)
-
-
-def _read_all(store: Store, low: int, high: int) -> Sequence[LogEntry]:
-    found: list[LogEntry] = []
-    while low < high and (piece := store.entries(low, high)):
-        found += piece
-        low = piece[-1].index + 1
-    return found
-
-
-def _seconds_to_ticks(seconds: float, tick_ms: int) -> int:
-    return max(1, round(seconds * 1000 / tick_ms))

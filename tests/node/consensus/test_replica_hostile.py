@@ -15,7 +15,7 @@ from tests.cluster.credentials import read_node_credentials
 from tests.node.replica_tools import Cluster, Node, force_propose
 
 from tallystick_admin import pki
-from tallystick_node.consensus import replica as replica_module
+from tallystick_node.consensus import startup
 from tallystick_node.consensus.replica import Role
 from tallystick_node.errors import NotInitialisedError, RefusedByPeerError, WrongStoreError
 from tallystick_node.fatal_errors import ExitCode
@@ -109,8 +109,8 @@ async def test_valid_blocks_after_forged_block_are_not_committed(cluster: Cluste
 async def test_future_dated_block_is_dropped_and_leader_replaced(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(replica_module, "STALLED_LEADER_S", 1.0)
-    monkeypatch.setattr(replica_module, "NO_CAMPAIGN_S", 5.0)
+    monkeypatch.setattr(startup, "STALLED_LEADER_S", 1.0)
+    monkeypatch.setattr(startup, "NO_CAMPAIGN_S", 5.0)
     await cluster.start()
     blocks = await cluster.commit(1)
     await cluster.until_all_have(blocks)
