@@ -23,8 +23,8 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
     ("client/tallystick/cli/commands/card.py", "publish"): (85, _OPTIONS),
     ("client/tallystick/cli/commands/grant.py", "make"): (85, _OPTIONS),
     ("client/tallystick/cli/commands/history.py", "history"): (80, _OPTIONS),
-    ("client/tallystick/cli/commands/hold.py", "reserve"): (81, _OPTIONS),
     ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
+    ("client/tallystick/cli/commands/reserve.py", "reserve"): (81, _OPTIONS),
     ("cluster/tallystick_admin/commands/restore.py", "restore"): (78, _OPTIONS),
 }
 

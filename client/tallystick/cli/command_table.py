@@ -85,10 +85,12 @@ OWN: Final[Panels] = {
     },
     "Metering and prices": {
         "market": _sdk_entry("market:app", "Compare the prices of all sellers."),
-        "reserve": _sdk_entry("hold:reserve_app", "Place a hold on funds for a seller."),
-        "extend": _sdk_entry("hold:extend_app", "Increase a hold or extend its expiry."),
-        "capture": _sdk_entry("hold:capture_app", "Charge a hold for actual usage."),
-        "release": _sdk_entry("hold:release_app", "Release a hold's remaining funds to the payer."),
+        "reserve": _sdk_entry("reserve:reserve_app", "Place a hold on funds for a seller."),
+        "extend": _sdk_entry("reserve:extend_app", "Increase a hold or extend its expiry."),
+        "capture": _sdk_entry("capture:capture_app", "Charge a hold for actual usage."),
+        "release": _sdk_entry(
+            "capture:release_app", "Release a hold's remaining funds to the payer."
+        ),
         "hold": _sdk_entry("hold:list_app", "List holds and their remaining amounts."),
         "claim": _sdk_entry("claim:app", "List, pay or waive charges that exceeded a hold."),
         "meter": _sdk_entry("meter:app", "Price usage and pay for it in one step."),
