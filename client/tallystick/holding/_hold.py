@@ -7,7 +7,6 @@ card, and prices them exactly as the ledger does.
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from functools import cached_property
 from typing import Final, Protocol, TypeAlias
 
 from tallystick.base.connection import Connection
@@ -142,11 +141,14 @@ class Hold:
         self._is_cut = False
         self._refusal: TallystickError | None = None
         self._turn = asyncio.Lock()  # serializes the caller's changes with renewals
+        self._renewer: HoldRenewer | None = None
 
-    @cached_property
+    @property
     def _upkeep(self) -> HoldRenewer:
-        """Created on first use, because it forms a reference cycle with the hold."""
-        return HoldRenewer(self, self._connection.finisher)
+        """Exists only from its first use until the hold closes, as it forms a reference cycle."""
+        if self._renewer is None:
+            self._renewer = HoldRenewer(self, self._connection.finisher)
+        return self._renewer
 
     def sized_by(self, sizing: Sizing, ceiling: int) -> None:
         """Sets the sizing strategy that increases the hold, and the largest amount that the hold
@@ -490,7 +492,7 @@ class Hold:
         if is_complete and not self._is_cut and self._observed:
             self._sizing.learn(self.payee_account, self._observed)
             self._sizing = WorstCase()  # so that a second call does not record the cost again
-        self._upkeep.stop()
+        self._stop_renewing()
         async with self._turn:
             if not self._is_open or self._payee is None or self._record.destination is not None:
                 self._connection.finisher.charged(self)
@@ -524,7 +526,12 @@ class Hold:
     def _on_closed(self) -> None:
         self._is_open = False
         self._connection.finisher.charged(self)
-        self._upkeep.stop()
+        self._stop_renewing()
+        self._renewer = None
+
+    def _stop_renewing(self) -> None:
+        if self._renewer is not None:
+            self._renewer.stop()
 
     def _signer_or_payee(self, signer: Signer | None) -> Signer:
         chosen = signer or self._payee

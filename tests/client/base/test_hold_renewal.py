@@ -1,7 +1,9 @@
 """A hold is renewed while its `with` block is open, and captures usage periodically."""
 
 import asyncio
+import gc
 import time
+import weakref
 from collections.abc import Callable
 
 import pytest
@@ -113,8 +115,9 @@ async def test_payer_renews_hold_until_the_payee_ends_it(
         assert hold.left_s() == pytest.approx(60)
         await market.client.capture(hold.id, 5, final=True, signer=market.payee)
         await pass_time(market, hold, 31)  # rejected, which is harmless
-        assert hold._upkeep._timer is None or not hold._upkeep._is_kept
-    assert hold._upkeep._timer is None
+        renewer = hold._upkeep
+        assert renewer._timer is None or not renewer._is_kept
+    assert renewer._timer is None
 
 
 async def test_renewal_is_retried_after_an_outage(
@@ -156,3 +159,22 @@ def test_blocking_hold_starts_renewal_on_enter() -> None:
     BlockingHold(twin).__enter__()  # type: ignore[arg-type]
     asyncio.run_coroutine_threadsafe(asyncio.sleep(0), background_loop()).result()
     assert twin.kept
+
+
+@pytest.mark.parametrize("is_renewed", [False, True])
+async def test_closed_hold_is_freed_without_the_garbage_collector(
+    reserve: Callable[..., Reservation], is_renewed: bool
+) -> None:
+    gc.disable()
+    try:
+        hold = await reserve()
+        if is_renewed:
+            hold.keep_open()
+        await hold.capture(30, final=True)
+        await hold.end()
+        reference = weakref.ref(hold)
+        del hold
+        await asyncio.sleep(0)  # the current callback still refers to the task that placed it
+        assert reference() is None
+    finally:
+        gc.enable()
