@@ -174,6 +174,10 @@ def _plan(keys: list[str], upstreams: list[Upstream]) -> list[_Call]:
     return [*map(_Call, steps, callers, servers, usages)]
 
 
+async def _ignore(*_: object) -> None:
+    """Sample calls that could not be charged are not stored."""
+
+
 def main(where: Path, clock: Path) -> None:
     with clock.open("r+b") as file:
         behind_ns = memoryview(mmap.mmap(file.fileno(), 8)).cast("q")
@@ -197,7 +201,3 @@ if __name__ == "__main__":
         main(*map(Path, sys.argv[1:]))
     except (TallystickError, ClusterError, OSError, KeyboardInterrupt) as error:
         sys.exit(str(error))
-
-
-async def _ignore(*_: object) -> None:
-    """Sample calls that could not be charged are not stored."""

@@ -392,13 +392,13 @@ async def test_a_long_price_list_is_sold_by_a_card_at_the_same_prices(place, mon
     names = [(NameKind.MODEL, each) for each in models]
     await place.market.client.names.ensure(names, signer=place.market.payee)
     route = {"upstream": place.model.url, "max_output": 100, "prices": PRICES}
-    settings, ahead_ns = place.settings(routes=dict.fromkeys(models, route)), 0
-    clock = Environment(lambda: time.time_ns() + ahead_ns)
+    settings = place.settings(routes=dict.fromkeys(models, route))
+    clock = Environment(lambda: time.time_ns() + place.ahead_ns)
     async with Gateway(settings, environment=clock) as gateway:
         replies = [await place.chat(gateway, model=each) for each in models[:65]]
         assert [each.status for each in replies] == [200] * 64 + [429]
         assert "64 quotes" in replies[-1].text
-        ahead_ns = 100 * 10**9
+        place.ahead_ns = 100 * 10**9
         last = await place.chat(gateway, model=models[65])
     assert json.loads(last.text)["usage"]["cost"] == replies[0].json["usage"]["cost"]
     assert any(place.sent(Reserve)[-1].terms.card)
