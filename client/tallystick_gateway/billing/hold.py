@@ -148,14 +148,14 @@ class Hold:
         if used is not None:
             entry = self._journal.open_holds[self.id]
             entry.model = model
+            with suppress(JournalFull):  # it is charged all the same
+                self.record(used)
             try:
                 amount, served = self._pricing.bill(used.usage, self._created_at_ns)
             except TallystickError as error:  # a rate card with a gap in a finer meter or a band
                 self._settlement.count_uncharged(self.id, error)
             else:
                 entry.cost = amount
-                with suppress(JournalFull):  # it is charged all the same
-                    self.record(used)
                 await self._grow_to(int(min(amount, self._most)))
                 capture = partial(
                     self._client.holds.capture,

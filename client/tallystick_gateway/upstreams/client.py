@@ -33,6 +33,7 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
 _LOOPBACK: Final = frozenset({"127.0.0.1", "localhost", "::1"})
 _MODEL_CHARACTERS: Final = 256
+_MAX_CONTEXT: Final = 10**9  # as in the settings
 _CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
 _RUNNING_USAGE: Final = "continuous_usage_stats"
 _NUMBER: Final = re.compile(r"\b[0-9]{3,9}\b")
@@ -292,7 +293,7 @@ def _context_lengths(listing: Json) -> dict[str, int]:
     for model in models:
         names = ("max_model_len", "context_length", "context_window")
         lengths = (*map(model.get, names), as_object(model.get("meta")).get("n_ctx"))
-        if length := next((each for each in lengths if type(each) is int and each > 0), None):
+        if length := next((x for x in lengths if type(x) is int and 0 < x <= _MAX_CONTEXT), None):
             found[str(model.get("id"))[:_MODEL_CHARACTERS]] = length
             if len(models) == 1:
                 found[""] = length  # such a server often accepts any name
