@@ -258,3 +258,5 @@ RESTART_TASK_S: Final = 2.0
 RELOAD_EVERY_S: Final = 0.5
 # A request with more bytes than this beside its text is probed before its text is tokenized.
 MAX_OPAQUE_BYTES: Final = 4_096
+# New objects between two garbage collections. Python's 700 cost an eighth of a short call's time.
+GC_THRESHOLD: Final = 20_000

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
@@ -79,12 +80,15 @@ class Metrics:
         self._gauge(name, description).set_function(read)
 
     def responded(self, status: int) -> None:
-        self._responses.labels(status if status in _STATUSES else status // 100 * 100).inc()
+        _series(self._responses, status if status in _STATUSES else status // 100 * 100).inc()
+
+    def attempted(self, provider: str, outcome: str) -> None:
+        _series(self.attempts, provider, outcome).inc()
 
     def charged(self, model: str, used: RecordedUsage, loss: int) -> None:
         for meter, count in used.usage:
             if meter.group in _DIRECTIONS:
-                self._tokens.labels(model, _DIRECTIONS[meter.group]).inc(count)
+                _series(self._tokens, model, _DIRECTIONS[meter.group]).inc(count)
         if used.is_estimate:
             self._estimates.labels(model).inc()
         if loss:
@@ -107,6 +111,11 @@ class Metrics:
 
     def _gauge(self, name: str, description: str, *labels: str) -> Gauge:
         return Gauge(f"{PREFIX}{name}", description, labels, registry=self.registry)
+
+
+@lru_cache(limits.MAX_CACHE_ENTRIES)
+def _series(counter: Counter, *labels: object) -> Counter:
+    return counter.labels(*labels)
 
 
 @contextmanager

@@ -7,7 +7,7 @@ servers send: unpaired surrogates, integers beyond 64 bits, and `-Infinity` in l
 import json
 from dataclasses import dataclass
 from math import isfinite
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias
 
 import orjson
 
@@ -26,9 +26,13 @@ class RawJson:
         self.text = text
 
 
+def _as_fragment(raw: RawJson) -> orjson.Fragment:
+    return orjson.Fragment(raw.text)
+
+
 def dumps(value: object) -> bytes:
     try:
-        return orjson.dumps(value, default=lambda each: orjson.Fragment(each.text))
+        return orjson.dumps(value, default=_as_fragment)
     except TypeError:
         text = json.dumps(value, separators=(",", ":"), default=lambda each: json.loads(each.text))
         return text.encode()
@@ -82,13 +86,8 @@ def parse_request(body: bytes, bounds: JsonLimits) -> Json:
     """
     _check_size(body, bounds)
     try:
-        # Decoded here, because `loads` would accept UTF-16, which `_check_size` cannot measure.
-        value = json.loads(
-            body.decode(),
-            object_pairs_hook=_reject_duplicate_keys,
-            parse_constant=_reject_number,
-            parse_float=_parse_finite_float,
-        )
+        # Only UTF-8, because `_check_size` cannot measure UTF-16.
+        value = _STRICT_DECODER.decode(body.decode())
     except RecursionError:
         raise _nesting_error() from None
     except ValueError as error:
@@ -146,3 +145,10 @@ def _nesting_error() -> ApiError:
 
 def _invalid_json(message: str) -> ApiError:
     return invalid_request(None, message, "invalid_json")
+
+
+_STRICT_DECODER: Final = json.JSONDecoder(
+    object_pairs_hook=_reject_duplicate_keys,
+    parse_constant=_reject_number,
+    parse_float=_parse_finite_float,
+)

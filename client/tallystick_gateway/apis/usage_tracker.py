@@ -52,19 +52,17 @@ class _TokenCount:
     reported: Counts = field(default_factory=dict)
     reported_tokens: int = 0
     covered_chunks: int = 0
+    estimated_tokens: int = 0
+    tokens: int = 0
 
     def add(self, data: bytes) -> None:
         self.uncounted += data
         self.chunks += 1
         self.size_bytes += len(data)
-
-    @property
-    def estimated_tokens(self) -> int:
-        return estimate_output(self.chunks - self.covered_chunks, len(self.uncounted))
-
-    @property
-    def tokens(self) -> int:
-        return self.reported_tokens + self.estimated_tokens
+        self.estimated_tokens = estimate_output(
+            self.chunks - self.covered_chunks, len(self.uncounted)
+        )
+        self.tokens = self.reported_tokens + self.estimated_tokens
 
     def report(self, counts: Counts) -> None:
         """Records the model server's token counts for all output so far, unless they are impossibly
@@ -77,6 +75,7 @@ class _TokenCount:
         ):
             self.reported, self.reported_tokens = counts, tokens
             self.covered_chunks, self.uncounted = self.chunks, bytearray()
+            self.tokens, self.estimated_tokens = tokens, 0
 
 
 class UsageTracker:

@@ -7,7 +7,7 @@ when there are too many, the oldest is closed: first among those that never had 
 
 import asyncio
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NoReturn
 
@@ -93,6 +93,7 @@ class Connection(HttpToolsProtocol):
     def __init__(self, idle: IdleConnections, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401
         super().__init__(*args, **kwargs)
         self.app_state = {**self.app_state, CONNECTION: self}
+        self.on_lost: set[Callable[[], object]] = set()
         self._idle = idle
         self._header_bytes = 0  # received outside a body; counts trailers, too
         self._body_bytes = self._body_chunks = 0
@@ -123,6 +124,8 @@ class Connection(HttpToolsProtocol):
         self._idle.remove(self)
         self._cancel_stall_timer()
         super().connection_lost(exc)
+        while self.on_lost:
+            self.on_lost.pop()()
 
     def data_received(self, data: bytes) -> None:
         """Parses received data in small slices, so that oversized headers are rejected early."""

@@ -2,14 +2,15 @@
 
 import asyncio
 import re
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import cast
 
-from starlette.datastructures import Headers, QueryParams
+from starlette.datastructures import QueryParams
 from starlette.types import Receive, Scope
 
 from tallystick_gateway import limits, refusals
-from tallystick_gateway.asgi.connection_limits import CONNECTION
+from tallystick_gateway.asgi.connection_limits import CONNECTION, Connection
 from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.isolation.memory import Allocation
@@ -20,15 +21,17 @@ class Disconnected(Exception):  # noqa: N818 - not an error of the gateway
 
 
 class Exchange:
-    on_disconnect: Callable[[], None] | None
+    """`headers` has the first value of each header, by its name in lower case."""
 
     def __init__(self, scope: Scope, receive: Receive, responder: Responder) -> None:
         self.scope = scope
-        self.headers = Headers(scope=scope)
+        self.headers = {k.decode("latin-1"): v.decode("latin-1") for k, v in scope["headers"][::-1]}
         self.receive = receive
         self.responder = responder
-        self.on_disconnect = None
-        self.has_left = False
+
+    @property
+    def _connection(self) -> Connection:
+        return cast("Connection", self.scope["state"][CONNECTION])
 
     def query(self, name: str) -> str:
         return QueryParams(self.scope["query_string"]).get(name, "")
@@ -48,8 +51,7 @@ class Exchange:
         """Returns a context manager that exempts the connection from the limits on idle
         connections. `is_call` is false for a request that anybody can make.
         """
-        connection = self.scope.get("state", {}).get(CONNECTION)
-        return nullcontext() if connection is None else connection.busy(is_call=is_call)
+        return self._connection.busy(is_call=is_call)
 
     async def body(
         self, limit: int, timeout_s: float | None = None, memory: Allocation | None = None
@@ -78,12 +80,16 @@ class Exchange:
             raise ApiError(408, "request_timeout", "The request did not arrive in time.") from None
         raise ApiError(413, "request_too_large", f"The request body exceeds {limit:,} bytes.")
 
-    async def watch(self) -> None:
-        """Waits until the HTTP exchange ends or the client disconnects, and then calls
-        `on_disconnect`.
-        """
-        while (await self.receive())["type"] != "http.disconnect":
-            pass
-        self.has_left = True
-        if self.on_disconnect is not None:
-            self.on_disconnect()
+    @contextmanager
+    def on_disconnect(self, callback: Callable[[], object]) -> Iterator[None]:
+        """Calls back if the client has disconnected, or does so during the `with` statement."""
+        connection = self._connection
+        if connection.transport.is_closing():
+            callback()
+        else:
+            connection.flow.resume_reading()  # a large body has paused it
+            connection.on_lost.add(callback)
+        try:
+            yield
+        finally:
+            connection.on_lost.discard(callback)

@@ -70,10 +70,13 @@ class Responder:
             self._has_ended = is_last
             self._writes += 1
             try:
-                for start in range(0, len(data) or 1, limits.SMALL_BUFFER_BYTES):
-                    end = start + limits.SMALL_BUFFER_BYTES
-                    part = {"body": data[start:end], "more_body": end < len(data) or not is_last}
-                    await self.send({"type": "http.response.body", **part})
+                size, kind = limits.SMALL_BUFFER_BYTES, "http.response.body"
+                for end in range(size, len(data), size):
+                    await self.send(
+                        {"type": kind, "body": data[end - size : end], "more_body": True}
+                    )
+                rest = data[(len(data) - 1) // size * size :]
+                await self.send({"type": kind, "body": rest, "more_body": not is_last})
             finally:
                 self._writes -= 1
 

@@ -1,6 +1,9 @@
 """Reads and writes amounts of the unit in which a gateway sells."""
 
+from functools import cached_property
+
 from tallystick import AsyncClient
+from tallystick.texts.amounts import format_amount
 
 
 class AmountFormat:
@@ -8,13 +11,19 @@ class AmountFormat:
         self.symbol = symbol
         self._client = client
 
+    @cached_property
+    def _decimals(self) -> tuple[str, int]:
+        """The unit's symbol and decimals. The client would check its address book for each call."""
+        symbol = self._client.write_amount(0, self.symbol).partition(" ")[2]
+        return symbol, len(str(self.read("1"))) - 1
+
     def read(self, number: str) -> int:
         """Returns a decimal number in minor units."""
         return self._client.read_amount(f"{number} {self.symbol}")
 
     def format(self, amount: int) -> str:
         """Returns an amount with its unit, such as `0.000123 USD`."""
-        return self._client.write_amount(amount, self.symbol)
+        return format_amount(amount, *self._decimals)
 
     def decimal(self, amount: int) -> str:
         """Returns an amount without its unit, such as `0.000123`."""

@@ -14,6 +14,7 @@ import hmac
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import product
 from typing import Final, NamedTuple
 
 from tallystick import (
@@ -86,17 +87,21 @@ class Pricing:
     is_redeemed: bool = False
     quote_hex: str = field(init=False)
     is_flat: bool = field(init=False)
+    _costliest: list[tuple[Meter, Meter]] = field(init=False)  # pairs of input and output
 
     def __post_init__(self) -> None:
         self.quote_hex = "" if self.quote is None else self.quote.hex()
         has_bands = self.card is not None and any(line.above for line in self.card.lines)
         self.is_flat = not (has_bands or self.meters.keys() & {*_COSTLY_INPUT, Meter.REASONING})
+        inputs = [Meter.INPUT, *(each for each in _COSTLY_INPUT if each in self.meters)]
+        outputs = [Meter.OUTPUT, *({Meter.REASONING} & self.meters.keys())]
+        self._costliest = [*product(inputs, outputs)]
 
     def fit(self, usage: Usage) -> Usage:
         """Returns the usage with each unpriced meter's count moved to the broader meter that has a
         price.
         """
-        if Meter.REQUEST not in self.meters and all(meter in self.meters for meter, _ in usage):
+        if Meter.REQUEST not in self.meters and dict(usage).keys() <= self.meters.keys():
             return usage
         counts: dict[Meter, int] = {}
         for reported, count in usage:
@@ -116,7 +121,7 @@ class Pricing:
         Raises:
             Unpriced: The rate card has a gap there.
         """
-        lines = tuple(sorted((self.meters[meter], count) for meter, count in self.fit(usage)))
+        lines = tuple(sorted([(self.meters[meter], count) for meter, count in self.fit(usage)]))
         served = ServedUsage((*self.terms.tiers, _ANY)[0], (*self.terms.regions, _ANY)[0], lines)
         if self.card is not None:
             return self.card.price(self.terms.model, served, at_ns), served
@@ -126,13 +131,10 @@ class Pricing:
         """Returns the highest possible cost of the given prompt and output token counts, whichever
         meters they are billed under.
         """
-        inputs = [Meter.INPUT, *(each for each in _COSTLY_INPUT if each in self.meters)]
-        outputs = [Meter.OUTPUT, *({Meter.REASONING} & self.meters.keys())]
         now_ns = self.now_ns()
         costs = (
             self.bill(Usage({given: prompt_tokens, produced: output_tokens}), now_ns)[0]
-            for given in inputs
-            for produced in outputs
+            for given, produced in self._costliest
         )
         return max(1, *costs)
 

@@ -65,14 +65,11 @@ class Pipeline:
             task = asyncio.create_task(self._try_upstreams(exchange, plan))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-            watcher = asyncio.create_task(exchange.watch())
             try:
                 await asyncio.shield(task)
             except asyncio.CancelledError:  # shutdown, after `abort_calls`
                 exchange.responder.abandon()
                 raise
-            finally:
-                watcher.cancel()
 
     @asynccontextmanager
     async def parse_request(
@@ -119,19 +116,17 @@ class Pipeline:
 
     async def _relay_and_settle(self, exchange: Exchange, call: PaidCall, relay: Relay) -> bool:
         """Makes one attempt. Returns False if it failed, and another upstream may be tried."""
-        exchange.on_disconnect = relay.on_client_disconnect
-        if exchange.has_left:
-            relay.on_client_disconnect()
         if self._is_stopping:
             relay.abort(refusals.shutting_down())
         self._relays.add(relay)
         try:
-            outcome = await relay.run()
-            settled = await settle(call, outcome, relay.stopped, relay.count_abandoned)
-            if settled.used is None and not settled.has_failed and relay.prepare_fallback():
-                return False
-            await relay.finish(settled)
-            return True
+            with exchange.on_disconnect(relay.on_client_disconnect):
+                outcome = await relay.run()
+                settled = await settle(call, outcome, relay.stopped, relay.count_abandoned)
+                if settled.used is None and not settled.has_failed and relay.prepare_fallback():
+                    return False
+                await relay.finish(settled)
+                return True
         finally:
             self._relays.remove(relay)
             relay.close()

@@ -252,7 +252,7 @@ class Relay:
             elif error.is_denial:  # for alerts only, because a request can provoke one
                 outcome = "failed"
         if outcome:
-            self._context.metrics.attempts.labels(self._upstream.provider.name, outcome).inc()
+            self._context.metrics.attempted(self._upstream.provider.name, outcome)
 
     async def _read(self) -> Ending:
         """Reads the model server's response until it ends or is stopped, and records any error."""

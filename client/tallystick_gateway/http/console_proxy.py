@@ -9,6 +9,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 import aiohttp
+from starlette.datastructures import Headers
 from starlette.responses import PlainTextResponse, RedirectResponse
 from starlette.types import Scope, Send
 from yarl import URL
@@ -82,7 +83,7 @@ class ConsoleProxy:
         scope = exchange.scope
         path, query = (scope[x].decode("latin-1") for x in ("raw_path", "query_string"))
         url = URL.build(scheme="http", host="console", path=path, query_string=query, encoded=True)
-        headers = [each for each in exchange.headers.items() if each[0] not in _NOT_IN_REQUESTS]
+        headers = [each for each in Headers(scope=scope).items() if each[0] not in _NOT_IN_REQUESTS]
         try:
             async with asyncio.timeout(limits.CONSOLE_TIMEOUT_S):
                 return await self._session.request(
@@ -105,15 +106,10 @@ async def _relay(exchange: Exchange, response: aiohttp.ClientResponse, send: Sen
     """
     headers = [each for each in response.raw_headers if each[0].lower() not in _NOT_IN_RESPONSES]
     await send({"type": "http.response.start", "status": response.status, "headers": headers})
-    watcher = asyncio.create_task(exchange.watch())
-    watcher.add_done_callback(lambda _: response.close())
-    try:
-        with suppress(aiohttp.ClientError, OSError):
-            while data := await response.content.readany():
-                await send({"type": "http.response.body", "body": data, "more_body": True})
-            await send({"type": "http.response.body"})
-    finally:
-        watcher.cancel()
+    with exchange.on_disconnect(response.close), suppress(aiohttp.ClientError, OSError):
+        while data := await response.content.readany():
+            await send({"type": "http.response.body", "body": data, "more_body": True})
+        await send({"type": "http.response.body"})
 
 
 def client_address(
@@ -124,7 +120,7 @@ def client_address(
     is public.
     """
     client = _parse_address((exchange.scope.get("client") or [""])[0])
-    hops = ",".join(exchange.headers.getlist("x-forwarded-for")).split(",")
+    hops = ",".join(Headers(scope=exchange.scope).getlist("x-forwarded-for")).split(",")
     if proxies is None:
         return str((client and not client.is_global and _parse_address(hops[-1])) or client or "")
     for hop in map(_parse_address, reversed(hops)):

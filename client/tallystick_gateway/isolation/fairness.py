@@ -155,17 +155,18 @@ class ResponseBudget:
         """Runs a coroutine, and charges those of its steps that are slow or follow a large read."""
         return await _timed(work, self._charge)
 
-    async def wait(self, size_bytes: int) -> None:
-        """Waits until the budget allows processing `size_bytes`."""
+    def must_wait(self, size_bytes: int) -> bool:
+        """Notes a read, and returns whether to call `wait` before it is processed."""
         self._bytes_since_output += size_bytes
         is_padding = self._bytes_since_output > limits.STREAM_SLICE_BYTES
-        if size_bytes >= limits.BULK_BYTES or is_padding or self._was_slow:
-            await asyncio.sleep(0)  # ends the step, so that it is charged
-            await self._parsing.wait(*self.weights)
-            self._is_bulk, self._was_slow = True, False
+        return size_bytes >= limits.BULK_BYTES or is_padding or self._was_slow
 
-    def _charge(self, busy_s: float, cpu_s: float) -> None:
-        is_slow = cpu_s > limits.BULK_STEP_S
+    async def wait(self) -> None:
+        await asyncio.sleep(0)  # ends the step, so that it is charged
+        await self._parsing.wait(*self.weights)
+        self._is_bulk, self._was_slow = True, False
+
+    def _charge(self, busy_s: float, is_slow: bool) -> None:
         if is_slow or self._is_bulk:
             self._is_bulk, self._was_slow = False, is_slow
             if self._parsing.has_sole_caller:
@@ -176,9 +177,9 @@ class ResponseBudget:
 
 @types.coroutine
 def _timed(
-    work: Coroutine[Any, Any, _T], on_step: Callable[[float, float], None]
+    work: Coroutine[Any, Any, _T], on_step: Callable[[float, bool], None]
 ) -> Generator[Any, None, _T]:
-    """Awaits a coroutine, and reports the elapsed time and the CPU time of each of its steps."""
+    """Awaits a coroutine, and reports each step's elapsed time and if its CPU time is long."""
     thrown: BaseException | None = None
     while True:
         started, cpu_started = time.perf_counter(), time.thread_time()
@@ -188,7 +189,9 @@ def _timed(
             return cast("_T", end.value)
         finally:
             thrown = None
-            on_step(time.perf_counter() - started, time.thread_time() - cpu_started)
+            busy_s = time.perf_counter() - started  # the other clock takes a system call
+            is_slow = busy_s > limits.BULK_STEP_S < time.thread_time() - cpu_started
+            on_step(busy_s, is_slow)
         try:
             yield awaited
         except BaseException as error:  # noqa: BLE001 - passed on, as `await` does

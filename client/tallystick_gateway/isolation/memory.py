@@ -5,7 +5,6 @@ thresholds). So one party can use much of an idle worker, but always leaves room
 """
 
 import sys
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain
 from typing import Any, Final
@@ -25,27 +24,24 @@ class MemoryBudget:
         self.used_bytes = 0
         self._total_bytes = total_bytes
         self._reserved_bytes = total_bytes // _RESERVED_PART
-        self._by_party: Counter[str] = Counter()
-
-    @property
-    def max_bytes_each(self) -> int:
-        """What a party with a weight of 1 can hold while no other holds anything."""
-        return (self._total_bytes - self._reserved_bytes) // 2
+        self._by_party: dict[str, int] = {}
+        # What a party with a weight of 1 can hold while no other holds anything.
+        self.max_bytes_each = (total_bytes - self._reserved_bytes) // 2
 
     def allows(self, weights: Mapping[str, int], more_bytes: int) -> bool:
         free = self._total_bytes - self.used_bytes - more_bytes
         little = min(free, self._total_bytes // _LITTLE_PART)
         return all(
-            self._by_party[name] + more_bytes <= max(little, weight * (free - self._reserved_bytes))
+            self._by_party.get(name, 0) + more_bytes
+            <= max(little, weight * (free - self._reserved_bytes))
             for name, weight in weights.items()
         )
 
     def add(self, parties: Iterable[str], more_bytes: int) -> None:
         self.used_bytes += more_bytes
         for party in parties:
-            self._by_party[party] += more_bytes
-            if not self._by_party[party]:
-                del self._by_party[party]
+            if size := self._by_party.pop(party, 0) + more_bytes:
+                self._by_party[party] = size
 
 
 class Allocation:
@@ -58,7 +54,8 @@ class Allocation:
 
     def resize(self, size_bytes: int) -> bool:
         """Changes the size if the budget allows, and returns whether it does."""
-        more = size_bytes - self.size_bytes
+        if not (more := size_bytes - self.size_bytes):
+            return True
         is_limited = more > 0 and size_bytes > limits.SMALL_BUFFER_BYTES
         if is_limited and not self._budget.allows(self._weights, more):
             return False

@@ -11,6 +11,7 @@ charges all of them.
 """
 
 import asyncio
+import gc
 import logging
 import resource
 import signal
@@ -177,6 +178,10 @@ def _run_in_process(create: Callable[[], Gateway], ready: Callable[[str], None] 
                     with suppress(TimeoutError):
                         await asyncio.wait_for(stop.wait(), limits.PROBE_EVERY_S)
                     continue
+                # Calls leave no reference cycles, so frequent collections would find nothing.
+                gc.collect()
+                gc.freeze()
+                gc.set_threshold(limits.GC_THRESHOLD)
                 if ready is not None:
                     ready(gateway.url)
                 await stop.wait()

@@ -40,16 +40,20 @@ class UpstreamBody:
         """Frees the provider's budget, which a slow client must not use up."""
         self._allocation.transfer(self._share.callers_weight)
 
-    async def read(self) -> bytes:
-        """Returns the next slice of a stream, which is empty at its end."""
-        return await self._count_received(
-            await self.response.content.read(limits.STREAM_SLICE_BYTES)
-        )
+    async def read(self, *, is_sliced: bool = True) -> bytes:
+        """Returns what has arrived, or a slice of it. It is empty at the end of the body."""
+        content = self.response.content
+        data = await (content.read(limits.STREAM_SLICE_BYTES) if is_sliced else content.readany())
+        self._read_bytes += len(data)
+        self._add(len(data))
+        if self._share.must_wait(len(data)):
+            await self._share.wait()
+        return data
 
     async def read_all(self, start: bytes = b"", limit: int = limits.MAX_RESPONSE_BYTES) -> bytes:
         """Returns the rest of the body, appended to `start`."""
         whole = bytearray(start)
-        while data := await self._count_received(await self.response.content.readany()):
+        while data := await self.read(is_sliced=False):
             whole += data
             if len(whole) > limit:
                 raise _too_large_error(limit)
@@ -69,12 +73,6 @@ class UpstreamBody:
     def parse(self, data: bytes) -> Json:
         self._add(size_when_parsed(data, self._share.memory.max_bytes_each))
         return parse_response(data)
-
-    async def _count_received(self, data: bytes) -> bytes:
-        self._read_bytes += len(data)
-        self._add(len(data))
-        await self._share.wait(len(data))
-        return data
 
     def _add(self, size_bytes: int) -> None:
         self._new_bytes += size_bytes

@@ -13,11 +13,11 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import cache
-from types import SimpleNamespace
 from typing import Final
 from urllib.parse import urlsplit
 
 import aiohttp
+from aiohttp.abc import AbstractStreamWriter
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
@@ -52,6 +52,20 @@ class Attempt:
     was_sent: bool = False
 
 
+class _JsonBody(aiohttp.BytesPayload):
+    """Notes when it is sent, which costs less than aiohttp's tracing."""
+
+    def __init__(self, data: bytes, attempt: Attempt) -> None:
+        super().__init__(data, content_type="application/json")
+        self._attempt = attempt
+
+    async def write_with_length(
+        self, writer: AbstractStreamWriter, content_length: int | None
+    ) -> None:
+        self._attempt.was_sent = True
+        await super().write_with_length(writer, content_length)
+
+
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
     """A model server's health. `is_up` is true if it responded, unless the response was an error
@@ -66,14 +80,11 @@ class ServerStatus:
 
 class Upstreams:
     def __init__(self) -> None:
-        tracing = aiohttp.TraceConfig()
-        tracing.on_request_headers_sent.append(_on_sent)
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S),
             timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
             auto_decompress=False,  # no compression is requested, so nothing can blow up
             cookie_jar=aiohttp.DummyCookieJar(),  # a cookie would pass between customers
-            trace_configs=[tracing],
             read_bufsize=limits.STREAM_SLICE_BYTES,
         )
         self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), CpuBudget()  # outside calls
@@ -147,22 +158,20 @@ class Upstreams:
         if path.startswith("/"):
             url = route.upstream.removesuffix("/v1") + path
         headers = {
-            "Content-Type": "application/json",
             "Accept": "text/event-stream" if body.get("stream") else "application/json",
             **_base_headers(route),
             **request.headers,
         }
         if request.id:  # only the call itself is paid, so other requests must be told apart
             headers["X-Request-Id"] = request.id if attempt else f"{request.id}-probe"
-        if route.secret and "anthropic-version" in headers:
+        if "anthropic-version" in headers and route.secret:
             headers["x-api-key"] = route.secret
         return await self._session.post(
             url,
-            data=dumps(body),
+            data=_JsonBody(dumps(body), attempt or Attempt()),
             headers=headers,
             allow_redirects=False,
             proxy=_proxy_for(route.upstream),
-            trace_request_ctx={"attempt": attempt},
         )
 
     def body_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamBody:
@@ -223,13 +232,8 @@ class Upstreams:
         return status
 
 
-async def _on_sent(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
-    if attempt := (context.trace_request_ctx or {}).get("attempt"):
-        attempt.was_sent = True
-
-
 def _base_headers(route: Route) -> dict[str, str]:
-    credentials = {"Authorization": f"Bearer {route.secret}"} if route.secret else {}
+    credentials = {"Authorization": f"Bearer {secret}"} if (secret := route.secret) else {}
     return {"Accept-Encoding": "identity", **credentials}
 
 

@@ -183,6 +183,11 @@ def test_a_chunk_with_thousands_of_tool_calls_is_refused():
         ChunkAssembler().add({"choices": [{"delta": {"tool_calls": calls}}]})
 
 
+async def receive(share, size_bytes):
+    if share.must_wait(size_bytes):
+        await share.wait()
+
+
 async def test_an_expensive_response_delays_only_large_reads_of_its_parties(monkeypatch):
     budgets = MemoryBudget(MB), CpuBudget()
     for clock in ("thread_time", "perf_counter"):
@@ -190,7 +195,7 @@ async def test_an_expensive_response_delays_only_large_reads_of_its_parties(monk
     await ResponseBudget(*budgets, "eve", "lab-a").run(asyncio.sleep(0))
     monkeypatch.undo()
     same_key, same_provider, neither = (
-        asyncio.create_task(ResponseBudget(*budgets, *parties).wait(limits.BULK_BYTES))
+        asyncio.create_task(receive(ResponseBudget(*budgets, *parties), limits.BULK_BYTES))
         for parties in (("eve", "lab-b"), ("ann", "lab-a"), ("bob", "lab-b"))
     )
     await neither
@@ -198,7 +203,7 @@ async def test_an_expensive_response_delays_only_large_reads_of_its_parties(monk
     async def read(has_output):
         share = ResponseBudget(*budgets, "eve", "lab-a")
         for _ in range(100):
-            await share.wait(300)
+            await receive(share, 300)
             if has_output:
                 share.note_output()
 
