@@ -35,24 +35,24 @@ class EventParser:
         self._ended_in_cr = data.endswith(b"\r")
         if b"\r" in data:
             data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
-        if self._pending:
+        if self._pending and data:
             if b"\n\n" not in self._pending[-1][-1:] + data:
                 self._keep(data)
                 return []
             data = b"".join([*self._pending, data])
             self._pending, self._pending_bytes = [], 0
         *blocks, rest = data.split(b"\n\n")
-        self._keep(rest)
+        if rest:
+            self._keep(rest)
         if self._is_first and blocks:
             blocks[0], self._is_first = blocks[0].removeprefix(_BOM), False
-        return [event for block in blocks if (event := _data_of(block))]
+        return [*filter(None, map(_data_of, blocks))]
 
     def _keep(self, data: bytes) -> None:
-        if data:
-            self._pending.append(data)
-            self._pending_bytes += len(data)
-            if self._pending_bytes > limits.MAX_EVENT_BYTES:
-                raise malformed_response()
+        self._pending.append(data)
+        self._pending_bytes += len(data)
+        if self._pending_bytes > limits.MAX_EVENT_BYTES:
+            raise malformed_response()
 
 
 def _data_of(block: bytes) -> bytes:
@@ -63,7 +63,7 @@ def _data_of(block: bytes) -> bytes:
 
 
 def data_event(value: object) -> bytes:
-    return b"data: " + dumps(value) + b"\n\n"
+    return b"data: %b\n\n" % dumps(value)
 
 
 def named_event(value: Json) -> bytes:

@@ -96,8 +96,9 @@ class Pipeline:
             await self._router.route(plan)
             call = await self._reserver.reserve(plan)
         while True:
-            responder.name_dropped(call.request.prompt.dropped)
-            call.request.prompt.dropped.clear()
+            if dropped := call.request.prompt.dropped:
+                responder.name_dropped(dropped)
+                dropped.clear()
             relay = Relay(self._relaying, call, plan, responder, on_abandoned, relay)
             share = self._budgets.for_response(caller.family, plan.upstream.joined_provider)
             call.request.share = share

@@ -222,15 +222,17 @@ class Relay:
 
     def _commit(self) -> None:
         """Makes this attempt the last one, and names it in the response's headers."""
-        self._progress = max(self._progress, _AttemptState.COMMITTED)
+        if self._progress is not _AttemptState.TENTATIVE:
+            return
+        self._progress = _AttemptState.COMMITTED
         self._plan.commit()
         if self._request.id:
             self._responder.headers["x-tallystick-hold"] = self._request.id
         self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
 
     def _note_first_token(self) -> None:
-        self._progress = _AttemptState.GENERATING
         self._commit()
+        self._progress = _AttemptState.GENERATING
         self._upstream.health.measured(self._loop.time() - self._started_at)
         if self._plan.conversation:
             self._context.conversations.note(self._plan.conversation, self._upstream.id)
@@ -264,7 +266,8 @@ class Relay:
                 self._body = self._context.upstreams.body_of(self._request, response)
                 self._reader.parse = self._body.parse
                 await self._read_response(self._body)
-                if not (self._reader.is_complete or self._has_stopped_usage):
+                has_usage = self.stopped is not None and self._tracker.knows_cache_hit
+                if not (self._reader.is_complete or has_usage):
                     raise interrupted_response()
         except JournalFull:
             self._error, self._reader.is_complete = refusals.journal_full(), False
@@ -287,9 +290,8 @@ class Relay:
             return Ending.COMPLETE
         return Ending.STOPPED if self._error is None else Ending.FAILED
 
-    @property
-    def _has_stopped_usage(self) -> bool:
-        return self.stopped is not None and self._tracker.knows_cache_hit
+    def _retained(self) -> list[object]:
+        return [self._reader.retained(), self._preamble]
 
     async def _read_response(self, body: UpstreamBody) -> None:
         """Reads the model server's response as JSON or as server-sent events, without relying on
@@ -304,17 +306,17 @@ class Relay:
         if body.is_json:
             await self._read_events([await body.read_all(data.lstrip(_BLANK))], reader.read_body)
             return
-        size = 0
+        size, tracker, share = 0, self._tracker, self._request.share
         while data:
-            if events := body.split(data, lambda: [reader.retained(), self._preamble]):
-                chunks = self._tracker.chunks
+            if events := body.split(data, self._retained):
+                chunks = tracker.chunks
                 await self._read_events(events, reader.read_event)
-                if self._tracker.chunks != chunks and self._request.share is not None:
-                    self._request.share.note_output()
+                if tracker.chunks != chunks and share is not None:
+                    share.note_output()
             size = 0 if self._progress is _AttemptState.DELIVERING else size + len(data)
-            if size > limits.MAX_RESPONSE_BYTES or self._tracker.is_runaway:
+            if size > limits.MAX_RESPONSE_BYTES or tracker.is_runaway:
                 raise malformed_response()
-            if reader.is_done or self._has_stopped_usage:
+            if reader.is_done or (self.stopped is not None and tracker.knows_cache_hit):
                 return
             if self.stopped is not None and await self.stopped.is_estimate_lower():
                 self._stop_reading(self.stopped.drain_s)
@@ -363,7 +365,7 @@ class Relay:
             return
         elif not events:
             return
-        elif self._progress is _AttemptState.TENTATIVE:
+        else:
             self._commit()
         await self._write(events)
 
@@ -372,9 +374,8 @@ class Relay:
         return self._progress is _AttemptState.TENTATIVE or not self._responder.has_started
 
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
-        if (
-            self._progress > _AttemptState.TENTATIVE
-        ):  # else it is a keep-alive, which belongs to no attempt
+        # While the attempt is tentative, this is a keep-alive, which belongs to no attempt.
+        if self._preamble and self._progress > _AttemptState.TENTATIVE:
             events, self._preamble = bytes(self._preamble) + events, bytearray()
         self.written_at = self._loop.time()
         await self._responder.write(events, is_last=is_last)

@@ -11,11 +11,11 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from sqlalchemy import URL, Connection, Engine, Insert, Select, Table, create_engine, select
-from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
 from tallystick.environment import MACHINE
@@ -26,6 +26,9 @@ from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store import encryption, leases, schema
 from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher
 from tallystick_gateway.store.schema import DOCUMENTS, STATE, UNCHARGED_CALLS
+
+if TYPE_CHECKING:
+    from sqlalchemy.dialects import postgresql, sqlite
 
 URL_VARIABLE: Final = "TALLYSTICK_GATEWAY_DATABASE"
 SQLITE_FILE: Final = "gateway.db"
@@ -139,9 +142,10 @@ class Database:
             connection.execute(STATE.update().values(revision=STATE.c.revision + 1))
             yield Change(connection, connection.execute(select(STATE.c.revision)).scalar_one())
 
-    def insert(self, table: Table) -> postgresql.Insert | sqlite.Insert:
+    def insert(self, table: Table) -> "postgresql.Insert | sqlite.Insert":
         """Returns an INSERT that supports ON CONFLICT and `rowcount`."""
-        insert = postgresql.insert(table) if self.is_remote else sqlite.insert(table)
+        dialect = import_module(f"sqlalchemy.dialects.{self._engine.name}")  # the other takes 2 MB
+        insert: postgresql.Insert | sqlite.Insert = dialect.insert(table)
         return insert.execution_options(preserve_rowcount=True)
 
     def upsert(self, table: Table) -> Insert:
