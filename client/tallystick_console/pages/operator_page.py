@@ -15,11 +15,7 @@ from tallystick_console.web.text import translatable
 from tallystick_gateway.limits import MAX_UNCHARGED
 from tallystick_gateway.store import uncharged_calls
 from tallystick_gateway.store.logins import Role
-from tallystick_gateway.store.status import (
-    read_problems,
-    read_upstreams,
-    read_workers,
-)
+from tallystick_gateway.store.status import read_problems, read_upstreams, read_workers
 
 PAGES: Final = Pages[ConsoleContext]()
 

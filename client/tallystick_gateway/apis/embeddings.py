@@ -10,13 +10,7 @@ from typing import ClassVar, Final
 from tallystick_gateway import limits
 from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import Api, ChargeReport, Request, ResponseParser
-from tallystick_gateway.apis.json_codec import (
-    Json,
-    RawJson,
-    as_object,
-    dumps,
-    utf8_size,
-)
+from tallystick_gateway.apis.json_codec import Json, RawJson, as_object, dumps, utf8_size
 from tallystick_gateway.apis.request_allowlist import Schema, text
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker

@@ -16,15 +16,7 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from tallystick import (
-    AsyncClient,
-    HoldId,
-    Meter,
-    Receipt,
-    RecordRefused,
-    TallystickError,
-    Usage,
-)
+from tallystick import AsyncClient, HoldId, Meter, Receipt, RecordRefused, TallystickError, Usage
 from tallystick.statements._charges import billed
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import Journal, RecordedUsage

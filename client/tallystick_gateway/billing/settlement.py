@@ -152,11 +152,7 @@ class Settlement:
         await self._end_with_retries(hold, payee, charge, entry.until_ns)
 
     async def _end_with_retries(
-        self,
-        hold: HoldId,
-        payee: Payee,
-        capture: _Capture | None,
-        until_ns: int = 0,
+        self, hold: HoldId, payee: Payee, capture: _Capture | None, until_ns: int = 0
     ) -> Receipt | None:
         """Captures or releases a hold, retrying without limit. Returns the capture's receipt.
 

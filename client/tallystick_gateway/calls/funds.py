@@ -2,13 +2,7 @@
 
 from weakref import WeakKeyDictionary
 
-from tallystick import (
-    AsyncClient,
-    CapExceeded,
-    FundsRefused,
-    LimitExceeded,
-    TallystickError,
-)
+from tallystick import AsyncClient, CapExceeded, FundsRefused, LimitExceeded, TallystickError
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -18,11 +12,7 @@ from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import Payee, Payer, SpendableAmount, read_allowance
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.calls.mandates import MandateRenewals
-from tallystick_gateway.errors import (
-    ApiError,
-    FundsBusy,
-    drop_frames,
-)
+from tallystick_gateway.errors import ApiError, FundsBusy, drop_frames
 from tallystick_gateway.settings import FREE
 
 

@@ -3,13 +3,7 @@
 import asyncio
 from weakref import WeakValueDictionary
 
-from tallystick import (
-    CardRefused,
-    FundsRefused,
-    RecordRefused,
-    TallystickError,
-    UnknownKey,
-)
+from tallystick import CardRefused, FundsRefused, RecordRefused, TallystickError, UnknownKey
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.hold import Hold, NoHold
@@ -17,12 +11,7 @@ from tallystick_gateway.calls.funds import HoldSizer
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.route import NO_PRICES, exceeds_ceiling
 from tallystick_gateway.calls.x402 import X402
-from tallystick_gateway.errors import (
-    ApiError,
-    FundsBusy,
-    PaymentRequired,
-    drop_frames,
-)
+from tallystick_gateway.errors import ApiError, FundsBusy, PaymentRequired, drop_frames
 from tallystick_gateway.isolation.fairness import LoopMonitor
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.routing.plan import Caller, Plan

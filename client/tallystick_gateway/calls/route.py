@@ -4,13 +4,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from tallystick import (
-    InvalidArgument,
-    Meter,
-    TallystickError,
-    Unpriced,
-    Usage,
-)
+from tallystick import InvalidArgument, Meter, TallystickError, Unpriced, Usage
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request

@@ -11,9 +11,7 @@ from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.calls.pipeline import Pipeline
 from tallystick_gateway.calls.route import Router
-from tallystick_gateway.errors import (
-    UpstreamError,
-)
+from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.isolation.budgets import WorkerBudgets
 from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
