@@ -219,7 +219,7 @@ class ProviderStore:
             execute(changed.values(is_suspended=is_suspended, revision=change.revision))
 
 
-def _decode_provider(row: Any, content: bytes) -> JoinedProvider:  # noqa: ANN401 - a mapping of columns
+def _decode_provider(row: Any, content: bytes) -> JoinedProvider:  # noqa: ANN401 - a row
     amounts = {name: int(value) for name, value in row["totals"].items()}
     arrears, file = amounts.pop("arrears", 0), ProviderFile.model_validate_json(content)
     return JoinedProvider(file, row["is_removed"], row["is_suspended"], Totals(**amounts), arrears)
