@@ -27,7 +27,7 @@ from tallystick_loadtests.swarm import charges
 # How long running calls may take to finish when the test ends, unless --stop-timeout is given.
 STOP_TIMEOUT_S: Final = 60
 READ_TIMEOUT_S: Final = 120
-CALLS: Final = charges.Calls()
+CALLS: Final = charges.ObservedCalls()
 
 
 class GatewayUser(HttpUser):

@@ -53,7 +53,7 @@ from tallystick_loadtests.swarm.directory import (  # noqa: E402
 )
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool  # noqa: E402
 from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify  # noqa: E402
-from tallystick_loadtests.swarm.money import Movements  # noqa: E402
+from tallystick_loadtests.swarm.money import BalanceChanges  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0
 
@@ -67,7 +67,7 @@ class Load:
         self.bulks = bulk_pool(directory.population)
         self.client = SwarmClient(directory.target, gevent.sleep)
         self.acknowledged: list[bytes] = []
-        self.movements = Movements()
+        self.movements = BalanceChanges()
         self.transfers = 0
         self.started_at: float | None = None  # Unix time, once the envelopes are signed
         self._started_s = self._cpu_s = 0.0

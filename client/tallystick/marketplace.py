@@ -131,7 +131,7 @@ class Plan:
         return tuple(f"{owner}.{symbol}" for owner in owners for symbol in self.units)
 
 
-class _Lines(BaseModel):
+class _PlanTable(BaseModel):
     """The base model for the plan file's tables, which rejects unknown keys."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -155,30 +155,30 @@ _Word = Annotated[str, AfterValidator(_check_word)]
 _PrincipalName = Annotated[str, AfterValidator(_check_principal)]
 
 
-class _Words(_Lines):
+class _NamesTable(_PlanTable):
     meters: list[_Word] = []
     tiers: list[_Word] = []
     regions: list[_Word] = []
 
 
-class _Unit(_Lines):
+class _UnitTable(_PlanTable):
     decimals: int = Field(ge=0, le=MAX_UNIT_EXPONENT)
 
 
-class _Sellers(_Lines):
+class _SellersTable(_PlanTable):
     names: list[_PrincipalName] = []
 
 
-class _Buyers(_Lines):
+class _BuyersTable(_PlanTable):
     names: list[_PrincipalName] = []
     budgets: dict[str, object] = {}
 
 
-class _PlanLines(_Lines):
-    names: _Words = _Words()
-    units: dict[str, _Unit]
-    labs: _Sellers = _Sellers()
-    buyers: _Buyers = Field(default=_Buyers(), alias="business-units")
+class _PlanLines(_PlanTable):
+    names: _NamesTable = _NamesTable()
+    units: dict[str, _UnitTable]
+    labs: _SellersTable = _SellersTable()
+    buyers: _BuyersTable = Field(default=_BuyersTable(), alias="business-units")
 
 
 def read_plan(path: Path) -> Plan:

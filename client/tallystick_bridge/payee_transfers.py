@@ -47,7 +47,7 @@ class ConfirmedTransfer:
 
 
 @dataclass(slots=True)
-class Found:
+class FoundTransfers:
     """The confirmed transfers on the payee's ledger, and the result code of the latest rejected
     payment, for each hold.
     """
@@ -97,7 +97,7 @@ async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId,
 
 async def look_up(
     route: Route, holds: Collection[HoldId], *, made_ns: int, since_ns: int = 0, until_ns: int = 0
-) -> Found:
+) -> FoundTransfers:
     """Searches the payee ledger's history for the transfers of the given holds.
 
     Reads backward until every hold has a transfer, or no transfer can be older.
@@ -109,7 +109,7 @@ async def look_up(
         since_ns: Skip transfers before this time on the payee's ledger.
         until_ns: Skip transfers from this time on, or 0 for no limit.
     """
-    there, found, sequences = route.target.ledger, Found(), dict[HoldId, int]()
+    there, found, sequences = route.target.ledger, FoundTransfers(), dict[HoldId, int]()
     since_ns = max(since_ns, there.time_of(made_ns, route.source.ledger))
     if not holds or 0 < until_ns <= since_ns:
         return found

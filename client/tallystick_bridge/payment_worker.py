@@ -65,7 +65,7 @@ _ARRIVAL_WEIGHT: Final = 0.2  # the latest round's weight in the moving average 
 
 
 @dataclass(slots=True)
-class _Payment:
+class _PaymentState:
     """The relayer's in-memory state for one open hold.
 
     Attributes:
@@ -111,7 +111,7 @@ class PaymentWorker:
     def __init__(self, route: Route, metrics: RouteMetrics) -> None:
         self._route, self._metrics = route, metrics
         self._here, self._there = route.source.ledger, route.target.ledger
-        self._payments: dict[HoldId, _Payment] = {}
+        self._payments: dict[HoldId, _PaymentState] = {}
         self._news = asyncio.Event()
         self._at_risk = 0
         self._marks, self._marks_s = float(limits.MARKS_AT_ONCE), time.monotonic()
@@ -154,10 +154,10 @@ class PaymentWorker:
         payers, ledger_id = self._route.payers, self._here.client.ledger_id
         may_pay = payers is None or any(entry.is_made_by(each, ledger_id) for each in payers)
         hold = HoldId(entry.made)
-        self._payments.setdefault(hold, _Payment(hold, may_pay, time.monotonic()))
+        self._payments.setdefault(hold, _PaymentState(hold, may_pay, time.monotonic()))
         self._news.set()
 
-    async def _process_batch(self, taken: list[_Payment]) -> None:
+    async def _process_batch(self, taken: list[_PaymentState]) -> None:
         here_ns, there_ns = self._here.client.now_ns(), self._there.client.now_ns()
         is_stopped = await self._confirm_holds(taken)
         taken = [each for each in taken if each.hold in self._payments]
@@ -182,7 +182,7 @@ class PaymentWorker:
                 await self._pay_or_cancel(undecided, there_ns)
         await self._close_holds([each for each in taken if each.hold in self._payments])
 
-    async def _confirm_holds(self, taken: list[_Payment]) -> bool:
+    async def _confirm_holds(self, taken: list[_PaymentState]) -> bool:
         """Confirms the payments' holds with two nodes and drops those that are closed. Returns True
         if capturing the holds would fail.
         """
@@ -205,13 +205,13 @@ class PaymentWorker:
                 self._alarm("expired", each, "has expired")
         return bool(describe_blocked(source, account))
 
-    async def _read_destinations(self, payments: list[_Payment]) -> None:
+    async def _read_destinations(self, payments: list[_PaymentState]) -> None:
         if new := [each for each in payments if each.row is None and each.destination is None]:
             rows = await self._here.client.confirmed.rows(DestinationRow, [it.hold for it in new])
             for each, named in zip(new, rows, strict=True):
                 each.destination = each.destination if named is None else named.destination
 
-    async def _pay_or_cancel(self, payments: list[_Payment], decided_ns: int) -> None:
+    async def _pay_or_cancel(self, payments: list[_PaymentState], decided_ns: int) -> None:
         """Pays or cancels each payment on the payee's ledger, unless it is already paid or
         cancelled.
         """
@@ -243,11 +243,11 @@ class PaymentWorker:
                 f"returned: {code.name}",
             )
 
-    def _within_in_flight_limit(self, payments: list[_Payment]) -> list[_Payment]:
+    def _within_in_flight_limit(self, payments: list[_PaymentState]) -> list[_PaymentState]:
         """Returns the payments that fit within `max_in_flight`, the limit on amounts paid but not
         yet captured, and counts them against it.
         """
-        fitting: list[_Payment] = []
+        fitting: list[_PaymentState] = []
         for each in payments:
             amount = 0 if each.at_risk or each.destination is None else each.destination.amount
             if not amount or self._at_risk + amount <= self._route.max_in_flight:
@@ -257,7 +257,7 @@ class PaymentWorker:
                 self._wait(each, "paid but uncaptured holds have reached max_in_flight")
         return fitting
 
-    async def _within_cancel_limit(self, payments: list[_Payment]) -> list[_Payment]:
+    async def _within_cancel_limit(self, payments: list[_PaymentState]) -> list[_PaymentState]:
         """Returns the payments that can be cancelled without exceeding the rate limit on
         cancellations.
 
@@ -275,8 +275,8 @@ class PaymentWorker:
         return [each for each in payments if each.done is None and each.hold in self._payments]
 
     async def _transfer(
-        self, payments: list[_Payment], decided_ns: int
-    ) -> list[tuple[_Payment, Code]]:
+        self, payments: list[_PaymentState], decided_ns: int
+    ) -> list[tuple[_PaymentState, Code]]:
         """Submits payment or cancellation transfers, and returns the rejected ones with their
         result codes.
         """
@@ -297,7 +297,7 @@ class PaymentWorker:
             route, {each.hold: result.sequence for each, result in results if result.ok}
         )
         await self._look_up([each for each, said in results if said.code is Code.REFERENCE_USED])
-        refused: list[tuple[_Payment, Code]] = []
+        refused: list[tuple[_PaymentState, Code]] = []
         for each, result in results:
             each.done = done.get(each.hold, each.done)
             if result.code not in (Code.OK, Code.REFERENCE_USED):
@@ -308,7 +308,7 @@ class PaymentWorker:
                 self._wait(each, f"its transfer is missing from the history of {route.target}")
         return refused
 
-    async def _look_up(self, payments: list[_Payment], until_ns: int = 0) -> None:
+    async def _look_up(self, payments: list[_PaymentState], until_ns: int = 0) -> None:
         """Searches the history of the payee's ledger for earlier transfers for the given
         payments.
         """
@@ -324,7 +324,7 @@ class PaymentWorker:
             if each.done is not None and each.hold in found.refused:
                 each.reason = PAYEE_RETURN_REASONS.get(found.refused[each.hold], each.reason)
 
-    async def _close_holds(self, payments: list[_Payment]) -> None:
+    async def _close_holds(self, payments: list[_PaymentState]) -> None:
         """Captures the holds of delivered payments, and releases the holds of cancelled
         payments.
         """
@@ -347,7 +347,7 @@ class PaymentWorker:
                     (each.reason or ReturnReason.NONE).name if is_back else "PAID"
                 )
 
-    def _closing_record(self, payment: _Payment) -> Record | None:
+    def _closing_record(self, payment: _PaymentState) -> Record | None:
         """Returns the record that closes a payment's hold, or None if the hold cannot be closed
         yet.
         """
@@ -371,7 +371,7 @@ class PaymentWorker:
             delivered=done.sequence,
         )
 
-    def _wait(self, payment: _Payment, cause: str) -> None:
+    def _wait(self, payment: _PaymentState, cause: str) -> None:
         if cause != payment.cause:
             LOG.warning(
                 "Hold %s of %s is blocked: %s.", payment.hold.hex(), self._route.name, cause
@@ -379,19 +379,19 @@ class PaymentWorker:
         payment.delay_s = min(2 * payment.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
         payment.cause, payment.due_s = cause, time.monotonic() + payment.delay_s
 
-    def _set_at_risk(self, payment: _Payment, amount: int) -> None:
+    def _set_at_risk(self, payment: _PaymentState, amount: int) -> None:
         self._at_risk += amount - payment.at_risk
         payment.at_risk = amount
 
-    def _forget(self, payment: _Payment) -> None:
+    def _forget(self, payment: _PaymentState) -> None:
         self._set_at_risk(payment, 0)
         del self._payments[payment.hold]
 
-    def _alarm(self, kind: str, payment: _Payment, what: str) -> None:
+    def _alarm(self, kind: str, payment: _PaymentState, what: str) -> None:
         self._metrics.alarm(kind)
         LOG.error("Hold %s of %s %s.", payment.hold.hex(), self._route.name, what)
 
-    def _record_delivery(self, payments: list[_Payment]) -> None:
+    def _record_delivery(self, payments: list[_PaymentState]) -> None:
         route, now_s = self._route, time.monotonic()
         for each in payments:
             self._metrics.observe_latency(now_s - each.seen_s)
@@ -399,7 +399,7 @@ class PaymentWorker:
             weight = 1 if route.arrival_s == limits.FIRST_ARRIVAL_S else _ARRIVAL_WEIGHT
             route.arrival_s += weight * (now_s - prompt[-1].seen_s - route.arrival_s)
 
-    def _in_flight(self) -> list[_Payment]:
+    def _in_flight(self) -> list[_PaymentState]:
         return [each for each in self._payments.values() if not each.is_ended]
 
     def _oldest_age_s(self) -> float:

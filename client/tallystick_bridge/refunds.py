@@ -52,7 +52,7 @@ class ReceivedRefund:
 
 
 @dataclass(slots=True)
-class _Queue:
+class _RefundQueue:
     """The pending refunds of one payment, with their retry state."""
 
     refunds: deque[ReceivedRefund] = field(default_factory=deque)
@@ -130,7 +130,7 @@ class Refunds:
             async with retrying():
                 found = await self.unfinished()
         # One queue per payment, so that a payee that sends many small refunds delays only itself.
-        waiting = defaultdict[int, _Queue](_Queue)
+        waiting = defaultdict[int, _RefundQueue](_RefundQueue)
         for each in found:
             waiting[each.refund.cited].refunds.append(each)
         metrics.register_gauge(
@@ -157,7 +157,7 @@ class Refunds:
                 if not due:
                     await (asyncio.sleep(limits.UNREACHABLE_RETRY_S) if waiting else news.wait())
 
-    async def _process_queue(self, queue: _Queue, metrics: RouteMetrics) -> None:
+    async def _process_queue(self, queue: _RefundQueue, metrics: RouteMetrics) -> None:
         async with retrying():
             if await self._send(queue.refunds[0], metrics, is_first=not queue.delay_s):
                 queue.refunds.popleft()

@@ -72,7 +72,7 @@ class RouteSide:
 
 
 @dataclass(frozen=True, slots=True)
-class Position:
+class RouteBalances:
     """A route's balances and remaining capacity at one moment.
 
     Attributes:
@@ -116,7 +116,7 @@ class Route:
         own = self._own = settings.routes[name]
         self.name, self.source, self.target = name, source, target
         self.arrival_s = limits.FIRST_ARRIVAL_S
-        self._position: asyncio.Task[Position] | None = None
+        self._position: asyncio.Task[RouteBalances] | None = None
         self._position_s = -math.inf
 
         def read(field: str, how: Callable[[str], int], default: int = 0) -> int:
@@ -159,7 +159,7 @@ class Route:
                     f"on {here.name}."
                 )
 
-    def obstacle(self, position: Position) -> str:
+    def obstacle(self, position: RouteBalances) -> str:
         """Returns the reason that the route makes no offers, or "" if it is open."""
         is_short = position.room < self.terms.least
         return (
@@ -212,7 +212,7 @@ class Route:
             valid_until_ns=int(until_ns),
         )
 
-    async def position(self, age_s: float = limits.POSITION_AGE_S) -> Position:
+    async def position(self, age_s: float = limits.POSITION_AGE_S) -> RouteBalances:
         """Returns the route's balances and remaining capacity, cached for up to `age_s` seconds.
 
         Concurrent callers share one read.
@@ -226,7 +226,7 @@ class Route:
             self._position_s = time.monotonic()
         return await asyncio.shield(last)
 
-    async def _read_position(self) -> Position:
+    async def _read_position(self) -> RouteBalances:
         there = self.target.ledger
         source, target, bounds, status, _ = await asyncio.gather(
             self.source.row(),
@@ -248,7 +248,9 @@ class Route:
         is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
         if not is_safe:
             obstacle = f"{there.name} keeps idempotency keys for less than an hour"
-        return Position(source, target, max(0, min([target.available, *rooms])), obstacle, is_safe)
+        return RouteBalances(
+            source, target, max(0, min([target.available, *rooms])), obstacle, is_safe
+        )
 
 
 def describe_blocked(end: RouteSide, row: AccountRow) -> str:

@@ -17,12 +17,12 @@ from tallystick_bridge import incoming_holds, limits, payee_transfers
 from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.refunds import RefundNotReady, Refunds
 from tallystick_bridge.relayer import open_ledgers
-from tallystick_bridge.routes import Position, Route, open_route
+from tallystick_bridge.routes import Route, RouteBalances, open_route
 from tallystick_bridge.settings import Settings
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class StatusItem:
     """A pending hold, refund or dispute, or a lost payment.
 
     `what` is a hold's ID, or a refund or dispute with its sequence number. `amount` includes its
@@ -46,9 +46,9 @@ class RouteStatus:
 
     name: str
     route: Route | None = None
-    position: Position | None = None
+    position: RouteBalances | None = None
     obstacle: str = ""
-    items: list[Item] = field(default_factory=list)
+    items: list[StatusItem] = field(default_factory=list)
 
 
 async def read_status(settings: Settings, *, lost_days: float = 0) -> list[RouteStatus]:
@@ -87,7 +87,7 @@ async def _route_status(
     return RouteStatus(name, route, position, route.obstacle(position), items)
 
 
-async def _open_holds(route: Route) -> list[Item]:
+async def _open_holds(route: Route) -> list[StatusItem]:
     entries = await incoming_holds.open_holds(route)
     made_ns = entries[0].timestamp_ns if entries else 0
     found = await payee_transfers.look_up(route, {HoldId(e.made) for e in entries}, made_ns=made_ns)
@@ -101,11 +101,11 @@ async def _open_holds(route: Route) -> list[Item]:
             state = f"refused on {route.target.ledger.name}: {code.name}"
         age_s = _age_s(route.source.ledger, entry.timestamp_ns)
         amount = route.source.format_amount(record.maximum if isinstance(record, Reserve) else 0)
-        items.append(Item(hold.hex(), amount, age_s, state, age_s > limits.STUCK_AFTER_S))
+        items.append(StatusItem(hold.hex(), amount, age_s, state, age_s > limits.STUCK_AFTER_S))
     return items
 
 
-async def _pending_refunds(route: Route) -> list[Item]:
+async def _pending_refunds(route: Route) -> list[StatusItem]:
     refunds, there, items = Refunds(route), route.target.ledger, []
     for returned in await refunds.unfinished():
         state = "not passed on"
@@ -119,14 +119,14 @@ async def _pending_refunds(route: Route) -> list[Item]:
             route.target.format_amount(returned.refund.amount),
         )
         what = f"refund {returned.sequence} on {there.name}"
-        items.append(Item(what, amount, age_s, state, age_s > limits.STUCK_AFTER_S))
+        items.append(StatusItem(what, amount, age_s, state, age_s > limits.STUCK_AFTER_S))
     return items
 
 
-async def _open_disputes(route: Route) -> list[Item]:
+async def _open_disputes(route: Route) -> list[StatusItem]:
     here = route.source.ledger
     return [
-        Item(
+        StatusItem(
             f"dispute of {row.cited} on {here.name}",
             route.source.format_amount(row.disputed),
             _age_s(here, row.opened_at_ns),
@@ -138,7 +138,7 @@ async def _open_disputes(route: Route) -> list[Item]:
     ]
 
 
-async def _lost_payments(route: Route, days: float) -> list[Item]:
+async def _lost_payments(route: Route, days: float) -> list[StatusItem]:
     here, account = route.source.ledger, route.source.account
     since_ns = max(0, here.client.now_ns() - int(days * 86_400) * limits.NS_PER_S)
     wanted = HistoryFilter(outcome=Outcome.EXECUTED, since_ns=since_ns)
@@ -153,7 +153,7 @@ async def _lost_payments(route: Route, days: float) -> list[Item]:
     made_ns = since_ns - here.genesis.hold_max_lifetime_ns
     found = await payee_transfers.look_up(route, expired, made_ns=made_ns)
     return [
-        Item(
+        StatusItem(
             hold.hex(),
             route.target.format_amount(done.amount),
             _age_s(here, expired[hold]),

@@ -19,13 +19,13 @@ from tallystick_gateway.store.lost_calls import read_lost_calls
 app = typer.Typer(no_args_is_help=True, help="Log in to a gateway's web console.")
 
 
-class _Staff(StrEnum):
+class _StaffRole(StrEnum):
     SELLER = "seller"
     PROVIDER = "provider"
     OPERATOR = "operator"
 
 
-_Role = Annotated[_Staff, typer.Argument(help="Whose pages to open.")]
+_Role = Annotated[_StaffRole, typer.Argument(help="Whose pages to open.")]
 _Provider = Annotated[str, typer.Argument(help="The provider's name, for the role provider.")]
 
 

@@ -100,7 +100,7 @@ class User(Protocol):
     api_key: str | None  # its SHA-256
 
 
-class Part(Protocol):
+class ResponseOrChunk(Protocol):
     """A response from LiteLLM, or one chunk of a streamed response."""
 
     def model_dump(self) -> dict[str, Any]:
@@ -108,7 +108,7 @@ class Part(Protocol):
 
 
 @dataclass(slots=True)
-class _Call:
+class _PendingCall:
     paid: PaidCall
     reader: ChatReader
     has_delivered: bool = False
@@ -148,7 +148,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         self._directory = directory
         self._stack = AsyncExitStack()
         self._opened: Components | None = None
-        self._calls: dict[str, _Call] = {}  # whose responses have not begun
+        self._calls: dict[str, _PendingCall] = {}  # whose responses have not begun
         self._by_task: WeakKeyDictionary[asyncio.Task[Any], str] = WeakKeyDictionary()
         self._ending: set[asyncio.Task[Charge]] = set()
 
@@ -219,7 +219,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         return data
 
     async def async_post_call_success_hook(
-        self, data: dict[str, Any], user_api_key_dict: User, response: Part
+        self, data: dict[str, Any], user_api_key_dict: User, response: ResponseOrChunk
     ) -> None:
         """Charges a non-streaming response.
 
@@ -249,8 +249,11 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             data[_METADATA][_NAME] = _ChargeHeaders(headers)
 
     async def async_post_call_streaming_iterator_hook(
-        self, user_api_key_dict: User, response: AsyncIterator[Part], request_data: dict[str, Any]
-    ) -> AsyncIterator[Part]:
+        self,
+        user_api_key_dict: User,
+        response: AsyncIterator[ResponseOrChunk],
+        request_data: dict[str, Any],
+    ) -> AsyncIterator[ResponseOrChunk]:
         """Writes each chunk's usage to the journal before the chunk is sent, and charges for the
         output that was sent.
 
@@ -305,7 +308,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             return None
         return {f"x-tallystick-{name}": value for name, value in headers.items() if value}
 
-    async def _open(self, hashed_key: str, data: dict[str, Any], call_type: str) -> _Call:
+    async def _open(self, hashed_key: str, data: dict[str, Any], call_type: str) -> _PendingCall:
         """Places a hold for a request, and replaces the request's fields in `data` with their
         validated versions.
 
@@ -345,7 +348,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         body = CHAT.upstream_body(request, request.cap, stream=False)
         body[request.route.cap_field or CHAT.cap_field] = body.pop(CHAT.cap_field)
         data |= body | {"model": request.model}
-        return _Call(paid, CHAT.reader(request, paid.tracker))
+        return _PendingCall(paid, CHAT.reader(request, paid.tracker))
 
     async def _caller(self, hashed_key: str) -> Caller:
         try:
@@ -356,7 +359,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             raise refusals.unauthorized()
         return caller
 
-    def _take(self, data: dict[str, Any]) -> _Call:
+    def _take(self, data: dict[str, Any]) -> _PendingCall:
         """Returns the paid call that a response belongs to. The code that takes the call must
         settle it.
 
@@ -380,7 +383,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         if call is not None:
             self._end(call)
 
-    def _end(self, call: _Call) -> "asyncio.Future[Charge]":
+    def _end(self, call: _PendingCall) -> "asyncio.Future[Charge]":
         """Charges for a call's usage in a task that continues even if the caller is cancelled."""
         ending = asyncio.get_running_loop().create_task(_settle(call))
         self._ending.add(ending)
@@ -388,7 +391,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         return asyncio.shield(ending)
 
 
-async def _settle(call: _Call) -> Charge:
+async def _settle(call: _PendingCall) -> Charge:
     ending, tracker = Ending.COMPLETE if call.has_delivered else Ending.FAILED, call.paid.tracker
     outcome = Outcome(
         Ending.UNRECORDED if call.is_unrecorded else ending,

@@ -13,7 +13,7 @@ from tallystick_core import block_header
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.log_files import Appender, LogFileEntry
+from tallystick_node.backups.log_files import LogFileAppender, LogFileEntry
 from tallystick_node.throttle import Throttle
 
 
@@ -59,7 +59,7 @@ def _fetch(
 ) -> None:
     sequence = part.first_sequence
     with tempfile.TemporaryFile() as file:
-        copy = Appender(file, replace(part, size_bytes=0))
+        copy = LogFileAppender(file, replace(part, size_bytes=0))
         while copy.size_bytes < part.size_bytes:
             page = client.proofs.blocks(sequence, endpoint=endpoint)
             if not page:

@@ -1,8 +1,8 @@
 """Generates random transfers against a local cluster, for demos and tests.
 
-`setup_traffic` registers funded principals on a running cluster, and `Traffic.envelope` creates one
-transfer at a time. Parties and amounts come from the caller's random generator. IDs and nonces use
-system randomness, because they must never repeat.
+`setup_traffic` registers funded principals on a running cluster, and `RandomTransfers.envelope`
+creates one transfer at a time. Parties and amounts come from the caller's random generator. IDs and
+nonces use system randomness, because they must never repeat.
 """
 
 import os
@@ -62,7 +62,7 @@ class Party:
 
 
 @dataclass(frozen=True, slots=True)
-class Traffic:
+class RandomTransfers:
     """A set of funded parties that make random transfers to each other."""
 
     ledger_id: LedgerId
@@ -84,7 +84,7 @@ class Traffic:
         return sign_envelope(self.ledger_id, payer.key, fresh_id(), record)
 
 
-def setup_traffic(layout: ClusterLayout) -> Traffic:
+def setup_traffic(layout: ClusterLayout) -> RandomTransfers:
     """Creates a unit and `PARTIES` funded parties on the cluster.
 
     Raises:
@@ -97,7 +97,7 @@ def setup_traffic(layout: ClusterLayout) -> Traffic:
         Party(SigningKey(each.seed), each.principal, *each.account_ids)
         for each in plan.population.parties
     )
-    return Traffic(ledger_id, plan.unit, parties)
+    return RandomTransfers(ledger_id, plan.unit, parties)
 
 
 def submitter(channel: grpc.Channel) -> Submit:

@@ -68,7 +68,7 @@ def replay_nodes(layout: ClusterLayout, sequences: Iterable[int]) -> list[NodeRe
     wanted = frozenset(sequences)
     with all_stores(layout) as (stores, common):
         return [
-            _Replay(raft_id, layout.genesis, store, common, wanted).run()
+            _LogReplay(raft_id, layout.genesis, store, common, wanted).run()
             for raft_id, store in stores.items()
         ]
 
@@ -83,7 +83,7 @@ def account_rows(state_rows: bytes) -> Iterator[AccountRow]:
             yield AccountRow.decode(row)
 
 
-class _Replay:
+class _LogReplay:
     def __init__(
         self, raft_id: int, genesis: bytes, store: Store, common: int, wanted: frozenset[int]
     ) -> None:

@@ -4,7 +4,7 @@ from typing import Final
 
 from tallystick_demo.console import Screen, plain_table
 from tallystick_demo.log_checks import usd
-from tallystick_demo.report_statistics import Figures
+from tallystick_demo.report_statistics import DemoStatistics
 
 LARGEST_SHOWN: Final = 5
 
@@ -12,7 +12,7 @@ LARGEST_SHOWN: Final = 5
 class Reporter(Screen):
     """A `Screen` that can also print the failover demo's final report."""
 
-    def figures(self, figures: Figures) -> None:
+    def figures(self, figures: DemoStatistics) -> None:
         """Prints the balances, statistics, check results and summary."""
         self._print_balances(figures)
         self._print_statistics(figures)
@@ -27,7 +27,7 @@ class Reporter(Screen):
         )
         self.summary(summary)
 
-    def _print_balances(self, figures: Figures) -> None:
+    def _print_balances(self, figures: DemoStatistics) -> None:
         table = plain_table("provider", "requests", "tokens", "earned, USD")
         for provider in figures.providers:
             table.add_row(
@@ -57,7 +57,7 @@ class Reporter(Screen):
         )
         self.table(table)
 
-    def _print_statistics(self, figures: Figures) -> None:
+    def _print_statistics(self, figures: DemoStatistics) -> None:
         refused = ", ".join(f"{code} {count:,}" for code, count in figures.refusals.items())
         latency = figures.latency_ms
         outage = figures.outage

@@ -63,7 +63,7 @@ class OutageFigures:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class DemoStatistics:
     """The statistics of one run of the failover demo, and the results of its checks.
 
     Attributes:
@@ -128,7 +128,7 @@ class Figures:
 
 def compute_statistics(
     evidence: Evidence, settlement: Settlement, outage: Outage, silent_s: float
-) -> Figures:
+) -> DemoStatistics:
     """Computes a run's statistics and runs its checks.
 
     `silent_s` is the longest gap between acknowledgements after the leader was killed.
@@ -161,7 +161,7 @@ def compute_statistics(
         )
     ]
     latency_ms = quantiles([1000 * each for each in settlement.latencies_s])
-    return Figures(
+    return DemoStatistics(
         requests=len(plan.jobs),
         settled=len(used),
         envelopes=len(evidence.acknowledged),

@@ -38,7 +38,7 @@ from tallystick_demo.participants import (
     populate,
 )
 from tallystick_demo.report import Reporter
-from tallystick_demo.report_statistics import Figures, compute_statistics
+from tallystick_demo.report_statistics import DemoStatistics, compute_statistics
 from tallystick_demo.request_plan import Plan, make_plan
 from tallystick_demo.request_settlement import Settlement, Settler
 from tallystick_ledger.genesis import Genesis
@@ -63,7 +63,7 @@ class Observations:
     receipt: SignedReceipt | None
 
 
-def run_demo(options: Options, reporter: Reporter) -> Figures:
+def run_demo(options: Options, reporter: Reporter) -> DemoStatistics:
     """Runs the failover demo and returns its statistics and the results of its checks.
 
     Raises:

@@ -57,14 +57,14 @@ _CENT: Final = USD // 100
 
 
 @dataclass(frozen=True, slots=True)
-class _Call:
+class _SampleCall:
     step: int
     key: str
     upstream: Upstream
     usage: Usage
 
 
-class _Traffic:
+class _TrafficGenerator:
     def __init__(self, place: DevMarket, client: AsyncClient, clock: Path) -> None:
         self._place = place
         self._client = client
@@ -92,28 +92,28 @@ class _Traffic:
                 await self._correct(call, charge, is_refund=days_left == 6)
         await self._holds.settlement.close()
 
-    async def _fund(self, name: str, calls: list[_Call]) -> None:
+    async def _fund(self, name: str, calls: list[_SampleCall]) -> None:
         """Issues a little more than a customer will spend, or several times as much."""
-        cost = sum(self._pricing(x).bill(x.usage, 0)[0] for x in calls if x.key == name)
+        cost = sum(self._pricing_for_call(x).bill(x.usage, 0)[0] for x in calls if x.key == name)
         amount = (
             (cost // _CENT + 3) * _CENT if name in _RUNNING_LOW else (cost // USD + 2) * 5 * USD
         )
         account, treasury = self._payers[name].account, self._place.owner(TREASURY)
         await self._client.units.issue(UNIT, account, amount, signer=treasury)
 
-    def _pricing(self, call: _Call) -> Pricing:
+    def _pricing_for_call(self, call: _SampleCall) -> Pricing:
         quotes, prices = call.upstream.provider.quotes, call.upstream.prices
         if quotes is None or prices is None:
             raise ConfigurationError(f"The model {call.upstream.model} has no prices.")
         return quotes.pricing(prices, self._payers[call.key].principal)
 
-    async def _charge(self, call: _Call) -> Charge:
-        pricing, payee = self._pricing(call), call.upstream.provider.payee
+    async def _charge(self, call: _SampleCall) -> Charge:
+        pricing, payee = self._pricing_for_call(call), call.upstream.provider.payee
         most = pricing.bill(call.usage + Usage({Meter.OUTPUT: _SPARE_TOKENS}), 0)[0]
         hold = await self._holds.reserve(self._payers[call.key], payee, pricing, most)
         return await hold.settle(RecordedUsage(call.usage))
 
-    async def _correct(self, call: _Call, charge: Charge, *, is_refund: bool) -> None:
+    async def _correct(self, call: _SampleCall, charge: Charge, *, is_refund: bool) -> None:
         if charge.receipt is not None:
             cited = charge.receipt.sequence, charge.amount, CorrectionReason.SERVICE
             if is_refund:
@@ -154,7 +154,7 @@ def _open_account(place: DevMarket, client: Client, name: str) -> tuple[Signer, 
     return owner, account
 
 
-def _plan(keys: list[str], upstreams: list[Upstream]) -> list[_Call]:
+def _plan(keys: list[str], upstreams: list[Upstream]) -> list[_SampleCall]:
     """Spreads the trace over a month of growing demand, with two quiet days each week."""
     draw = random.Random(0).choices  # noqa: S311 - sample data
     days = [step // _STEPS_PER_DAY for step in range(_STEPS)]
@@ -171,7 +171,7 @@ def _plan(keys: list[str], upstreams: list[Upstream]) -> list[_Call]:
         Usage({Meter.INPUT: each.context_tokens, Meter.OUTPUT: each.generated_tokens})
         for each in load_usage(_CALLS)
     )
-    return [*map(_Call, steps, callers, servers, usages)]
+    return [*map(_SampleCall, steps, callers, servers, usages)]
 
 
 async def _ignore(*_: object) -> None:
@@ -185,11 +185,11 @@ def main(where: Path, clock: Path) -> None:
 
     async def write() -> None:
         async with AsyncClient.from_profile(where, key=settings.file(settings.key)) as client:
-            await _Traffic(place, client, clock).write(settings, behind_ns)
+            await _TrafficGenerator(place, client, clock).write(settings, behind_ns)
 
     with interrupt_on_signals(), directory.running_ledger(where) as place:
         place.save_state(has_sample_traffic=True)
-        servers, prices = demo_gateway.Servers(), demo_gateway.SAMPLE_PRICES
+        servers, prices = demo_gateway.ModelServerOptions(), demo_gateway.SAMPLE_PRICES
         settings, _ = demo_gateway.set_up_gateway(
             place, servers, prices, f"{HOST}:0", has_second=True
         )

@@ -28,7 +28,7 @@ Ask = Callable[[], Sequence[NodeState]]
 
 
 @dataclass(frozen=True, slots=True)
-class Goal:
+class CatchUpTarget:
     """The log index that all nodes must apply, and the leader and term that set it."""
 
     leader: int
@@ -58,7 +58,7 @@ def wait(
     Raises:
         NotCaughtUpError: There was no progress for `PATIENCE_S`.
     """
-    goal: Goal | None = None
+    goal: CatchUpTarget | None = None
     best = (-1, -1)
     better_s = clock_s()
     while True:
@@ -78,7 +78,9 @@ def wait(
         sleep(POLL_S)
 
 
-def _target_index(states: Sequence[NodeState], before: Goal | None) -> Goal | None:
+def _target_index(
+    states: Sequence[NodeState], before: CatchUpTarget | None
+) -> CatchUpTarget | None:
     """Returns the index to reach, which changes only with the leader or term.
 
     Returns None while a node is unreachable or there is no leader.
@@ -91,7 +93,7 @@ def _target_index(states: Sequence[NodeState], before: Goal | None) -> Goal | No
     leader = max(leaders, key=lambda status: status.term)
     if before is not None and (before.leader, before.term) == (leader.raft_id, leader.term):
         return before
-    return Goal(leader.raft_id, leader.term, leader.last_index)
+    return CatchUpTarget(leader.raft_id, leader.term, leader.last_index)
 
 
 def _applied_index(state: NodeState) -> int:
@@ -99,7 +101,7 @@ def _applied_index(state: NodeState) -> int:
     return -1 if state.status is None else state.status.applied_index
 
 
-def _timeout_message(states: Sequence[NodeState], goal: Goal | None) -> str:
+def _timeout_message(states: Sequence[NodeState], goal: CatchUpTarget | None) -> str:
     each = ", ".join(
         f"node {state.raft_id} "
         + (

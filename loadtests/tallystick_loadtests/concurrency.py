@@ -57,7 +57,7 @@ _OTHERS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class SpendingResult:
     """The result of spending one budget, in tokens.
 
     `spent` went to the payee. The `streams_` fields count requests rejected outright and truncated.
@@ -91,7 +91,7 @@ class Parties:
     unit: UnitId
 
 
-class Work:
+class SpendingWorkload:
     """A budget and a shuffled list of response lengths from Azure's LLM request trace."""
 
     def __init__(self, seed: int, streams: int) -> None:
@@ -108,18 +108,18 @@ class Work:
 class Run:
     """Spends one budget with concurrent streams that share one hold sizing strategy."""
 
-    def __init__(self, work: Work, parties: Parties, sizing: Sizing) -> None:
+    def __init__(self, work: SpendingWorkload, parties: Parties, sizing: Sizing) -> None:
         self._work, self._parties, self._sizing = work, parties, sizing
         self._lengths = iter(work.lengths)
         self._ended = asyncio.Condition()
         self._ends = 0
         self._delivered = self._refused = self._cut = 0
 
-    async def spend(self, till: AccountId, shop: AccountId) -> Outcome:
+    async def spend(self, till: AccountId, shop: AccountId) -> SpendingResult:
         """Runs all streams until the payer's account `till` has run out of funds."""
         await asyncio.gather(*(self._stream(till, shop) for _ in range(self._work.streams)))
         spent = await self._parties.client.accounts.balance(shop, signer=self._parties.payee)
-        return Outcome(self._work.budget, spent, self._delivered, self._refused, self._cut)
+        return SpendingResult(self._work.budget, spent, self._delivered, self._refused, self._cut)
 
     async def _stream(self, till: AccountId, shop: AccountId) -> None:
         for length in self._lengths:
@@ -158,7 +158,7 @@ class Run:
             self._ended.notify_all()
 
 
-def check_then_book(work: Work) -> Outcome:
+def check_then_book(work: SpendingWorkload) -> SpendingResult:
     """Simulates a gateway that checks the budget before a request and charges after it."""
     lengths = iter(work.lengths)
     spent = refused = 0
@@ -172,7 +172,7 @@ def check_then_book(work: Work) -> Outcome:
             heapq.heappush(running, (now + following, following))
         else:
             refused += 1
-    return Outcome(work.budget, spent, spent, refused, 0)
+    return SpendingResult(work.budget, spent, spent, refused, 0)
 
 
 async def set_up(directory: Path) -> Parties:
@@ -185,7 +185,7 @@ async def set_up(directory: Path) -> Parties:
     return Parties(AsyncClient.from_profile(directory, key=payer), payer, payee, unit)
 
 
-async def spend(parties: Parties, work: Work, *, is_extended: bool) -> Outcome:
+async def spend(parties: Parties, work: SpendingWorkload, *, is_extended: bool) -> SpendingResult:
     """Spends a new budget. Holds are sized at the p95 response length if `is_extended`, and
     otherwise for the worst case.
     """
@@ -209,7 +209,7 @@ async def compare_strategies(directory: Path, seeds: int, streams: int, table: T
     is_good = True
     async with parties.client:
         for seed in range(1, seeds + 1):
-            work = Work(seed, streams)
+            work = SpendingWorkload(seed, streams)
             extended = await spend(parties, work, is_extended=True)
             worst = await spend(parties, work, is_extended=False)
             is_good = is_good and extended.is_good
@@ -222,7 +222,7 @@ async def compare_strategies(directory: Path, seeds: int, streams: int, table: T
     return is_good
 
 
-def _add(table: Table, seed: int, way: str, outcome: Outcome) -> None:
+def _add(table: Table, seed: int, way: str, outcome: SpendingResult) -> None:
     hundredths = outcome.spent * 10_000 // outcome.budget
     table.add_row(
         str(seed),

@@ -25,7 +25,7 @@ StreamCall: TypeAlias = "aio.StreamStreamCall[bytes, wire.SubmitResponse]"
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class TargetCluster:
     """The endpoints, CA certificate and genesis of the cluster under test.
 
     `endpoints` lists each node's client `host:port`, with the leader first.
@@ -43,7 +43,7 @@ class Target:
 class LeaderTracker:
     """Tracks which node a load driver currently believes to be the leader."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: TargetCluster) -> None:
         self._endpoints = target.endpoints
         self._hint: str | None = None
         self._attempt = 0

@@ -22,7 +22,7 @@ ROCKS_DIRECTORY = "rocks"
 
 
 @dataclass(frozen=True, slots=True)
-class Acknowledged:
+class AcknowledgedEnvelopes:
     """The acknowledged envelopes, identified by header digest if pre-signed, or by id if sent
     through the SDK.
     """
@@ -39,18 +39,18 @@ class Acknowledged:
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoredEnvelopes:
     digests: set[bytes] = field(default_factory=set)
     ids: set[EnvelopeId] = field(default_factory=set)
 
-    def lost(self, acknowledged: Acknowledged) -> int:
+    def lost(self, acknowledged: AcknowledgedEnvelopes) -> int:
         """Returns the number of acknowledged envelopes that are missing from the log."""
         return sum(digest not in self.digests for digest in acknowledged.digests) + sum(
             each not in self.ids for each in acknowledged.ids
         )
 
 
-def read_stored(node_directory: Path) -> Stored:
+def read_stored(node_directory: Path) -> StoredEnvelopes:
     """Reads the envelope headers from a stopped node's database.
 
     Raises:
@@ -58,7 +58,7 @@ def read_stored(node_directory: Path) -> Stored:
         ValueError: The row that stores the log's length is missing or corrupt.
     """
     database = Database.open(node_directory / DATABASE_DIRECTORY / ROCKS_DIRECTORY)
-    stored = Stored()
+    stored = StoredEnvelopes()
     try:
         row: bytes | None = database.rows.get(STATE_KEY)
         for index in range(1, StateRow.decode(row or b"").last_index + 1):

@@ -99,7 +99,7 @@ class RecordFailedError(BenchError):
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class StateSize:
     """The size of the state after one tenth of the run.
 
     `records` and `log_days` count from the start. `rows` is by table, `state_bytes` is their size
@@ -115,14 +115,14 @@ class Part:
 
 
 @dataclass(frozen=True, slots=True)
-class Flatness:
-    parts: list[Part]
+class StateGrowthResult:
+    parts: list[StateSize]
     is_flat: bool
     git_commit: str
 
 
 @dataclass(slots=True)
-class Traffic:
+class RecordGenerator:
     """Generates a deterministic mix of records and applies it directly to a kernel."""
 
     kernel: Kernel
@@ -140,7 +140,7 @@ class Traffic:
     channel_key: SigningKey = field(init=False)
 
     @classmethod
-    def begin(cls) -> "Traffic":
+    def begin(cls) -> "RecordGenerator":
         """Creates a ledger with a payer, a payee and a funded account."""
         operator, node, cosigner = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 6))
         genesis = Genesis(
@@ -307,13 +307,13 @@ class Traffic:
         return shake_256(self._drawn.to_bytes(8, "little")).digest(length) if length else b""
 
 
-def measure(records: int, days: int = DAYS) -> Flatness:
+def measure(records: int, days: int = DAYS) -> StateGrowthResult:
     """Applies `records` records over `days` of log time and samples the state's size.
 
     Raises:
         RecordFailedError: A record was rejected, or an invariant was violated.
     """
-    traffic = Traffic.begin()
+    traffic = RecordGenerator.begin()
     traffic.block()
     a_block = traffic.records
     traffic.now_ns += HOLD_NS
@@ -321,7 +321,7 @@ def measure(records: int, days: int = DAYS) -> Flatness:
     a_block = traffic.records - a_block
     step_ns = days * DAY_NS * a_block // records
     process = psutil.Process()
-    parts: list[Part] = []
+    parts: list[StateSize] = []
     while len(parts) < PARTS:
         traffic.now_ns += step_ns
         traffic.block()
@@ -330,10 +330,10 @@ def measure(records: int, days: int = DAYS) -> Flatness:
     problems = traffic.kernel.verify_invariants()
     if problems:
         raise RecordFailedError(f"state invariant violated: {problems[0]}")
-    return Flatness(parts, is_flat(parts), git_commit())
+    return StateGrowthResult(parts, is_flat(parts), git_commit())
 
 
-def is_flat(parts: list[Part]) -> bool:
+def is_flat(parts: list[StateSize]) -> bool:
     """Returns whether the state grew by at most 1 % after the first 90 days, the period in which
     payments can be refunded.
     """
@@ -348,9 +348,9 @@ def is_flat(parts: list[Part]) -> bool:
     )
 
 
-def _measure_interval(traffic: Traffic, process: psutil.Process) -> Part:
+def _measure_interval(traffic: RecordGenerator, process: psutil.Process) -> StateSize:
     rows, size = _row_counts(traffic.kernel.state_rows())
-    return Part(
+    return StateSize(
         traffic.records,
         round((traffic.now_ns - START_NS) / DAY_NS, 1),
         rows,
@@ -370,7 +370,7 @@ def _ones(count: int) -> "array[int]":
     return array("Q", [1]) * count
 
 
-def _print(found: Flatness) -> None:
+def _print(found: StateGrowthResult) -> None:
     drawn = Drawn()
     columns = ("records", "log days", "rows", "state MiB", "RSS MiB")
     for column in columns:

@@ -50,7 +50,7 @@ _ASKED: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Paid:
+class PayingCustomer:
     """The API key, signer and accounts of the benchmark's paying customer.
 
     `accounts` holds the customer's account and the provider's.
@@ -70,7 +70,7 @@ class Latencies:
     transfer: list[float] = field(default_factory=list)
 
 
-def set_up(home: Path, model: str) -> Paid:
+def set_up(home: Path, model: str) -> PayingCustomer:
     """Creates the payer, the seller and a gateway that routes to the address `model`."""
     with Client.from_profile(home) as client:
         keys = SigningKey(os.urandom(32)), SigningKey(os.urandom(32))
@@ -97,7 +97,7 @@ def set_up(home: Path, model: str) -> Paid:
             listen="127.0.0.1:0",
         )
         api_key = issue_api_key(client, home / "gateway", "payer", mine, owner=payer)
-    return Paid(api_key, payer, (mine, theirs))
+    return PayingCustomer(api_key, payer, (mine, theirs))
 
 
 @contextmanager

@@ -57,7 +57,7 @@ app = typer.Typer(add_completion=False)
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class PhaseMeasurements:
     """The measurements of one phase of the growth test. `what` names the phase, and `per_s` is
     completed records per second.
 
@@ -73,7 +73,7 @@ class Part:
     disk_gib: float
 
 
-class Traffic:
+class GrowthTraffic:
     def __init__(self, plan: Plan, accounts: int) -> None:
         self._ledger_id = plan.population.ledger_id
         self._unit: UnitId = plan.unit
@@ -145,7 +145,7 @@ class Load:
         self._refused = False
         self._answered_s = self._pause_s = 0.0
 
-    async def send(self, what: str, records: int, messages: Iterator[bytes]) -> Part:
+    async def send(self, what: str, records: int, messages: Iterator[bytes]) -> PhaseMeasurements:
         """Sends one phase's messages and returns its throughput and resource use.
 
         Raises:
@@ -165,7 +165,7 @@ class Load:
             raise SetupFailedError(f"a record was rejected in the benchmark phase {what!r}")
         usage = Usage.of(self._layout)
         memory = max(mib for name, mib in usage.rss_mib.items() if name != "client")
-        return Part(
+        return PhaseMeasurements(
             what,
             self._done,
             round(self._done / took_s, 1),
@@ -184,9 +184,9 @@ class Load:
 
 async def grow(
     layout: ClusterLayout, plan: Plan, accounts: int, count: int, screen: Screen
-) -> list[Part]:
+) -> list[PhaseMeasurements]:
     """Opens and funds the accounts, then sends `count` transfers in ten phases."""
-    traffic = Traffic(plan, accounts)
+    traffic = GrowthTraffic(plan, accounts)
     async with AsyncClient(leader_first(layout), layout.genesis, tls=layout.ca_pem) as client:
         load = Load(layout, client, screen)
         parts = [
@@ -198,7 +198,7 @@ async def grow(
         return parts + [await load.send("payments", each, messages) for messages in payments]
 
 
-def measure(directory: Path, accounts: int, count: int, screen: Screen) -> list[Part]:
+def measure(directory: Path, accounts: int, count: int, screen: Screen) -> list[PhaseMeasurements]:
     """Runs the growth test on a new three-node cluster.
 
     `directory` must be on a real disk. `count` is the number of random transfers.
@@ -215,7 +215,7 @@ def measure(directory: Path, accounts: int, count: int, screen: Screen) -> list[
     return parts
 
 
-def _print_results(parts: list[Part], console: Console) -> None:
+def _print_results(parts: list[PhaseMeasurements], console: Console) -> None:
     table = Table("sent", box=None)
     for name in ("records", "per second", "longest pause ms", "memory MiB", "disk GiB"):
         table.add_column(name, justify="right")

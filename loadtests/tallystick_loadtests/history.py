@@ -65,7 +65,7 @@ class WrongHistoryError(BenchError):
 
 
 @dataclass(frozen=True, slots=True)
-class Timing:
+class QueryLatencies:
     """The latencies of `ROUNDS` runs of one history query, and the records that it returned.
 
     The median and the maximum exclude the first run.
@@ -78,7 +78,7 @@ class Timing:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class HistoryResults:
     """The results of the history benchmark. `pages` has the timings, keyed by query name.
 
     `account_records` are the busy account's, and `ledger_records` all transfers. `walk_s` reads the
@@ -88,7 +88,7 @@ class Figures:
 
     account_records: int
     ledger_records: int
-    pages: dict[str, Timing]
+    pages: dict[str, QueryLatencies]
     walk_s: float
     rebuild_s: float
     restart_s: float
@@ -97,7 +97,7 @@ class Figures:
 
 
 @dataclass(slots=True)
-class Traffic:
+class TransferGenerator:
     """Generates transfers, half of which pay one busy account."""
 
     population: Population
@@ -138,10 +138,10 @@ class Traffic:
         return RARE, BUSY
 
 
-class Reader:
+class HistoryReader:
     """Reads the busy account's history through the SDK."""
 
-    def __init__(self, layout: ClusterLayout, traffic: Traffic) -> None:
+    def __init__(self, layout: ClusterLayout, traffic: TransferGenerator) -> None:
         self._layout = layout
         self._traffic = traffic
         accounts = traffic.party.account_ids
@@ -153,7 +153,7 @@ class Reader:
         layout = self._layout
         return AsyncClient(endpoints, layout.genesis, tls=layout.ca_pem, signer=signer)
 
-    async def pages(self) -> dict[str, Timing]:
+    async def pages(self) -> dict[str, QueryLatencies]:
         """Times several kinds of page queries against the leader.
 
         Raises:
@@ -204,7 +204,7 @@ class Reader:
 
 async def _time_query(
     name: str, ask: Callable[..., Awaitable[RecordPage]], expected: int
-) -> Timing:
+) -> QueryLatencies:
     """Times a query repeatedly, following page tokens until `expected` records arrive."""
     took_ms = []
     for _ in range(ROUNDS):
@@ -221,10 +221,10 @@ async def _time_query(
             raise WrongHistoryError(f"{name}: expected {expected} records, got {found}")
     later = took_ms[1:]
     figures = (took_ms[0], statistics.median(later), max(later))
-    return Timing(expected, *(round(each, 2) for each in figures))
+    return QueryLatencies(expected, *(round(each, 2) for each in figures))
 
 
-def measure(directory: Path, records: int, screen: Screen) -> Figures:
+def measure(directory: Path, records: int, screen: Screen) -> HistoryResults:
     """Fills a new cluster, then times history queries and an index rebuild.
 
     `directory` must be on a real disk. `records` is the number of transfers to the busy account, at
@@ -237,11 +237,11 @@ def measure(directory: Path, records: int, screen: Screen) -> Figures:
     """
     with running_cluster(directory, nodes=NODES) as layout:
         plan = populate(layout, parties=1, accounts_each=ACCOUNTS)
-        traffic = Traffic(plan.population)
+        traffic = TransferGenerator(plan.population)
         with screen.progress("settling", records) as update:
             submit_messages(layout, traffic.messages(records, update))
         wait_for_all(layout)
-        reader = Reader(layout, traffic)
+        reader = HistoryReader(layout, traffic)
         pages = run_interruptible(reader.pages())
         started_s = time.perf_counter()
         live = run_interruptible(reader.walk(leader_first(layout)))
@@ -254,7 +254,7 @@ def measure(directory: Path, records: int, screen: Screen) -> Figures:
         rebuild_s, restart_s = _start_s(layout, emptied=True), _start_s(layout, emptied=False)
         address = next(n.client for n in layout.nodes if n.raft_id == REBUILT_NODE)
         rebuilt = run_interruptible(reader.walk([address], stale=True))
-    return Figures(
+    return HistoryResults(
         account_records=len(live),
         ledger_records=traffic.total,
         pages=pages,
@@ -281,7 +281,7 @@ def _start_s(layout: ClusterLayout, *, emptied: bool) -> float:
     return time.perf_counter() - started_s
 
 
-def _print_results(figures: Figures, console: Console) -> None:
+def _print_results(figures: HistoryResults, console: Console) -> None:
     table = Table("page", box=None)
     for name in ("records", "first ms", "median ms", "max ms"):
         table.add_column(name, justify="right")

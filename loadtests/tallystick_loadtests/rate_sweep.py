@@ -15,14 +15,14 @@ from tallystick_loadtests.plot import plot_sweep
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import require_valid
 from tallystick_loadtests.resource_usage import growth
-from tallystick_loadtests.session import Session, Settings, Step
+from tallystick_loadtests.session import RawMeasurement, Session, Settings
 
 # Offered rates, as fractions of the closed-loop throughput.
 SHARES: Final = (0.1, 0.25, 0.4, 0.55, 0.7, 0.8, 0.9, 1.0, 1.1)
 
 
 @dataclass(frozen=True, slots=True)
-class Point:
+class RateMeasurement:
     """The throughput, latency and per-process CPU time at one offered rate of transfers.
 
     `offered_per_s` is None for the closed loop, and `reached` if it was sustained. Latency is per
@@ -47,8 +47,8 @@ class Sweep:
     profile: str
     nodes: int
     seconds: float
-    closed: Point
-    points: tuple[Point, ...]
+    closed: RateMeasurement
+    points: tuple[RateMeasurement, ...]
     lost: int
     machine: Machine
     git_commit: str
@@ -87,9 +87,9 @@ def sweep(settings: Settings, directory: Path, screen: Screen) -> Sweep:
         )
 
 
-def _point(step: Step, offered_per_s: float | None) -> Point:
+def _point(step: RawMeasurement, offered_per_s: float | None) -> RateMeasurement:
     require_valid(step.outcome)
-    return Point(
+    return RateMeasurement(
         offered_per_s,
         round(step.outcome.ok_records / step.outcome.elapsed_s, 1),
         quantiles(step.outcome.latencies_ms),

@@ -12,7 +12,7 @@ from tallystick_loadtests.phase_latencies import PHASES
 from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.resource_usage import growth
 from tallystick_loadtests.response_counts import Outcome
-from tallystick_loadtests.session import Session, Settings, Step
+from tallystick_loadtests.session import RawMeasurement, Session, Settings
 from tallystick_loadtests.tokens_per_day import NATIONAL_TOKENS_PER_DAY, Tokens, daily_tokens
 
 MAX_REFUSED_SHARE_PERCENT = 1
@@ -79,7 +79,9 @@ def require_valid(outcome: Outcome) -> None:
         raise InvalidRunError(f"invalid run: {outcome.refused} of {total} records were rejected")
 
 
-def make_report(settings: Settings, session: Session, step: Step, machine: Machine) -> Report:
+def make_report(
+    settings: Settings, session: Session, step: RawMeasurement, machine: Machine
+) -> Report:
     """Validates a finished run, checks it for lost envelopes and builds its report.
 
     The session's nodes must already be stopped.

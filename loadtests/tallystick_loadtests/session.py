@@ -29,12 +29,12 @@ from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_loadtests import phase_latencies as phases
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.channels import with_channels
-from tallystick_loadtests.connection import Target
+from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
 from tallystick_loadtests.drivers.unary import UnaryDriver
-from tallystick_loadtests.durability_check import Acknowledged, read_stored
+from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.hardware_probes import Machine, probe, require_disk
 from tallystick_loadtests.profiles import PAYEES, SHAPES, Profile
@@ -111,7 +111,7 @@ class Settings:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RawMeasurement:
     """The raw results of one timed measurement. `phases` has each node's latency statistics per
     processing phase (see phase_latencies.py).
 
@@ -135,7 +135,7 @@ class Session:
     population: Population
     signers: Signers
     screen: Screen
-    acknowledged: Acknowledged = field(default_factory=Acknowledged)
+    acknowledged: AcknowledgedEnvelopes = field(default_factory=AcknowledgedEnvelopes)
     caught_up_s: float = 0.0
     vouchers_verified: dict[str, int] = field(default_factory=dict)
     _prepared: int = 0
@@ -195,7 +195,7 @@ class Session:
 
     # -- timed parts -----------------------------------------------------------------------------
 
-    def step(self, seconds: float, transfers_per_s: float | None = None) -> Step:
+    def step(self, seconds: float, transfers_per_s: float | None = None) -> RawMeasurement:
         """Runs one measurement, at `transfers_per_s` or else as fast as possible.
 
         Messages are signed before the clock starts.
@@ -223,7 +223,7 @@ class Session:
             raw = self._drive(UnaryDriver(target, messages, 1), pacer, seconds)
             self.acknowledged.add(raw, messages)
         self.acknowledged.add(outcome, messages)
-        return Step(
+        return RawMeasurement(
             outcome,
             before,
             after,
@@ -248,7 +248,7 @@ class Session:
             with self.screen.phase("waiting for the rate cards to take effect"):
                 time.sleep(max(0.0, (offers.priced_from_ns - time.time_ns()) / _NS_PER_S))
 
-    def _driver(self, target: Target, messages: list[bytes], pacer: Pacer) -> Driver:
+    def _driver(self, target: TargetCluster, messages: list[bytes], pacer: Pacer) -> Driver:
         shape = SHAPES[self.profile]
         window = shape.open_window if pacer.is_open else shape.window
         if self.profile in _STREAMED:

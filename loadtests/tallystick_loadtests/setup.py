@@ -12,7 +12,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
 from tallystick_cluster.random_transfers import submit_all
 from tallystick_ledger.limits import MAX_ENVELOPE_BYTES
-from tallystick_loadtests.connection import Target
+from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.errors import SetupFailedError
 from tallystick_loadtests.response_counts import header_digests
 
@@ -23,8 +23,8 @@ def leader_first(layout: ClusterLayout) -> list[str]:
     return leading + [address for address in layout.endpoints if address not in leading]
 
 
-def cluster_target(layout: ClusterLayout) -> Target:
-    return Target(tuple(leader_first(layout)), layout.ca_pem, layout.genesis)
+def cluster_target(layout: ClusterLayout) -> TargetCluster:
+    return TargetCluster(tuple(leader_first(layout)), layout.ca_pem, layout.genesis)
 
 
 def populate(layout: ClusterLayout, *, parties: int, accounts_each: int) -> Plan:

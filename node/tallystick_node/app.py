@@ -36,7 +36,7 @@ from tallystick_node.clients.ledger_service import LedgerService
 from tallystick_node.clients.log_service import LogService
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.clients.market_service import MarketService
-from tallystick_node.clients.membership_service import MembershipService
+from tallystick_node.clients.membership_service import MembershipProofService
 from tallystick_node.clients.monitoring_service import MonitoringService
 from tallystick_node.clients.operator_service import OperatorService
 from tallystick_node.clients.proofs_service import ProofService
@@ -378,7 +378,7 @@ class Node:
                 steps=self.steps,
                 restorations=encode_all(self.identity.restorations).encode(),
             ),
-            MembershipService(*common, steps=self.steps),
+            MembershipProofService(*common, steps=self.steps),
             CertificatesService(
                 *common,
                 offers=self.offers,

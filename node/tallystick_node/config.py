@@ -94,11 +94,11 @@ _LinksAddress = Annotated[
 _MetricsAddress = Annotated[str | None, AfterValidator(_check_metrics_address)]
 
 
-class _Section(BaseModel):
+class _ConfigSection(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-class PeerAddress(_Section):
+class PeerAddress(_ConfigSection):
     """The addresses at which one node accepts peers and clients.
 
     Attributes:
@@ -110,7 +110,7 @@ class PeerAddress(_Section):
     client: _Address
 
 
-class RaftSettings(_Section):
+class RaftSettings(_ConfigSection):
     """Raft timing and flow control settings. Timeouts are measured in ticks.
 
     A follower starts an election after 1 to 2 times `election_ticks` without hearing from a leader.
@@ -147,7 +147,7 @@ class RaftSettings(_Section):
         return self
 
 
-class WorkSettings(_Section):
+class WorkSettings(_ConfigSection):
     """Settings for CPU use, snapshots and rate limits.
 
     Attributes:
@@ -176,7 +176,7 @@ class WorkSettings(_Section):
         return self.verify_threads or core_count
 
 
-class LogSettings(_Section):
+class LogSettings(_ConfigSection):
     """Logging settings.
 
     Attributes:

@@ -20,7 +20,7 @@ from tallystick.errors import Refused
 from tallystick.results import OUTCOME, Receipt
 from tallystick_admin.node_status import DIRECT
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.random_transfers import UNDECIDED, Traffic, async_submitter
+from tallystick_cluster.random_transfers import UNDECIDED, RandomTransfers, async_submitter
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
@@ -118,7 +118,7 @@ class SdkClient:
     def __init__(
         self,
         layout: ClusterLayout,
-        traffic: Traffic,
+        traffic: RandomTransfers,
         witness: AcknowledgementLog,
         profile: Path | None = None,
     ) -> None:
@@ -191,7 +191,7 @@ class Load:
 @asynccontextmanager
 async def under_load(
     client: PersistentClient,
-    traffic: Traffic,
+    traffic: RandomTransfers,
     witness: AcknowledgementLog,
     *,
     workers: int,

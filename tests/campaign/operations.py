@@ -36,7 +36,7 @@ from tallystick.profile import FILE_NAME, write_profile
 from tallystick.transport import nodes
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import stop_nodes
-from tallystick_cluster.random_transfers import Traffic, setup_traffic
+from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_demo.node_store_checks import compare, read_holdings
 
@@ -120,7 +120,7 @@ async def _operate(
     return done
 
 
-async def _check(operator: Operator, traffic: Traffic, witness: AcknowledgementLog) -> None:
+async def _check(operator: Operator, traffic: RandomTransfers, witness: AcknowledgementLog) -> None:
     acknowledged = dict(witness.told)
     restored = await asyncio.to_thread(operator.restore_elsewhere)
     lost = [each for each, told in acknowledged.items() if restored.executed.get(each) != [told]]
@@ -132,7 +132,7 @@ async def _check(operator: Operator, traffic: Traffic, witness: AcknowledgementL
 
 
 async def _pay_from_outside(
-    layout: ClusterLayout, traffic: Traffic, witness: AcknowledgementLog
+    layout: ClusterLayout, traffic: RandomTransfers, witness: AcknowledgementLog
 ) -> None:
     """Pays with a new client that reaches the nodes only through mapped ports."""
     async with AsyncExitStack() as stack:

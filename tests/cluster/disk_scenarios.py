@@ -16,7 +16,7 @@ import grpc
 from tests.campaign.clients import RawClient, under_load
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.random_transfers import UNDECIDED, Traffic, setup_traffic
+from tallystick_cluster.random_transfers import UNDECIDED, RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_node.fatal_errors import ExitCode
@@ -42,7 +42,7 @@ class Break:
     repair: Callable[[Nodes, int], None] = lambda _nodes, _raft_id: None
 
 
-def _prepared(nodes: Nodes) -> tuple[Traffic, AcknowledgementLog]:
+def _prepared(nodes: Nodes) -> tuple[RandomTransfers, AcknowledgementLog]:
     """Brings the cluster to an idle state with acknowledged, fully replicated payments."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     asyncio.run(nodes.acknowledge(traffic, witness, BEFORE, workers=WORKERS))

@@ -19,7 +19,7 @@ from tests.campaign.run import settle
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nodes, wait_ready
-from tallystick_cluster.random_transfers import Traffic, submitter
+from tallystick_cluster.random_transfers import RandomTransfers, submitter
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_demo.node_store_checks import compare, read_holdings
 from tallystick_ledger.codes import Code
@@ -209,7 +209,7 @@ class Nodes:
 
     async def acknowledge(
         self,
-        traffic: Traffic,
+        traffic: RandomTransfers,
         witness: AcknowledgementLog,
         count: int,
         *,

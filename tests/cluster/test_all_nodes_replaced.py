@@ -16,7 +16,7 @@ from tallystick.profile import write_profile
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.random_transfers import Traffic, setup_traffic
+from tallystick_cluster.random_transfers import RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_demo.node_store_checks import compare, read_holdings
 
@@ -54,7 +54,7 @@ class Person:
         write_profile(home / "tallystick.toml", endpoints=layout.endpoints)
         return cls(home)
 
-    def proves(self, name: str, traffic: Traffic) -> Path:
+    def proves(self, name: str, traffic: RandomTransfers) -> Path:
         """Makes a payment and saves the receipt."""
         payer, payee = traffic.parties[:2]
         signer = Signer(payer.key, payer.principal)
@@ -105,7 +105,7 @@ def test_ledger_survives_replacement_of_all_original_nodes(
 
 
 async def _replace_all(
-    layout: ClusterLayout, traffic: Traffic, witness: AcknowledgementLog, used: Person
+    layout: ClusterLayout, traffic: RandomTransfers, witness: AcknowledgementLog, used: Person
 ) -> None:
     """Replaces the three nodes one by one under load, adding each new node first."""
     client = SdkClient(layout, traffic, witness)

@@ -17,7 +17,7 @@ from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import MAX_TRANSFER, Traffic, setup_traffic
+from tallystick_cluster.random_transfers import MAX_TRANSFER, RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
@@ -31,7 +31,7 @@ IN_FLIGHT = 64
 CATCH_UP_S = 300.0
 
 
-def _bulk_envelope(traffic: Traffic, generator: random.Random) -> bytes:
+def _bulk_envelope(traffic: RandomTransfers, generator: random.Random) -> bytes:
     """One signed envelope of 1 MiB: as many transfers from one party to another as fit."""
     payer, payee = generator.sample(traffic.parties, 2)
     amounts = array("Q", generator.choices(range(1, MAX_TRANSFER), k=MAX_RECORDS))
@@ -44,7 +44,7 @@ def _bulk_envelope(traffic: Traffic, generator: random.Random) -> bytes:
     return sign_envelope(traffic.ledger_id, payer.key, fresh_id(), records)
 
 
-async def _send(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog) -> None:
+async def _send(nodes: Nodes, traffic: RandomTransfers, witness: AcknowledgementLog) -> None:
     """Sends the envelopes a few at a time, until all are acknowledged."""
     client = RawClient(nodes.layout, witness)
     generator = random.Random(4)

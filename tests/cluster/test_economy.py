@@ -15,7 +15,7 @@ from tallystick_cluster.manage import process_of
 from tallystick_demo.app import app
 from tallystick_demo.console import Screen
 from tallystick_demo.economy import app as economy_app
-from tallystick_demo.economy.report_statistics import Figures
+from tallystick_demo.economy.report_statistics import EconomyStatistics
 from tallystick_demo.economy.run import Options, Outcome, compute_statistics, run_simulation
 from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import AccountId, TimestampNs
@@ -44,7 +44,7 @@ def outcome(tmp_path_factory: pytest.TempPathFactory) -> Outcome:
     return made
 
 
-def _failed(figures: Figures) -> set[str]:
+def _failed(figures: EconomyStatistics) -> set[str]:
     return {each.name for each in figures.checks if not each.ok}
 
 

@@ -16,7 +16,7 @@ from tests.cluster.nodes import Nodes, until_async
 from tallystick import AsyncClient, Signer
 from tallystick.errors import ConnectionFailed
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import Party, Traffic, setup_traffic
+from tallystick_cluster.random_transfers import Party, RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount
@@ -31,7 +31,7 @@ DEADLINE_S = 30.0
 READS_AFTER = 200
 
 
-def _payment(traffic: Traffic, payer: Party, payee: Party, nonce: bytes) -> bytes:
+def _payment(traffic: RandomTransfers, payer: Party, payee: Party, nonce: bytes) -> bytes:
     """An envelope that moves one unit."""
     record = Transfer(payer.account, payee.account, Amount(1)).encode(nonce)
     return sign_envelope(traffic.ledger_id, payer.key, fresh_id(), record)

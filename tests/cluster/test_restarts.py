@@ -15,7 +15,7 @@ from tests.cluster.nodes import CALL_TIMEOUT_S, Nodes, forget
 
 from tallystick import Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.random_transfers import Party, Traffic, setup_traffic
+from tallystick_cluster.random_transfers import Party, RandomTransfers, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_demo.node_store_checks import open_store
 from tallystick_ledger.encoding.block import Block
@@ -31,7 +31,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 LOAD = 300
 
 
-def _load(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog, seed: int = 1) -> None:
+def _load(
+    nodes: Nodes, traffic: RandomTransfers, witness: AcknowledgementLog, seed: int = 1
+) -> None:
     asyncio.run(nodes.acknowledge(traffic, witness, LOAD, seed=seed))
 
 
@@ -138,7 +140,7 @@ def _replace_payload(nodes: Nodes, raft_id: int, index: int) -> None:
 
 
 def _goes_on_without(
-    nodes: Nodes, raft_id: int, traffic: Traffic, witness: AcknowledgementLog
+    nodes: Nodes, raft_id: int, traffic: RandomTransfers, witness: AcknowledgementLog
 ) -> None:
     """Checks that the other nodes keep settling, and the rejected node acknowledges nothing."""
     others = [each for each in nodes.raft_ids if each != raft_id]

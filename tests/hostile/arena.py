@@ -20,7 +20,7 @@ from tests.cluster.nodes import Nodes
 
 from tallystick.results import OUTCOME
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import UNDECIDED, Party, Traffic
+from tallystick_cluster.random_transfers import UNDECIDED, Party, RandomTransfers
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, EnvelopeId
@@ -43,7 +43,7 @@ class Arena:
     """A running cluster, its parties, and the acknowledgements that its clients received."""
 
     nodes: Nodes
-    traffic: Traffic
+    traffic: RandomTransfers
     witness: AcknowledgementLog
 
     @property

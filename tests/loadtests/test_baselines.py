@@ -12,8 +12,8 @@ from rich.console import Console
 from typer.testing import CliRunner
 
 from tallystick_loadtests.baselines import etcd, postgres
-from tallystick_loadtests.baselines.baseline_interface import Figures
-from tallystick_loadtests.baselines.comparison import Comparison, Comparisons, Pair
+from tallystick_loadtests.baselines.baseline_interface import RunStatistics
+from tallystick_loadtests.baselines.comparison import BaselineComparison, Comparison, Comparisons
 from tallystick_loadtests.baselines.programs import Programs, environment_without, wait_until
 from tallystick_loadtests.baselines.table import print_comparisons
 from tallystick_loadtests.bench import app
@@ -51,7 +51,7 @@ PGBENCH_LOG = "0 1 400 0 1700000000 1\n0 2 600 0 1700000000 2\n1 1 600 0 1700000
 
 
 def test_etcd_benchmark_summary_is_parsed() -> None:
-    assert etcd.parse(ETCD_OUTPUT) == Figures(7109.2, 8.2, 22.1)
+    assert etcd.parse(ETCD_OUTPUT) == RunStatistics(7109.2, 8.2, 22.1)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_invalid_etcd_summary_raises_an_error(output: str, reason: str) -> None:
 
 
 def test_the_output_of_pgbench_is_read() -> None:
-    assert postgres.parse(PGBENCH_OUTPUT, PGBENCH_LOG, 1) == Figures(1441.5, 0.6, 0.6)
+    assert postgres.parse(PGBENCH_OUTPUT, PGBENCH_LOG, 1) == RunStatistics(1441.5, 0.6, 0.6)
     assert postgres.parse(PGBENCH_OUTPUT, PGBENCH_LOG, 10).transfers_per_s == 14_415
     older = "tps = 1.0 (including connections)\n" + PGBENCH_OUTPUT
     assert postgres.parse(older, PGBENCH_LOG, 1).transfers_per_s == 1441.5
@@ -139,7 +139,7 @@ def test_invalid_comparison_is_rejected_before_startup(
     assert [path.name for path in tmp_path.iterdir()] == ["bin"]
 
 
-def _pair(ledger: Figures, peer: Figures) -> Pair:
+def _pair(ledger: RunStatistics, peer: RunStatistics) -> BaselineComparison:
     """Returns a pair of results for a machine that verifies 1,000 signatures a second."""
     latency_ms = {"p50": ledger.p50_ms, "p99": ledger.p99_ms}
     counts: dict[str, int] = {}
@@ -148,16 +148,16 @@ def _pair(ledger: Figures, peer: Figures) -> Pair:
         *("bulk", 3, 1.0, ledger.transfers_per_s, 1.0, latency_ms, 1, 0, 0, counts, counts),
         *(speeds, speeds, 1.0, Machine(1_000.0, 2.0, 3.0, 4.0), "unknown"),
     )
-    return Pair(report, peer)
+    return BaselineComparison(report, peer)
 
 
 @pytest.fixture
 def found() -> Comparisons:
     """Three pairs of results. The machine is half as fast in the second."""
     pairs = (
-        _pair(Figures(4_000.0, 10.0, 20.0), Figures(1_000.0, 5.0, 40.0)),
-        _pair(Figures(2_000.0, 20.0, 40.0), Figures(500.0, 10.0, 80.0)),
-        _pair(Figures(4_400.0, 9.0, 20.0), Figures(1_000.0, 6.0, 40.0)),
+        _pair(RunStatistics(4_000.0, 10.0, 20.0), RunStatistics(1_000.0, 5.0, 40.0)),
+        _pair(RunStatistics(2_000.0, 20.0, 40.0), RunStatistics(500.0, 10.0, 80.0)),
+        _pair(RunStatistics(4_400.0, 9.0, 20.0), RunStatistics(1_000.0, 6.0, 40.0)),
     )
     return Comparisons(3, 2.0, (Comparison(Profile.BULK, "Other 1.2", pairs),))
 
@@ -232,4 +232,8 @@ def test_baseline_environment_variables_are_not_inherited(monkeypatch: pytest.Mo
 
 
 def test_ratios_are_computed_per_metric() -> None:
-    assert astuple(Figures(3.0, 2.0, 1.0).ratio_to(Figures(2.0, 2.0, 3.0))) == (1.5, 1.0, 0.333)
+    assert astuple(RunStatistics(3.0, 2.0, 1.0).ratio_to(RunStatistics(2.0, 2.0, 3.0))) == (
+        1.5,
+        1.0,
+        0.333,
+    )

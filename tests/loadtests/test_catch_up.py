@@ -12,7 +12,7 @@ from tests.cluster.nodes import Nodes, nodes_in, until
 from tallystick_cluster.manage import NodeState
 from tallystick_cluster.random_transfers import setup_traffic, submit_all
 from tallystick_loadtests import catch_up
-from tallystick_loadtests.durability_check import Acknowledged, read_stored
+from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
 from tallystick_loadtests.errors import NotCaughtUpError
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_proto.v1 import ledger_pb2
@@ -155,7 +155,7 @@ def test_node_paused_during_the_load_reports_no_loss_after_catch_up(nodes: Nodes
     sleeper = next(raft_id for raft_id in nodes.raft_ids if raft_id != leader)
     slept_at = nodes.must_say(sleeper).applied_index
     nodes.signal(sleeper, signal.SIGSTOP)
-    acknowledged = Acknowledged()
+    acknowledged = AcknowledgedEnvelopes()
     generator = random.Random(3)
     envelopes = [traffic.envelope(generator) for _ in range(ENVELOPES)]
     submit_all(nodes.layout, envelopes)

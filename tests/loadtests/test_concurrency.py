@@ -2,20 +2,20 @@
 
 import pytest
 
-from tallystick_loadtests.concurrency import Outcome, Work, check_then_book, main
+from tallystick_loadtests.concurrency import SpendingResult, SpendingWorkload, check_then_book, main
 
 
 def test_check_then_charge_model_overspends() -> None:
-    outcome = check_then_book(Work(1, 128))
+    outcome = check_then_book(SpendingWorkload(1, 128))
     assert outcome.overspent > 0
     assert not outcome.is_good
 
 
 def test_an_outcome_is_bad_if_overspent_unused_or_miscounted() -> None:
-    assert Outcome(1_000, 980, 980, 0, 0).is_good
-    assert not Outcome(1_000, 979, 979, 0, 0).is_good
-    assert not Outcome(1_000, 1_001, 1_001, 0, 0).is_good
-    assert not Outcome(1_000, 990, 991, 0, 0).is_good
+    assert SpendingResult(1_000, 980, 980, 0, 0).is_good
+    assert not SpendingResult(1_000, 979, 979, 0, 0).is_good
+    assert not SpendingResult(1_000, 1_001, 1_001, 0, 0).is_good
+    assert not SpendingResult(1_000, 990, 991, 0, 0).is_good
 
 
 @pytest.mark.cluster

@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 from typer.testing import CliRunner
 
-from tallystick_loadtests.flat import Part, app, is_flat, measure
+from tallystick_loadtests.flat import StateSize, app, is_flat, measure
 
 RECORDS = 250_000
 
 
-def part(days: float, rows: int, size: int = 1_000) -> Part:
-    return Part(1, days, {}, rows, size, 1)
+def part(days: float, rows: int, size: int = 1_000) -> StateSize:
+    return StateSize(1, days, {}, rows, size, 1)
 
 
 def test_is_flat_requires_stable_size_after_the_longest_retention() -> None:

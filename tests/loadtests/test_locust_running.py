@@ -15,7 +15,7 @@ from tallystick_loadtests.errors import WrongMoneyError
 from tallystick_loadtests.swarm import charges
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.envelope_pool import single_pool
-from tallystick_loadtests.swarm.money import Movements, verify_balances
+from tallystick_loadtests.swarm.money import BalanceChanges, verify_balances
 from tallystick_loadtests.swarm.run import prepare_ledger
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -87,7 +87,7 @@ def test_a_payment_that_no_user_made_fails_the_run(
     (party,) = load.population.parties
     with ledger.client() as client:
         client.submit(sent)
-        Movements(undecided={sent, unsent}).write(load.path)
+        BalanceChanges(undecided={sent, unsent}).write(load.path)
         assert verify_balances(load) == verify_balances(LoadDirectory.open(load.path)) == 3
         signer = Signer(SigningKey(party.seed), party.principal)
         client.payments.transfer(*party.account_ids[:2], 1, signer=signer)
@@ -113,10 +113,12 @@ def test_paid_streams_are_checked_against_the_ledger(
         assert ledger.api_key not in done.stdout + done.stderr
 
         with pytest.raises(WrongMoneyError, match="charges belong to no call of this run"):
-            charges.check(client, "acme.USD", since, charges.Calls())
+            charges.check(client, "acme.USD", since, charges.ObservedCalls())
         hold = next(it.origin for each in client.history("acme.USD") for it in each.effects)
         with pytest.raises(WrongMoneyError, match=f"hold {hold.hex()} was charged"):
-            charges.check(client, "acme.USD", since, charges.Calls({hold.hex(): "1 USD"}, 10**6))
+            charges.check(
+                client, "acme.USD", since, charges.ObservedCalls({hold.hex(): "1 USD"}, 10**6)
+            )
 
     # The gateway reports costs that this other account never paid.
     options += ("--account", "shop.USD", "--key", "shop")

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from tallystick_core import Kernel, build_block
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import PARTIES, Party, Traffic
+from tallystick_cluster.random_transfers import PARTIES, Party, RandomTransfers
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId, object_id
 from tallystick_ledger.ids import operator_principal as operator_id_of
@@ -30,7 +30,7 @@ class World:
 
     kernel: Kernel
     genesis: Genesis
-    traffic: Traffic
+    traffic: RandomTransfers
     operator: SigningKey
 
 
@@ -82,7 +82,7 @@ def make_world() -> World:
         parties.append(Party(key, principal, account))
     issues = encoded(Issue(unit, party.account, Amount(1 << 60)) for party in parties)
     apply(kernel, sign_envelope(ledger_id, keys[0], fresh_id(), issues), PARTIES)
-    return World(kernel, genesis, Traffic(ledger_id, unit, tuple(parties)), operator)
+    return World(kernel, genesis, RandomTransfers(ledger_id, unit, tuple(parties)), operator)
 
 
 def encoded(records: Iterable[Record]) -> bytes:

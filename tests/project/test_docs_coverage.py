@@ -9,15 +9,15 @@ import pytest
 import typer
 from prometheus_client import CollectorRegistry
 
-from tallystick_loadtests.baselines.baseline_interface import Figures
+from tallystick_loadtests.baselines.baseline_interface import RunStatistics
 from tallystick_loadtests.baselines.comparison import Comparison, Comparisons
 from tallystick_loadtests.bench import app as bench_app
 from tallystick_loadtests.hardware_probes import Machine
 from tallystick_loadtests.profiles import Profile
-from tallystick_loadtests.rate_sweep import Point, Sweep
+from tallystick_loadtests.rate_sweep import RateMeasurement, Sweep
 from tallystick_loadtests.report import OpenLoop, Report
 from tallystick_loadtests.swarm.__main__ import app as swarm_app
-from tallystick_loadtests.swarm.report_statistics import Requests, SwarmReport
+from tallystick_loadtests.swarm.report_statistics import RequestStatistics, SwarmReport
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.metrics import ReplicaMetrics, WritePathMetrics
@@ -56,8 +56,8 @@ def test_every_load_test_option_is_documented(repository_root: Path) -> None:
 @pytest.mark.parametrize(
     "figures",
     [
-        *(Report, OpenLoop, Machine, Point, Sweep, Requests, SwarmReport),
-        *(Figures, Comparison, Comparisons),
+        *(Report, OpenLoop, Machine, RateMeasurement, Sweep, RequestStatistics, SwarmReport),
+        *(RunStatistics, Comparison, Comparisons),
     ],
 )
 def test_every_report_field_is_documented(repository_root: Path, figures: type) -> None:

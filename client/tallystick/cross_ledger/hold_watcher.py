@@ -29,7 +29,7 @@ from tallystick_ledger.signing.keys import SigningKey
 _ENDS: Final = frozenset({Cause.CAPTURE, Cause.RELEASE, Cause.EXPIRY})
 
 
-class _Subscription:
+class _HistorySubscription:
     """The state of one subscription to account history: the holds seen to close, and the tasks
     waiting for them.
 
@@ -65,7 +65,7 @@ class HoldWatcher:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._history = History(connection)
-        self._watches: dict[tuple[bytes, bytes, bytes], _Subscription] = {}
+        self._watches: dict[tuple[bytes, bytes, bytes], _HistorySubscription] = {}
 
     async def confirmed_closure(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
@@ -116,7 +116,7 @@ class HoldWatcher:
         key = payment.account, payment.agent_account, reader.public_key
         watch, looking = self._watches.get(key), None
         if watch is None or watch.task is None or watch.task.done():
-            watch = self._watches[key] = _Subscription(since)
+            watch = self._watches[key] = _HistorySubscription(since)
             watch.task = asyncio.create_task(self._follow(watch, payment, reader))
             looking = asyncio.create_task(self._check_hold(watch, payment, reader))
         if payment.hold in watch.ended:
@@ -140,7 +140,7 @@ class HoldWatcher:
         return news
 
     async def _check_hold(
-        self, watch: _Subscription, payment: BegunPayment, reader: SigningKey
+        self, watch: _HistorySubscription, payment: BegunPayment, reader: SigningKey
     ) -> None:
         with suppress(TallystickError):  # the subscription reports any error
             for delay_s in limits.FIRST_LOOKS_S:
@@ -151,7 +151,7 @@ class HoldWatcher:
                     return
 
     async def _follow(
-        self, watch: _Subscription, payment: BegunPayment, reader: SigningKey
+        self, watch: _HistorySubscription, payment: BegunPayment, reader: SigningKey
     ) -> None:
         """Streams the account's history into `watch`, reconnecting after failures.
 

@@ -28,7 +28,7 @@ _SHOWN_CHARACTERS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class _Response:
+class _CachedOffers:
     """A relayer's cached offers, or the reason that it gave none. Times use the event loop's
     clock.
     """
@@ -45,8 +45,8 @@ class RelayerClient:
         self._connection = connection
         self._known = known
         self._clock_s = asyncio.get_running_loop().time
-        self._heard: dict[tuple[str, bytes], _Response] = {}
-        self._asking: dict[tuple[str, bytes], asyncio.Task[_Response]] = {}
+        self._heard: dict[tuple[str, bytes], _CachedOffers] = {}
+        self._asking: dict[tuple[str, bytes], asyncio.Task[_CachedOffers]] = {}
         self._turns: dict[str, asyncio.Semaphore] = {}
 
     async def offers(self, agent: Introduction, since_s: float | None) -> list[RouteOffer] | str:
@@ -68,7 +68,7 @@ class RelayerClient:
         """Clears the cached offers, but keeps the cached errors of relayers that gave no offers."""
         self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
 
-    async def _fetch_offers(self, agent: Introduction) -> _Response:
+    async def _fetch_offers(self, agent: Introduction) -> _CachedOffers:
         url, began_s = f"{agent.url}/offers/{agent.ledger_id.hex()}", self._clock_s()
         offers: list[RouteOffer] | str
         try:
@@ -80,7 +80,7 @@ class RelayerClient:
             offers = f"sent invalid offers ({_describe_error(error.__cause__ or error.details)})"
         # An unresponsive relayer must not delay every payment that uses another one.
         is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
-        heard = _Response(
+        heard = _CachedOffers(
             offers, self._clock_s(), limits.SILENT_AGENT_S if is_silent else limits.OFFERS_KEPT_S
         )
         self._heard[agent.url, agent.key] = heard
@@ -138,7 +138,7 @@ class RelayerClient:
                 await asyncio.sleep(backoff.next_delay_s())
 
 
-def _has_offers(heard: _Response) -> bool:
+def _has_offers(heard: _CachedOffers) -> bool:
     return not isinstance(heard.offers, str)
 
 

@@ -49,7 +49,7 @@ class _UnpricedUsage:
 
 
 @dataclass(frozen=True, slots=True)
-class _Bill:
+class _PricedUsage:
     usage: ServedUsage
     amount: int
 
@@ -133,8 +133,8 @@ class Hold:
         self._captured = 0
         self._observed = 0
         self._reading: _UnpricedUsage | None = None  # observed, and not priced yet
-        self._bill: _Bill | None = None  # the latest bill that the hold covers
-        self._billed: _Bill | None = None  # the latest captured bill
+        self._bill: _PricedUsage | None = None  # the latest bill that the hold covers
+        self._billed: _PricedUsage | None = None  # the latest captured bill
         self._capture_receipt: Receipt | None = None
         self._source = CaptureSource.PROVIDER_REPORTED
         self._is_open = True
@@ -304,7 +304,7 @@ class Hold:
             self._is_cut = True
             raise self._exhausted_error(self._observed) from self._refusal
 
-    async def _price(self, tariff: HoldPricing) -> _Bill:
+    async def _price(self, tariff: HoldPricing) -> _PricedUsage:
         """Prices the latest observed usage and, if the hold covers the cost, stores it for
         capture.
         """
@@ -328,11 +328,11 @@ class Hold:
             )
             error.code = Code.PRICE_NOT_AGREED.name
             raise error
-        bill = _Bill(served, card.price(tariff.model, served, tariff.since_ns))
+        bill = _PricedUsage(served, card.price(tariff.model, served, tariff.since_ns))
         self._store_priced(bill, tariff)
         return bill
 
-    def _store_priced(self, bill: _Bill, tariff: HoldPricing) -> bool:
+    def _store_priced(self, bill: _PricedUsage, tariff: HoldPricing) -> bool:
         """Stores the priced usage for a later capture, or returns False if the hold cannot cover
         the cost.
         """

@@ -69,7 +69,7 @@ def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCata
     if not isinstance(raw, Mapping) or not raw:
         raise BookUnreadable("Invalid LiteLLM catalog: expected a non-empty JSON object of models.")
     report = ImportReport(NAME, hashlib.sha256(data).hexdigest(), entries=len(raw))
-    importer = _Importer(Reader(report, policy or ImportPolicy()))
+    importer = _LiteLlmImporter(Reader(report, policy or ImportPolicy()))
     lines: dict[tuple[str, str, int], list[PriceLine]] = {}
     gaps: dict[str, set[tuple[str, Meter, str]]] = {}
     for name, entry in raw.items():
@@ -104,7 +104,7 @@ def _count_token_prices(report: ImportReport, entry: Json) -> None:
                     report.exact_token_prices += number.scaled(PER_PIECE) is not None
 
 
-class _Importer:
+class _LiteLlmImporter:
     def __init__(self, reader: Reader) -> None:
         self.reader = reader
         self._report = reader.report

@@ -140,10 +140,10 @@ def _check_pattern(pattern: str) -> None:
 
 
 def _with_dashes(name: str) -> str:
-    return _COMPACT_DATE.sub(_dashed, name)
+    return _COMPACT_DATE.sub(_format_iso_date, name)
 
 
-def _dashed(match: re.Match[str]) -> str:
+def _format_iso_date(match: re.Match[str]) -> str:
     year, month, day = (int(part) for part in match.groups())
     try:
         date(year, month, day)

@@ -97,7 +97,7 @@ class Seller:
 
 
 @dataclass(frozen=True, slots=True)
-class _Label:
+class _CurrencyAndScale:
     """The currency and scale (such as per 1M tokens) that one part of a price table states, and a
     function that builds errors for that part.
     """
@@ -107,7 +107,7 @@ class _Label:
 
 
 @dataclass(frozen=True, slots=True)
-class _Row:
+class _ModelRow:
     """One model's row in a price table.
 
     `complain` builds an error from a heading (or "") and a message. `labels` are the row's notes
@@ -117,22 +117,22 @@ class _Row:
     model: str
     cells: Mapping[Meter, str]
     complain: _Complain
-    headings: Mapping[Meter, _Label]
-    labels: Sequence[_Label] = ()
+    headings: Mapping[Meter, _CurrencyAndScale]
+    labels: Sequence[_CurrencyAndScale] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class _Price:
+class _PriceCell:
     """One price cell with the currency and scale labels that apply to it, most general first."""
 
-    row: _Row
+    row: _ModelRow
     meter: Meter
     number: str
-    labels: Sequence[_Label]
+    labels: Sequence[_CurrencyAndScale]
 
 
 @dataclass(slots=True)
-class _Table:
+class _PriceTable:
     """A parsed price table, before its currency and scale (such as per 1M tokens) are determined.
 
     `has_commas` means it appears to use decimal commas. `labels` are titles, footnotes and
@@ -140,8 +140,8 @@ class _Table:
     """
 
     has_commas: bool = False
-    labels: list[_Label] = field(default_factory=list)
-    rows: list[_Row] = field(default_factory=list)
+    labels: list[_CurrencyAndScale] = field(default_factory=list)
+    rows: list[_ModelRow] = field(default_factory=list)
 
 
 def is_table(text: str) -> bool:
@@ -185,7 +185,7 @@ def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
     return PriceCatalog(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
 
 
-def _prices(row: _Row, table: _Table) -> Iterator[_Price]:
+def _prices(row: _ModelRow, table: _PriceTable) -> Iterator[_PriceCell]:
     for meter, cell in row.cells.items():
         units = price_units(cell)
         if not _SCIENTIFIC.fullmatch(units.rest) and re.search("[0-9]", units.rest):
@@ -194,13 +194,15 @@ def _prices(row: _Row, table: _Table) -> Iterator[_Price]:
             is_number = re.fullmatch("[0-9.,' ]+", rest) and not _MAGNITUDE.search(units.rest)
             if symbols and is_number:
                 units = replace(units, currencies=units.currencies | symbols, rest=rest)
-        own = _Label(units, partial(row.complain, meter.label))
-        yield _Price(row, meter, units.rest, (*table.labels, row.headings[meter], *row.labels, own))
+        own = _CurrencyAndScale(units, partial(row.complain, meter.label))
+        yield _PriceCell(
+            row, meter, units.rest, (*table.labels, row.headings[meter], *row.labels, own)
+        )
 
 
-def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
+def _declared_scale(price: _PriceCell) -> tuple[int, _CurrencyAndScale] | None:
     """Returns a price's scale (such as per 1K tokens) and the label that declares it, or None."""
-    found: tuple[int, _Label] | None = None
+    found: tuple[int, _CurrencyAndScale] | None = None
     for label in price.labels:
         for scale in sorted(label.units.scales):
             if scale not in _EXPONENTS:
@@ -215,7 +217,7 @@ def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
     return found
 
 
-def _check_scales(prices: Sequence[_Price]) -> None:
+def _check_scales(prices: Sequence[_PriceCell]) -> None:
     """Rejects a price that does not say how many tokens it is for, unless "per million" is a safe
     assumption.
     """
@@ -240,11 +242,11 @@ def _format_scale(scale: int) -> str:
     return {1: "per token", MILLION: "per million tokens"}.get(scale, f"per {scale:,} tokens")
 
 
-def _currency(prices: Sequence[_Price], seller: Seller, *, is_chinese: bool) -> str:
+def _currency(prices: Sequence[_PriceCell], seller: Seller, *, is_chinese: bool) -> str:
     """Returns the table's single currency, which defaults to the seller's unit."""
     labels = [label for price in prices for label in price.labels]
     possible: Currency = ()
-    source: _Label | None = None
+    source: _CurrencyAndScale | None = None
     for label in labels:
         for currency in sorted(label.units.currencies):
             if currency == CENTS:
@@ -265,7 +267,9 @@ def _currency(prices: Sequence[_Price], seller: Seller, *, is_chinese: bool) -> 
     return _resolve_sign(possible, source, seller, is_chinese=is_chinese)
 
 
-def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chinese: bool) -> str:
+def _resolve_sign(
+    possible: Currency, source: _CurrencyAndScale, seller: Seller, *, is_chinese: bool
+) -> str:
     """Resolves an ambiguous currency sign, such as `$` or `¥`, to a currency code."""
     candidates: Currency
     if possible == DOLLAR:  # USD price lists are common even in countries that use other dollars
@@ -281,7 +285,7 @@ def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chin
     return candidates[0]
 
 
-def _convert_price(price: _Price, table: _Table, unit: str) -> Draft:
+def _convert_price(price: _PriceCell, table: _PriceTable, unit: str) -> Draft:
     """Converts a price cell to billionths of the currency unit per million tokens."""
     meter, number = price.meter, price.number
     cell, error = price.row.cells[meter], price.labels[-1].error
@@ -311,7 +315,7 @@ def _is_missing(meter: Meter, cell: str) -> bool:
     return not cell or cell in _DASHES or (is_optional and cell.casefold() in _NOT_APPLICABLE)
 
 
-def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
+def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _CurrencyAndScale:
     """Parses the currency or scale in a unit column or key, such as `usd`, `1K tokens` or
     `EUR/1M`.
     """
@@ -324,7 +328,7 @@ def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
         units = Units(units.scales, frozenset({(symbol,)}))
     if not units.is_only_units or not (units.scales or units.currencies):
         raise error(f"is an unknown unit: {text!r}; write a currency or scale, like USD per 1M")
-    return _Label(units, error)
+    return _CurrencyAndScale(units, error)
 
 
 def _without_exponent(cell: str, exponent: int) -> str:
@@ -357,8 +361,8 @@ def _is_toml(text: str) -> bool:
     return bool(re.match(r"""\[["'\w][^\[{]*\]\s*(#.*)?$|[\w"'.-]+\s*=\s*[^,;|\s]""", first))
 
 
-def _from_toml(text: str) -> _Table:
-    table = _Table(labels=list(_toml_comments(text)))
+def _from_toml(text: str) -> _PriceTable:
+    table = _PriceTable(labels=list(_toml_comments(text)))
     for model, prices in parse_toml(text, parse_float=str).items():
         if model in {"unit", "currency", "per"} and isinstance(prices, str | int):
             table.labels.append(
@@ -375,8 +379,12 @@ def _from_toml(text: str) -> _Table:
     return table
 
 
-def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
-    cells, headings, labels = dict[Meter, str](), dict[Meter, _Label](), list[_Label]()
+def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _ModelRow:
+    cells, headings, labels = (
+        dict[Meter, str](),
+        dict[Meter, _CurrencyAndScale](),
+        list[_CurrencyAndScale](),
+    )
     for key, value in values.items():
         error, heading = partial(toml_error, text, [model, key]), parse_heading(key)
         if isinstance(value, dict):
@@ -384,22 +392,22 @@ def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
         if heading.meter in headings:
             raise error("has the same meaning as another one")
         if heading.meter is not None:
-            headings[heading.meter] = _Label(heading.units, error)
+            headings[heading.meter] = _CurrencyAndScale(heading.units, error)
             cell = _toml_number(text, [model, key], value)
             if not cell or not _is_missing(heading.meter, cell):
                 cells[heading.meter] = cell
         elif heading.role is Role.UNIT:
             labels.append(_unit_label(str(value).strip(), error))
         elif heading.role is Role.NOTE:
-            labels.append(_Label(note_units(str(value)), error))
+            labels.append(_CurrencyAndScale(note_units(str(value)), error))
         elif heading.role is not Role.IGNORED:
             raise error(heading.advice)
     if not cells:
         raise toml_error(text, [model], "has no price")
-    return _Row(model, cells, _toml_error_factory(text, model), headings, labels)
+    return _ModelRow(model, cells, _toml_error_factory(text, model), headings, labels)
 
 
-def _toml_comments(text: str) -> Iterator[_Label]:
+def _toml_comments(text: str) -> Iterator[_CurrencyAndScale]:
     """Yields the currencies and scales in TOML comments. Only comments at the top of the file set
     them for the table.
     """
@@ -409,7 +417,7 @@ def _toml_comments(text: str) -> Iterator[_Label]:
         if comment := _TOML_COMMENT.match(line):
             units = title_units(comment[1])
             error = partial(_csv_error_factory(number), "the comment")
-            yield _Label(units if is_top else units.as_mentions(), error)
+            yield _CurrencyAndScale(units if is_top else units.as_mentions(), error)
 
 
 def _toml_number(text: str, place: list[str], value: Any) -> str:  # noqa: ANN401 - out of TOML
@@ -425,9 +433,9 @@ def _toml_error_factory(text: str, model: str) -> _Complain:
 # --- CSV
 
 
-def _from_csv(text: str) -> _Table:
+def _from_csv(text: str) -> _PriceTable:
     delimiter, head, headings = _find_head(text)
-    table = _Table(has_commas=delimiter == ";")
+    table = _PriceTable(has_commas=delimiter == ";")
     rows = [(line, row) for line, row in _csv_rows(text, delimiter) if any(row) and line != head]
     body = [(line, row) for line, row in rows if line > head]
     titles = [(line, row) for line, row in rows if line < head]
@@ -439,7 +447,9 @@ def _from_csv(text: str) -> _Table:
     for line, row in titles:
         title = _CELL_BOUNDARY.sub(" ", ",".join(row)).strip()
         place = f"the {'title' if line < head else 'footnote'} {title!r}"
-        table.labels.append(_Label(title_units(title), partial(_csv_error_factory(line), place)))
+        table.labels.append(
+            _CurrencyAndScale(title_units(title), partial(_csv_error_factory(line), place))
+        )
     model, columns = _parse_headings(headings, head, table, [row for _, row in body])
     seen: dict[str, int] = {}
     for line, row in body:
@@ -461,7 +471,9 @@ def _from_csv(text: str) -> _Table:
         if name in seen:
             raise complain("", f"is a duplicate of {name} on line {seen[name]}")
         seen[name] = line
-        table.rows.append(_Row(name, prices, complain, columns, list(_row_labels(cells, complain))))
+        table.rows.append(
+            _ModelRow(name, prices, complain, columns, list(_row_labels(cells, complain)))
+        )
         numbers = (price_units(cell).rest for cell in prices.values())
         table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
     if not table.rows:
@@ -483,26 +495,28 @@ def _is_footnote(row: Sequence[str]) -> bool:
     return bool(has_units or _FOOTNOTE.match(cells[0]))
 
 
-def _row_labels(cells: Sequence[tuple[Heading, str]], complain: _Complain) -> Iterator[_Label]:
+def _row_labels(
+    cells: Sequence[tuple[Heading, str]], complain: _Complain
+) -> Iterator[_CurrencyAndScale]:
     for heading, cell in cells:
         error = partial(complain, f"the cell {cell!r}")
         if heading.role is Role.UNIT and cell and cell not in _DASHES:
             yield _unit_label(cell, error)
         elif heading.role is Role.NOTE:
-            yield _Label(note_units(cell), error)
+            yield _CurrencyAndScale(note_units(cell), error)
         elif heading.role is not Role.PRICE and re.search(r"(?i)\sper\s|\(per\s|每", cell):
-            yield _Label(title_units(cell).as_mentions(), error)
+            yield _CurrencyAndScale(title_units(cell).as_mentions(), error)
 
 
 def _parse_headings(
-    headings: Sequence[Heading], line: int, table: _Table, rows: Sequence[Sequence[str]]
-) -> tuple[int, dict[Meter, _Label]]:
+    headings: Sequence[Heading], line: int, table: _PriceTable, rows: Sequence[Sequence[str]]
+) -> tuple[int, dict[Meter, _CurrencyAndScale]]:
     """Validates the headings and returns the model column and the price columns.
 
     Units in the other headings are added to the table's labels.
     """
     model = min((each for each in headings if each.role is Role.MODEL), key=lambda each: each.rank)
-    columns: dict[Meter, _Label] = {}
+    columns: dict[Meter, _CurrencyAndScale] = {}
     for index, heading in enumerate(headings):
         error = partial(_csv_error_factory(line), f"the column {heading.text!r}")
         if heading.role is Role.UNKNOWN:
@@ -511,11 +525,11 @@ def _parse_headings(
         if heading.meter in columns or (is_second_model and heading.rank == model.rank):
             raise error("has the same meaning as another one")
         if heading.meter is not None:
-            columns[heading.meter] = _Label(heading.units, error)
+            columns[heading.meter] = _CurrencyAndScale(heading.units, error)
         elif heading.role is not Role.IGNORED:
             is_title = heading is model or not any(any(row[index : index + 1]) for row in rows)
             units = heading.units if is_title else heading.units.as_mentions()
-            table.labels.append(_Label(units, error))
+            table.labels.append(_CurrencyAndScale(units, error))
     return headings.index(model), columns
 
 

@@ -59,7 +59,7 @@ _NO_GENESIS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Update:
+class _MembershipUpdate:
     """A verified membership history, with the unverified addresses and CA certificates that one
     node reported.
     """
@@ -88,10 +88,10 @@ class MembershipTracker:
         self._looked_s = -math.inf
         self._fetched_s = -math.inf  # the last unverified fetch
         self._configured_tls = pool.tls or b""
-        self._known: _Update | None = None
+        self._known: _MembershipUpdate | None = None
         if genesis is not None:
             file = MembersFile(genesis) if path is None else read_kept(path, genesis)
-            self._known = _Update(file, History.kept(file))
+            self._known = _MembershipUpdate(file, History.kept(file))
             self._prefer()
 
     @property
@@ -112,7 +112,7 @@ class MembershipTracker:
         return self._current_update.file
 
     @property
-    def _current_update(self) -> _Update:
+    def _current_update(self) -> _MembershipUpdate:
         if self._known is None:
             raise ConfigurationError(
                 _NO_GENESIS,
@@ -160,10 +160,10 @@ class MembershipTracker:
             certificates = news.history.named((*self.file.certificates, *added))
             self._pool.has_news = True  # for the addresses, over a verified connection
             await self._apply_update(
-                _Update(replace(file, certificates=certificates), news.history)
+                _MembershipUpdate(replace(file, certificates=certificates), news.history)
             )
 
-    async def _fetch(self, address: str) -> _Update | None:
+    async def _fetch(self, address: str) -> _MembershipUpdate | None:
         """Fetches and verifies a history from a server that is not authenticated."""
         with suppress(OSError, EOFError, ValueError, DecodeError, LedgerError):
             async with asyncio.timeout(limits.UNVERIFIED_FETCH_TIMEOUT_S):
@@ -188,12 +188,14 @@ class MembershipTracker:
             await self._verify_addresses(newest)
         return self.history
 
-    async def _query_all(self, addresses: Collection[str], within_s: float) -> list[_Update]:
+    async def _query_all(
+        self, addresses: Collection[str], within_s: float
+    ) -> list[_MembershipUpdate]:
         asked = (self._fetch_history(self._pool.node(each), within_s) for each in addresses)
         answers = await asyncio.gather(*asked)
         return [each for each in answers if each is not None]
 
-    def _has_known(self, news: _Update) -> bool:
+    def _has_known(self, news: _MembershipUpdate) -> bool:
         """Whether an update contains no new changes, certificates or addresses."""
         known, said = _voter_addresses(self._current_update), _voter_addresses(news)
         return (
@@ -203,7 +205,7 @@ class MembershipTracker:
             and all(each[0] in said.get(raft_id, ()) for raft_id, each in known.items())
         )
 
-    async def _verify_addresses(self, news: _Update) -> None:
+    async def _verify_addresses(self, news: _MembershipUpdate) -> None:
         """Verifies the node addresses in a membership update by connecting to them, then applies
         and saves the update.
         """
@@ -224,9 +226,9 @@ class MembershipTracker:
             addresses={raft_id: each for raft_id, each in addresses.items() if raft_id in there},
             certificates=newest.history.named((*before.certificates, *newest.file.certificates)),
         )
-        await self._apply_update(_Update(file, newest.history))
+        await self._apply_update(_MembershipUpdate(file, newest.history))
 
-    async def _apply_update(self, update: _Update) -> None:
+    async def _apply_update(self, update: _MembershipUpdate) -> None:
         """Applies and saves a verified update."""
         self._known = update
         self._prefer()
@@ -244,7 +246,7 @@ class MembershipTracker:
         if self.file.steps:
             self._pool.update_cas(lambda tls: authorities(tls, self.file, self.history))
 
-    async def _fetch_from_member(self, raft_id: int, address: str) -> _Update | None:
+    async def _fetch_from_member(self, raft_id: int, address: str) -> _MembershipUpdate | None:
         """Fetches the membership from a node, verifying its TLS identity, or returns None."""
         try:
             node = self._pool.node_with_tls_name(address, f"node-{raft_id}")
@@ -258,7 +260,7 @@ class MembershipTracker:
         finally:
             await node.close()
 
-    async def _fetch_history(self, node: Node, within_s: float) -> _Update | None:
+    async def _fetch_history(self, node: Node, within_s: float) -> _MembershipUpdate | None:
         """Fetches and verifies one node's membership history, or returns None."""
         known = self._current_update
         with suppress(TallystickError, LedgerError, NotConnected, grpc.aio.AioRpcError):
@@ -272,13 +274,15 @@ async def _get_members(node: Node, behind: int) -> ledger_pb2.GetMembersResponse
     return await node.ask(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
 
 
-async def _fetch_extension(fetch: _Fetch, known: _Update) -> _Update:
+async def _fetch_extension(fetch: _Fetch, known: _MembershipUpdate) -> _MembershipUpdate:
     """Fetches a valid history that contains `known`, or raises ProofError."""
     with suppress(ProofError):
         return await _read(fetch, known)
     # An earlier source may have omitted a CA change, so start again from the genesis.
     genesis = known.history.genesis
-    whole = await _read(fetch, _Update(MembersFile(genesis), History.from_genesis(genesis)))
+    whole = await _read(
+        fetch, _MembershipUpdate(MembersFile(genesis), History.from_genesis(genesis))
+    )
     if not whole.history.continues(known.history):
         raise ProofError(
             "the membership history from this node lacks a change that the client already knows"
@@ -286,7 +290,7 @@ async def _fetch_extension(fetch: _Fetch, known: _Update) -> _Update:
     return whole
 
 
-async def _read(fetch: _Fetch, known: _Update) -> _Update:
+async def _read(fetch: _Fetch, known: _MembershipUpdate) -> _MembershipUpdate:
     """Fetches the membership changes after `known`, or raises ProofError if invalid."""
     file, history = known.file, known.history
     while True:
@@ -307,7 +311,7 @@ async def _read(fetch: _Fetch, known: _Update) -> _Update:
             certificates=history.named(answer.certificates),
         )
         if not steps or len(file.steps) >= answer.step_count:
-            return _Update(file, history)
+            return _MembershipUpdate(file, history)
 
 
 def _is_proved_too_late(step: SignedReceipt) -> bool:
@@ -316,11 +320,11 @@ def _is_proved_too_late(step: SignedReceipt) -> bool:
     return isinstance(records.decode(step.record), records.Members) and size != step.leaf_index + 1
 
 
-def _history_length(news: _Update) -> int:
+def _history_length(news: _MembershipUpdate) -> int:
     return len(news.file.steps)
 
 
-def _voter_addresses(news: _Update) -> dict[int, list[str]]:
+def _voter_addresses(news: _MembershipUpdate) -> dict[int, list[str]]:
     """Returns the client addresses of each voter, by Raft ID."""
     said = {each: news.file.addresses.get(each, "") for each in sorted(news.history.newest.voters)}
     return {raft_id: text.split(" ")[1:] for raft_id, text in said.items() if " " in text}

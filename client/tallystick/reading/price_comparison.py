@@ -264,8 +264,8 @@ class ListedCard:
         return CardTerms(
             self.row.card,
             model,
-            _listed(by_tier),
-            _listed(by_region),
+            _sorted_specific_names(by_tier),
+            _sorted_specific_names(by_region),
             end_user,
             overrun,
             debt_limit,
@@ -425,5 +425,5 @@ def _offer_sort_key(offer: Offer) -> tuple[bool, bytes, int, str, str, bytes]:
     return offer.amount is None, offer.card.row.unit, amount, *names, offer.card.row.card
 
 
-def _listed(names: Iterable[NameId]) -> tuple[NameId, ...]:
+def _sorted_specific_names(names: Iterable[NameId]) -> tuple[NameId, ...]:
     return tuple(sorted(set(names) - {ANY_NAME}))

@@ -135,7 +135,7 @@ class PriceLists(Resource):
                 f"These prices need {len(parts)} cards, but only one card can supersede another.",
                 advice="Select fewer models, or do not supersede a card.",
             )
-        publisher = _Publisher(
+        publisher = _PriceListPublisher(
             self._connection,
             self._ids.unit(unit),
             exponent,
@@ -149,7 +149,7 @@ class PriceLists(Resource):
 
 
 @dataclass(frozen=True, slots=True)
-class _Publisher:
+class _PriceListPublisher:
     """The settings and steps of one `price_lists.publish` call."""
 
     connection: Connection

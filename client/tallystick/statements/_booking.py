@@ -60,7 +60,7 @@ _Line = tuple[Side, EntryKind, bytes, bytes]  # with the counterparty and the mo
 
 
 @dataclass(slots=True)
-class _Hold:
+class _KnownHold:
     """What is known of a hold or channel, or of a METER."""
 
     origin: Origin | None = None
@@ -76,8 +76,8 @@ class Batch:
         self._db = db
         self._account = account
         self._meters = {meter: at for at, meter in enumerate(_sums.list_meters(db, account))}
-        self._holds: dict[bytes, _Hold] = {}
-        self._changed: dict[bytes, _Hold] = {}
+        self._holds: dict[bytes, _KnownHold] = {}
+        self._changed: dict[bytes, _KnownHold] = {}
         self._rows: dict[str, list[tuple[Any, ...]]] = {table: [] for table in _INSERTS}
 
     def add(self, entry: HistoryRecord) -> list[_Change]:
@@ -96,7 +96,7 @@ class Batch:
             return None
         side, other = (Side.DEBIT, payee) if payer == self._account else (Side.CREDIT, payer)
         model, end_user = _TERMS.unpack_from(entry.conts)
-        hold = _Hold(Origin(side, other, model), payer, end_user)
+        hold = _KnownHold(Origin(side, other, model), payer, end_user)
         self._holds[entry.made] = self._changed[entry.made] = hold
         self._rows["posting"].append((
             self._account, entry.timestamp_ns, 0, entry.sequence, bytes(8), "RESERVE", str(side),
@@ -167,7 +167,7 @@ class Batch:
         record = entry.record if entry.ok and entry.kind in _NAMES_PAYER else None
         metered = None
         if isinstance(record, Meter):
-            metered = _Hold(None, record.payer_account, record.end_user)
+            metered = _KnownHold(None, record.payer_account, record.end_user)
         elif isinstance(record, Reserve):
             hold = self._hold_for_update(entry.made)
             hold.payer = record.payer_account
@@ -229,19 +229,19 @@ class Batch:
             )
         self._holds, self._changed, self._rows = {}, {}, {table: [] for table in _INSERTS}
 
-    def _hold(self, key: bytes) -> _Hold:
+    def _hold(self, key: bytes) -> _KnownHold:
         if key not in self._holds:
             query = "SELECT * FROM origin WHERE account = ? AND origin = ?"
             row = self._db.execute(query, (self._account, key)).fetchone()
-            self._holds[key] = _Hold() if row is None else _hold_from_row(row)
+            self._holds[key] = _KnownHold() if row is None else _hold_from_row(row)
         return self._holds[key]
 
-    def _hold_for_update(self, key: bytes) -> _Hold:
+    def _hold_for_update(self, key: bytes) -> _KnownHold:
         hold = self._changed[key] = self._hold(key)
         return hold
 
     def _add_sums(
-        self, postings: Sequence[Posting], usages: Sequence[Usage], metered: _Hold | None
+        self, postings: Sequence[Posting], usages: Sequence[Usage], metered: _KnownHold | None
     ) -> None:
         """Adds one record's rows to `charge` and `sponsored`."""
         for paid in postings:
@@ -336,14 +336,14 @@ def _own_payer(postings: Sequence[Posting]) -> bytes:
     return next((each.counterparty for each in postings if not each.grant), b"")
 
 
-def _hold_from_row(row: tuple[Any, ...]) -> _Hold:
+def _hold_from_row(row: tuple[Any, ...]) -> _KnownHold:
     _, _, side, counterparty, model, has_expired, payer, end_user, lines, is_over = row
     origin = Origin(Side(side), counterparty, model, bool(has_expired)) if side else None
     counted = Counted(tuple(_COUNTED.iter_unpack(lines)), bool(is_over))
-    return _Hold(origin, payer, end_user, counted)
+    return _KnownHold(origin, payer, end_user, counted)
 
 
-def _hold_row(hold: _Hold) -> tuple[object, ...]:
+def _hold_row(hold: _KnownHold) -> tuple[object, ...]:
     known, counted = hold.origin, hold.counted or Counted()
     origin = known and (known.side, known.counterparty, known.model, known.has_expired)
     lines = b"".join([_COUNTED.pack(*line) for line in counted.lines])

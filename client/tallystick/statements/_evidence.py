@@ -117,7 +117,7 @@ class Evidence:
     payments: list[HistoryRecord]
 
 
-class _File(BaseModel):
+class _EvidenceFile(BaseModel):
     format: Literal["tallystick/evidence/v1"]
     context: Context
     members: str
@@ -206,7 +206,9 @@ def save(client: Client, evidence: Evidence, path: Path, quorum: int | None) -> 
     with ThreadPoolExecutor(limits.RECEIPTS_AT_ONCE) as pool:
         receipts = list(pool.map(fetch, evidence.payments))
     members = client.proofs.members().encode()
-    file = _File(format=FORMAT, context=evidence.context, members=members, receipts=receipts)
+    file = _EvidenceFile(
+        format=FORMAT, context=evidence.context, members=members, receipts=receipts
+    )
     write_text(path, file.model_dump_json(indent=1) + "\n", mode=0o600)
 
 
@@ -220,7 +222,7 @@ def load(path: Path, genesis: Genesis, quorum: int | None) -> Evidence:
     """
     text = read_text(path, max_bytes=limits.MAX_RECONCILED_BYTES, error_type=InvalidArgument)
     try:
-        file = _File.model_validate_json(text)
+        file = _EvidenceFile.model_validate_json(text)
     except ValidationError as error:
         first = error.errors()[0]
         where = ".".join(map(str, first["loc"])) or "the content"

@@ -231,7 +231,7 @@ class Step:
 
 
 @dataclass(slots=True)  # not frozen, which would double the time to create one
-class _Move:
+class _PartialPosting:
     """A posting without the fields that come from its history entry."""
 
     cause: str
@@ -315,7 +315,7 @@ def _effect_moves(
     account: AccountId,
     origins: Mapping[bytes, Origin],
     learned: dict[bytes, Origin],
-) -> Iterator[_Move]:
+) -> Iterator[_PartialPosting]:
     rule = OF_EFFECTS.get(effect.cause)
     if rule is None:
         raise UnknownMovement(f"Unsupported effect cause: {effect.cause.name}.")
@@ -342,7 +342,7 @@ def _effect_moves(
                 has_expired = before.has_expired or effect.cause is Cause.EXPIRY
                 model = before.model or _reserved_model(effect, entry)
                 learned[effect.origin] = Origin(side, other, model, has_expired)
-            move = _Move(
+            move = _PartialPosting(
                 effect.cause.name,
                 rule,
                 side,
@@ -399,7 +399,7 @@ def _record_moves(
     account: AccountId,
     origins: Mapping[bytes, Origin],
     learned: dict[bytes, Origin],
-) -> Iterator[_Move]:
+) -> Iterator[_PartialPosting]:
     kind = record.KIND
     if kind in MOVE_NOTHING:
         return
@@ -412,7 +412,7 @@ def _record_moves(
         known = origins.get(origin)
         side, other = (known.side, known.counterparty) if known else (Side.CREDIT, AccountId(b""))
         if amount:
-            yield _Move(kind.name, rule, side, amount, other, origin)
+            yield _PartialPosting(kind.name, rule, side, amount, other, origin)
         return
     if any(effect.cause is Cause.PIN for effect in entry.effects):
         return  # partly grant-funded, so the effects give each source's share
@@ -422,7 +422,7 @@ def _record_moves(
         if mine == account:
             if entry.made:
                 learned[entry.made] = Origin(side, other, terms.model if terms else b"")
-            yield _Move(kind.name, rule, side, amount, other, entry.made)
+            yield _PartialPosting(kind.name, rule, side, amount, other, entry.made)
 
 
 def _debit_and_credit(record: Record) -> tuple[AccountId, AccountId, int]:

@@ -46,7 +46,7 @@ class ParsedAmount:
 
 
 @dataclass(frozen=True, slots=True)
-class _Interpretation:
+class _ParsedAmount:
     """One possible interpretation of an amount's text."""
 
     whole: str
@@ -113,7 +113,7 @@ def format_amount(steps: int, symbol: str, exponent: int) -> str:
 
 
 def _to_minor_units(
-    meaning: _Interpretation, symbol: str, exponents: Mapping[str, int], shown: str
+    meaning: _ParsedAmount, symbol: str, exponents: Mapping[str, int], shown: str
 ) -> ParsedAmount:
     exponent = exponents[symbol] if symbol else 0
     if len(meaning.fraction.rstrip("0")) > exponent:
@@ -128,26 +128,26 @@ def _to_minor_units(
     return ParsedAmount(steps, symbol)
 
 
-def _interpretations(plain: str) -> Iterator[_Interpretation]:
+def _interpretations(plain: str) -> Iterator[_ParsedAmount]:
     for number, symbol in _split(plain):
         if found := _DECIMAL_POINT.fullmatch(number):
-            yield _Interpretation(found[1], found[2] or "", symbol)
+            yield _ParsedAmount(found[1], found[2] or "", symbol)
             continue
         if found := _DECIMAL_COMMA.fullmatch(number):
-            yield _Interpretation(found[1], found[2], symbol)
+            yield _ParsedAmount(found[1], found[2], symbol)
         if found := _GROUPED.fullmatch(number):
-            yield _Interpretation(re.sub("[^0-9]", "", found[1]), found[3] or "", symbol)
+            yield _ParsedAmount(re.sub("[^0-9]", "", found[1]), found[3] or "", symbol)
 
 
 def _as_thousands(
-    meaning: _Interpretation, exponents: Mapping[str, int], unit: str
-) -> set[_Interpretation]:
+    meaning: _ParsedAmount, exponents: Mapping[str, int], unit: str
+) -> set[_ParsedAmount]:
     """Returns the alternative reading of a number such as `1.000`, with the dot as a thousands
     separator, if plausible.
     """
     exponent = exponents.get(meaning.symbol or unit, MAX_UNIT_EXPONENT)
     if exponent < 3 and meaning.fraction == "000" and _THOUSANDS.fullmatch(meaning.whole):
-        return {_Interpretation(f"{meaning.whole}000", "", meaning.symbol)}
+        return {_ParsedAmount(f"{meaning.whole}000", "", meaning.symbol)}
     return set()
 
 

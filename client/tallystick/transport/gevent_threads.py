@@ -43,7 +43,7 @@ def is_patched() -> bool:
 
 
 def start_loop() -> asyncio.AbstractEventLoop:
-    loop = _Loop(_unpatched("selectors", "DefaultSelector")())
+    loop = _NativeThreadLoop(_get_unpatched("selectors", "DefaultSelector")())
     _start_thread(loop.run_forever)
     return loop
 
@@ -130,7 +130,7 @@ def start_grpc() -> None:
     _STARTED.append(True)
 
 
-class _Loop(asyncio.SelectorEventLoop):
+class _NativeThreadLoop(asyncio.SelectorEventLoop):
     """An event loop that runs blocking work on native threads, not on greenlets."""
 
     def run_in_executor(
@@ -152,7 +152,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
         gevent's resolver would start a hub in each thread.
         """
-        look_up = _unpatched("_socket", "getaddrinfo")
+        look_up = _get_unpatched("_socket", "getaddrinfo")
         return await run_in_thread(lambda: look_up(host, port, family, type, proto, flags))
 
 
@@ -168,8 +168,8 @@ class _RealThread:
 
 
 def _start_thread(work: Callable[[], object]) -> None:
-    _unpatched("_thread", "start_new_thread")(work, ())
+    _get_unpatched("_thread", "start_new_thread")(work, ())
 
 
-def _unpatched(module: str, name: str) -> Any:  # noqa: ANN401 - whatever gevent has kept
+def _get_unpatched(module: str, name: str) -> Any:  # noqa: ANN401 - whatever gevent has kept
     return sys.modules["gevent.monkey"].get_original(module, name)

@@ -33,14 +33,14 @@ PAGES: Final = Pages[ConsoleContext]()
 
 
 @dataclass(slots=True)
-class _Export:
+class _InvoiceExport:
     period: Period
     folder: tempfile.TemporaryDirectory[str]  # deleted with this object at the latest
     written: Future[Path]
     asked_at: float
 
 
-_EXPORTS: Final[dict[Hashable, _Export]] = {}  # at most one for each login
+_EXPORTS: Final[dict[Hashable, _InvoiceExport]] = {}  # at most one for each login
 _LOCK: Final = threading.Lock()
 
 
@@ -59,7 +59,7 @@ def invoice(console: ConsoleContext, visit: PageRequest) -> Response:
             written = console.follower.submit(
                 lambda projection: _write(console, viewer, period, projection, path), is_export=True
             )
-            export = _EXPORTS[viewer.budget] = _Export(period, folder, written, now)
+            export = _EXPORTS[viewer.budget] = _InvoiceExport(period, folder, written, now)
         export.asked_at = now
     if wait([export.written], limits.EXPORT_WAIT_S).not_done:
         page = visit.render("preparing")

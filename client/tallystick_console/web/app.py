@@ -262,14 +262,14 @@ def _to_page_error(visit: PageRequest, error: Exception) -> PageError:
 
     Logs the reason for a server error.
     """
-    problem = _translated(visit, error)
+    problem = _translate_error(visit, error)
     if problem.status > 500:  # `log_bug` has logged a 500
         reason = problem.reason or f"{type(error).__name__}: {error}"
         _LOG.warning("%d for the console's page %a: %s", problem.status, visit.path[:100], reason)
     return problem
 
 
-def _translated(visit: PageRequest, error: Exception) -> PageError:
+def _translate_error(visit: PageRequest, error: Exception) -> PageError:
     _ = visit.gettext
     if isinstance(error, PageError):
         return error

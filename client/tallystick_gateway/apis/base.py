@@ -459,14 +459,14 @@ class ResponseParser(ABC):
         """
         body, self._body = self.response(), {}  # a slow client must not keep two copies alive
         if paid_share < 1:
-            body = self._truncated(body, paid_share)
+            body = self._truncate_output(body, paid_share)
         usage = self._final_usage(summary)
         return dumps(
             {**body, "model": self._request.model, "usage": usage, "tallystick": summary.details}
         )
 
     @abstractmethod
-    def _truncated(self, body: Json, share: float) -> Json:
+    def _truncate_output(self, body: Json, share: float) -> Json:
         """Returns the response with only the fraction `share` of its output, marked as having
         reached the output token limit.
         """

@@ -318,7 +318,7 @@ class ChatReader(ResponseParser):
             return self._body
         return self._assembly.response(is_chat=self.is_chat)
 
-    def _truncated(self, body: Json, share: float) -> Json:
+    def _truncate_output(self, body: Json, share: float) -> Json:
         choices = [{**truncate_text(x, share), "finish_reason": "length"} for x in body["choices"]]
         return {**body, "choices": choices}
 

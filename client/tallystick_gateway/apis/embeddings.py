@@ -92,10 +92,10 @@ class InputOnlyReader(ResponseParser):
 
     def response_body(self, summary: ChargeReport, paid_share: float = 1.0) -> bytes:
         if self._is_array:
-            return dumps(self._truncated(self._body, paid_share)["results"])
+            return dumps(self._truncate_output(self._body, paid_share)["results"])
         return super().response_body(summary, paid_share)
 
-    def _truncated(self, body: Json, share: float) -> Json:
+    def _truncate_output(self, body: Json, share: float) -> Json:
         name = "data" if "data" in body else "results"
         items = body[name]
         if isinstance(items, RawJson):

@@ -84,11 +84,11 @@ def _other_block(builder: RequestBuilder, kind: str, path: str) -> object:
     )
 
 
-def _cached(blocks: Mapping[str, Schema]) -> dict[str, Schema]:
+def _with_cache_control(blocks: Mapping[str, Schema]) -> dict[str, Schema]:
     return {kind: {**fields, "cache_control": option} for kind, fields in blocks.items()}
 
 
-_MEDIA: Final = _cached(
+_MEDIA: Final = _with_cache_control(
     {
         "text": {"text": text},
         "image": {
@@ -112,7 +112,7 @@ _MEDIA: Final = _cached(
         "browser_state": dict.fromkeys(("tabs", "state_changes"), extra),
     }
 )
-_BLOCKS: Final = _MEDIA | _cached(
+_BLOCKS: Final = _MEDIA | _with_cache_control(
     {
         "tool_use": {"id": label, "name": label, "toolset_name": label, "input": extra},
         "tool_result": {
@@ -343,7 +343,7 @@ class MessageReader(ResponseParser):
             stale = {} if "output_tokens" in counts else {"output_tokens": None}
             self._tracker.add_usage(self._usage | stale, excludes_cache=True)
 
-    def _truncated(self, body: Json, share: float) -> Json:
+    def _truncate_output(self, body: Json, share: float) -> Json:
         content = truncate_text(body.get("content", []), share)
         return {**body, "content": content, "stop_reason": "max_tokens"}
 

@@ -318,7 +318,7 @@ class ResponseReader(ResponseParser):
             raise upstream_error(self._request.route, self._request.model, self._body)
         self.is_complete = True
 
-    def _truncated(self, body: Json, share: float) -> Json:
+    def _truncate_output(self, body: Json, share: float) -> Json:
         shorter: Json = {
             x: truncate_text(body[x], share, "text") for x in ("output", "output_text") if x in body
         }

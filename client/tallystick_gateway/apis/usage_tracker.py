@@ -184,7 +184,7 @@ class UsageTracker:
         """
         if self._is_per_choice is False or not self._reports:
             return self._total.tokens
-        return sum(each.tokens for each in self._reading())
+        return sum(each.tokens for each in self._output_counters())
 
     @property
     def unseen_tokens(self) -> int:
@@ -210,7 +210,7 @@ class UsageTracker:
     @property
     def is_exact(self) -> bool:
         """Whether the server has counted the prompt and all output so far."""
-        is_covered = not any(each.estimated_tokens for each in self._reading())
+        is_covered = not any(each.estimated_tokens for each in self._output_counters())
         is_guess = self._is_per_choice is None and len(self._finished) < len(self._choices) > 1
         return self.prompt is not None and is_covered and not (self._has_skipped or is_guess)
 
@@ -219,11 +219,13 @@ class UsageTracker:
         """Whether the model server's latest `usage` object covers the whole call, so that nothing
         needs to be summed or estimated.
         """
-        return self.is_exact and self._reading()[0] is self._total
+        return self.is_exact and self._output_counters()[0] is self._total
 
     def uncounted_texts(self) -> list[str]:
         """Returns, for each choice, the output text that the model server has not yet counted."""
-        counts = self._reading() if self._reports else self._choices.values() or [self._total]
+        counts = (
+            self._output_counters() if self._reports else self._choices.values() or [self._total]
+        )
         return [x.uncounted.decode("utf-8", "surrogatepass") for x in counts if x.uncounted]
 
     def used(
@@ -240,7 +242,7 @@ class UsageTracker:
 
     def output(self, uncounted_tokens: int | None) -> Counts:
         """Returns the output's part of `used`."""
-        reading = self._reading()
+        reading = self._output_counters()
         if uncounted_tokens is None:
             uncounted_tokens = sum(each.estimated_tokens for each in reading)
         return _sum([{Meter.OUTPUT: uncounted_tokens}, *(x.reported for x in reading)])
@@ -299,7 +301,7 @@ class UsageTracker:
             return  # the same count without its details must not undo a cache hit
         self.prompt, self.prompt_tokens = prompt, sum(prompt.values())
 
-    def _reading(self) -> list[_TokenCount]:
+    def _output_counters(self) -> list[_TokenCount]:
         """Returns the counters whose sum is the call's output: either one per choice, or a single
         total.
         """

@@ -33,7 +33,7 @@ MANDATE_EXCEEDED: Final = "MANDATE_EXCEEDED"
 _ABOUT_PRICES: Final = (CardRefused, QuoteRefused, CapExceeded)
 
 
-class _Account:
+class _AccountQueue:
     """The queue of calls that are waiting for one paying account's funds.
 
     `active` counts open holds and RESERVEs in flight, and `ended` the holds that have ended.
@@ -77,7 +77,7 @@ class _Account:
 
 
 @dataclass(frozen=True, slots=True)
-class _Refusal:
+class _CachedRefusal:
     """A cached rejection of a hold, with its event loop time. `ended` is how many of the account's
     holds had closed by that time.
     """
@@ -93,8 +93,8 @@ class WaitQueue:
         """Creates the wait queue. `limits_report_holds` is whether the ledger's spending limit
         errors say if open holds are the cause. `is_shared` is whether other workers create holds.
         """
-        self._accounts: dict[AccountId, _Account] = {}
-        self._refusals: dict[Hashable, _Refusal] = {}
+        self._accounts: dict[AccountId, _AccountQueue] = {}
+        self._refusals: dict[Hashable, _CachedRefusal] = {}
         self._positions = count()
         self._limits_report_holds = limits_report_holds
         self._is_shared = is_shared
@@ -121,7 +121,7 @@ class WaitQueue:
             FundsBusy: The money was not released in time.
             TallystickError: What `reserve` raises.
         """
-        queue = self._accounts.get(account) or self._accounts.setdefault(account, _Account())
+        queue = self._accounts.get(account) or self._accounts.setdefault(account, _AccountQueue())
         loop = asyncio.get_running_loop()
         position, deadline = next(self._positions), loop.time() + timeout_s
         cached = self._cached_refusal(spender, amount, queue)
@@ -142,7 +142,7 @@ class WaitQueue:
                 queue.active -= 1
                 if isinstance(error, RecordRefused) and not isinstance(error, _ABOUT_PRICES):
                     queue.refusal = error
-                    self._cache(spender, _Refusal(error, amount, ended, loop.time()))
+                    self._cache(spender, _CachedRefusal(error, amount, ended, loop.time()))
                     is_held = isinstance(error, FundsHeld) or getattr(error, "by_holds", False)
                     if self._is_shared and is_held and not queue.active:
                         queue.active += 1  # stands for the other workers' holds
@@ -157,7 +157,7 @@ class WaitQueue:
 
     def hold_added(self, account: AccountId) -> None:
         """Registers a hold that the customer created. Call `hold_ended` when the hold closes."""
-        self._accounts.setdefault(account, _Account()).active += 1
+        self._accounts.setdefault(account, _AccountQueue()).active += 1
 
     def hold_ended(self, account: AccountId) -> None:
         """Records that a hold has closed, and lets the account's next waiting call retry."""
@@ -166,13 +166,13 @@ class WaitQueue:
         queue.ended += 1
         queue.wake_next()
 
-    def _cache(self, spender: Hashable, refusal: _Refusal) -> None:
+    def _cache(self, spender: Hashable, refusal: _CachedRefusal) -> None:
         if len(self._refusals) >= limits.MAX_CACHE_ENTRIES:
             self._refusals.clear()
         self._refusals[spender] = refusal
 
     def _cached_refusal(
-        self, spender: Hashable, amount: int, queue: _Account
+        self, spender: Hashable, amount: int, queue: _AccountQueue
     ) -> RecordRefused | None:
         last = self._refusals.get(spender)
         if last is None or amount < last.amount or queue.ended != last.ended:

@@ -43,7 +43,7 @@ class Payee:
     state: ProviderState = ProviderState.SELLING
 
     @property
-    def has_left(self) -> bool:
+    def is_key_revoked(self) -> bool:
         return ProviderState.KEY_REVOKED in self.state
 
     def mark(self, reason: ProviderState, *, applies: bool) -> None:

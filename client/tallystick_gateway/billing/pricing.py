@@ -190,7 +190,9 @@ class RateCards:
         if (known := self._unpriced.get(model)) and time.monotonic() < known[0]:
             raise known[1].with_traceback(None)
         try:
-            return self._pricing(await self._client.cards.current(self._provider, model), model)
+            return self._pricing_from_card(
+                await self._client.cards.current(self._provider, model), model
+            )
         except Unpriced as error:
             self._unpriced[model] = time.monotonic() + limits.UNPRICED_CACHE_S, error
             raise
@@ -201,9 +203,11 @@ class RateCards:
             models=[model], providers=[self._provider], at_ns=at_ns
         )
         cards = [each.card for each in listing.offers if each.card.row.is_effective(at_ns)]
-        return self._pricing(max(cards, key=lambda x: x.row.effective_from_ns, default=None), model)
+        return self._pricing_from_card(
+            max(cards, key=lambda x: x.row.effective_from_ns, default=None), model
+        )
 
-    def _pricing(self, card: ListedCard | None, model: str) -> Pricing:
+    def _pricing_from_card(self, card: ListedCard | None, model: str) -> Pricing:
         if card is None or card.row.unit != self._unit:
             raise Unpriced(self._provider.hex(), model, "a request", UnpricedReason.NO_CARD)
         if model not in self._latest or self._latest[model].terms.card != card.row.card:

@@ -71,7 +71,7 @@ class Settlement:
         async def end() -> Receipt | None:
             receipt = await self._end_with_retries(hold, payee, capture)
             self._queue.hold_ended(payer.account)
-            if receipt is None and not (payee.is_own or payee.has_left):
+            if receipt is None and not (payee.is_own or payee.is_key_revoked):
                 await self._check_captured(hold, payee, cost)
             return receipt
 
@@ -177,7 +177,7 @@ class Settlement:
                     capture = None
                     continue
             except TallystickError as error:
-                if not payee.is_own and (isinstance(error, UnknownKey) or payee.has_left):
+                if not payee.is_own and (isinstance(error, UnknownKey) or payee.is_key_revoked):
                     payee.state |= (
                         ProviderState.KEY_REVOKED
                     )  # only the provider can end the hold now
@@ -218,7 +218,7 @@ class Settlement:
         is one with an API key's tag, which another worker may be serving.
         """
         pause_s, holds = limits.FIRST_PAUSE_S, self._client.holds
-        while not payee.has_left:
+        while not payee.is_key_revoked:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
             has_expired = self._client.now_ns() > until_ns

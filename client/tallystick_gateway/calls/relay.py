@@ -290,7 +290,7 @@ class Relay:
             return Ending.COMPLETE
         return Ending.STOPPED if self._error is None else Ending.FAILED
 
-    def _retained(self) -> list[object]:
+    def _retained_objects(self) -> list[object]:
         return [self._reader.retained(), self._preamble]
 
     async def _read_response(self, body: UpstreamBody) -> None:
@@ -308,7 +308,7 @@ class Relay:
             return
         size, tracker, share = 0, self._tracker, self._request.share
         while data:
-            if events := body.split(data, self._retained):
+            if events := body.split(data, self._retained_objects):
                 chunks = tracker.chunks
                 await self._read_events(events, reader.read_event)
                 if tracker.chunks != chunks and share is not None:

@@ -76,7 +76,7 @@ class _FoundCalls:
 
 
 @dataclass(slots=True)
-class _Search:
+class _CaptureSearch:
     """Collects captures back to `oldest_ns`, and then reads on until it has found their holds.
 
     `waiting` has the records of each hold whose RESERVE is still missing.
@@ -125,7 +125,7 @@ class CallHistory:
         self._client = client
         self._locks = WeakValueDictionary[AccountId, asyncio.Lock]()
         self._cache: dict[Hashable, _FoundCalls] = {}
-        self._suspended: dict[Hashable, _Search] = {}
+        self._suspended: dict[Hashable, _CaptureSearch] = {}
         self._next_page_at = 0.0
 
     async def read(
@@ -155,7 +155,7 @@ class CallHistory:
         key = payer.account, payer.tag, view.account, before_ns, size
         search = self._suspended.pop(key, None)
         if search is None or search.expires_at < time.monotonic():
-            search = _Search(self._cache.pop(key, _FoundCalls()))
+            search = _CaptureSearch(self._cache.pop(key, _FoundCalls()))
         for _ in range(_MAX_PAGES):
             try:
                 page = await self._page(view, before_ns, search.page_token)

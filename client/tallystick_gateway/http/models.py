@@ -55,7 +55,7 @@ def _model_list(
     """
     data = []
     for name, offers in found.items():
-        terms = [_terms(amounts, offer) for offer in offers]
+        terms = [_pricing_and_limits(amounts, offer) for offer in offers]
         providers = [
             {"name": upstream.provider.name, "region": upstream.region, **each}
             for upstream, each in zip((x.upstream for x in offers), terms, strict=True)
@@ -70,7 +70,7 @@ def _model_list(
     return {"object": "list", "data": data, **page}
 
 
-def _terms(amounts: AmountFormat, offer: PricedUpstream) -> Json:
+def _pricing_and_limits(amounts: AmountFormat, offer: PricedUpstream) -> Json:
     pricing: Json | None = None
     if offer.prices:
         prices = {meter.label: amounts.decimal(price) for meter, price in offer.prices.items()}

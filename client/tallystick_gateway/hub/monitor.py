@@ -105,7 +105,7 @@ class ProviderMonitor:
         payee, member = provider.payee, provider.member
         if member is None:
             return
-        if not payee.has_left:
+        if not payee.is_key_revoked:
             try:
                 await self._read_account(provider)
             except AccessDenied:
@@ -116,8 +116,10 @@ class ProviderMonitor:
                 except AccessDenied:
                     if provider.member is member:  # else it may have a new key
                         payee.state |= ProviderState.KEY_REVOKED
-        if (payee.has_left or ProviderState.OVERCHARGED in payee.state) and not provider.is_removed:
-            reason = "has revoked its key" if payee.has_left else "has overcharged a customer"
+        if (
+            payee.is_key_revoked or ProviderState.OVERCHARGED in payee.state
+        ) and not provider.is_removed:
+            reason = "has revoked its key" if payee.is_key_revoked else "has overcharged a customer"
             with suppress(NotFound):  # another worker was faster
                 await self._database.run(partial(self._members.remove, provider.name, member.file))
                 _LOG.warning("The provider %s is removed: it %s.", provider.name, reason)
@@ -132,13 +134,13 @@ class ProviderMonitor:
         member, account = provider.member, provider.payee.account
         fee_card = member and member.file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
-        if provider.payee.has_left and account in self._collecting:
+        if provider.payee.is_key_revoked and account in self._collecting:
             self._collecting.remove(account)  # nothing can be collected any more
             self._metrics.arrears.labels(provider.name).set(0)
         if not (member and card):
             return
         totals = await self._catch_up(provider, member, card.row.card)
-        if provider.payee.has_left:
+        if provider.payee.is_key_revoked:
             return
         own = self._providers.own.payee.account
         result = await collect(self._client, own, provider.payee, card, totals)
@@ -170,7 +172,7 @@ class ProviderMonitor:
         progress = (
             CommissionCursor.decode(stored) if stored else CommissionCursor(Position(member.totals))
         )
-        if provider.payee.has_left and not progress.position.sequence:
+        if provider.payee.is_key_revoked and not progress.position.sequence:
             return progress.position.totals  # they could never be recomputed
         # Later records are left to the next round, so that no stream of them prevents its end.
         is_current, target_ns = False, self._client.now_ns() + int(limits.CLOCK_MARGIN_S * 10**9)
@@ -219,7 +221,7 @@ class ProviderMonitor:
     async def _read_history_step(
         self, provider: Provider, fee_card: CardId, at: Position
     ) -> tuple[Position, bool]:
-        payee, is_current = provider.payee, provider.payee.has_left
+        payee, is_current = provider.payee, provider.payee.is_key_revoked
         for _ in range(0 if is_current else _STEP_PAGES):
             started_at = time.monotonic()
             try:

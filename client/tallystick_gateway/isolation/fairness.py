@@ -122,7 +122,7 @@ class CpuBudget:
 
     async def run(self, caller: str, work: Coroutine[Any, Any, _T]) -> _T:
         """Runs a coroutine, and deducts the time for which it occupies the event loop."""
-        return await _timed(work, lambda busy_s, _: self.charge(caller, busy_s))
+        return await _await_with_timing(work, lambda busy_s, _: self.charge(caller, busy_s))
 
     def charge(self, caller: str, busy_s: float) -> None:
         earliest = time.monotonic() - limits.PARSE_BURST_S
@@ -153,7 +153,7 @@ class ResponseBudget:
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Runs a coroutine, and charges those of its steps that are slow or follow a large read."""
-        return await _timed(work, self._charge)
+        return await _await_with_timing(work, self._charge)
 
     def must_wait(self, size_bytes: int) -> bool:
         """Notes a read, and returns whether to call `wait` before it is processed."""
@@ -176,7 +176,7 @@ class ResponseBudget:
 
 
 @types.coroutine
-def _timed(
+def _await_with_timing(
     work: Coroutine[Any, Any, _T], on_step: Callable[[float, bool], None]
 ) -> Generator[Any, None, _T]:
     """Awaits a coroutine, and reports each step's elapsed time and if its CPU time is long."""

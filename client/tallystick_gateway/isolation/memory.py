@@ -37,7 +37,7 @@ class MemoryBudget:
             for name, weight in weights.items()
         )
 
-    def add(self, parties: Iterable[str], more_bytes: int) -> None:
+    def adjust_usage(self, parties: Iterable[str], more_bytes: int) -> None:
         self.used_bytes += more_bytes
         for party in parties:
             if size := self._by_party.pop(party, 0) + more_bytes:
@@ -59,14 +59,14 @@ class Allocation:
         is_limited = more > 0 and size_bytes > limits.SMALL_BUFFER_BYTES
         if is_limited and not self._budget.allows(self._weights, more):
             return False
-        self._budget.add(self._weights, more)
+        self._budget.adjust_usage(self._weights, more)
         self.size_bytes = size_bytes
         return True
 
     def transfer(self, weights: Mapping[str, int]) -> None:
         """Counts the memory against other parties from now on."""
-        self._budget.add(self._weights, -self.size_bytes)
-        self._budget.add(weights, self.size_bytes)
+        self._budget.adjust_usage(self._weights, -self.size_bytes)
+        self._budget.adjust_usage(weights, self.size_bytes)
         self._weights = weights
 
     def close(self) -> None:

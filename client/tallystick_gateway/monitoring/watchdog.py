@@ -32,7 +32,7 @@ _REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
 _PENDING_S: Final = 300  # as in deploy/prometheus/alerts.yml
 
 
-class Findings:
+class CheckResults:
     """The results of one check, by kind. `due` has each sentence by its subject."""
 
     def __init__(self) -> None:
@@ -54,7 +54,7 @@ class Findings:
         self.due[None][subject] = f"{subject} {rest}"
 
 
-_Check = Callable[[Findings], Awaitable[None]]
+_Check = Callable[[CheckResults], Awaitable[None]]
 
 
 class Watchdog:
@@ -81,7 +81,7 @@ class Watchdog:
             "the customers' expiries": partial(self._scan, scan.customer_expiries),
         }
         # Of each check, the last complete run and the current one.
-        self._findings = {name: [Findings()] for name in self._checks}
+        self._findings = {name: [CheckResults()] for name in self._checks}
         self._failures: dict[str, str] = {}
         self._logged_ns: dict[str, int] = {}
         self._has_news = asyncio.Event()
@@ -100,7 +100,7 @@ class Watchdog:
 
     async def _check(self, name: str) -> float:
         """Runs one check, and returns how long to pause at least."""
-        started_at, found, rest_s = time.monotonic(), Findings(), 0.0
+        started_at, found, rest_s = time.monotonic(), CheckResults(), 0.0
         self._findings[name] = [self._findings[name][0], found]
         try:
             await self._checks[name](found)
@@ -130,7 +130,7 @@ class Watchdog:
         with suppress(TallystickError):  # the poll reports an outage
             await self._database.run(publish)
 
-    def _all_findings(self) -> Iterator[Findings]:
+    def _all_findings(self) -> Iterator[CheckResults]:
         return (each for runs in self._findings.values() for each in runs)
 
     def _due_renewals(self, kind: ExpiryKind | None) -> dict[str, str]:
@@ -150,11 +150,11 @@ class Watchdog:
     def _amount_left_ratio(self, kind: ExpiryKind) -> float:
         return max(0, min(each.ratios[kind] for each in self._all_findings()))
 
-    async def _scan(self, scan: Callable[[], Found], found: Findings) -> None:
+    async def _scan(self, scan: Callable[[], Found], found: CheckResults) -> None:
         async for kind, expiry in scan():
             found.add(kind, expiry, self._client.now_ns())
 
-    async def _check_top_ups(self, found: Findings) -> None:
+    async def _check_top_ups(self, found: CheckResults) -> None:
         metrics, advice = self._metrics, "`tallystick top-up list` shows why."
         waiting = await self._database.run(partial(backlog, self._database.blocking))
         failed = waiting.failed_count + waiting.held_count
@@ -166,14 +166,14 @@ class Watchdog:
         if failed:
             found.note("Top-ups that failed or are held for review:", f"{failed:,}. {advice}")
 
-    async def _check_removals(self, found: Findings) -> None:
+    async def _check_removals(self, found: CheckResults) -> None:
         removals = await self._database.run(partial(status.read_removals, self._database.blocking))
         selling = {x.name for x in self._providers if x.is_selling}
         for name in removals.keys() - selling:
             found.note(f"The provider {name}", f"was removed: it {removals[name]}.")
         self._metrics.providers_removed.set(len(found.due[None]))
 
-    async def _check_restores(self, found: Findings) -> None:
+    async def _check_restores(self, found: CheckResults) -> None:
         if restore := await restore_since(self._client, 0):
             self._metrics.restored_at.set(restore.epoch / 1e9)
             if (

@@ -109,7 +109,7 @@ class Gateway:
             application = GatewayApp(routes, settings.cors_origins, parts.metrics)
             idle = IdleConnections(_idle_capacity(self.settings))
             background.start(stack, idle.expire)
-            server = _Server(self.settings, application, idle, pipeline.abort_calls)
+            server = _HttpServer(self.settings, application, idle, pipeline.abort_calls)
             self.url = server.start(worker.socket)
             stack.push_async_callback(server.stop)
             if console is not None:
@@ -218,7 +218,7 @@ def _idle_capacity(settings: Settings) -> int:
     return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
 
 
-class _Server(uvicorn.Server):
+class _HttpServer(uvicorn.Server):
     """The web server, without signal handlers of its own."""
 
     def __init__(

@@ -41,7 +41,12 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import FILE_NAME, Name
-from tallystick_gateway.store.database import URL_VARIABLE, Change, Database, select_sealed
+from tallystick_gateway.store.database import (
+    URL_VARIABLE,
+    Database,
+    WriteTransaction,
+    select_sealed,
+)
 from tallystick_gateway.store.directory import is_in_use
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
@@ -229,7 +234,7 @@ class ApiKeys:
         """
         secret = _new_secret()
         with self.database.change() as change:
-            key, seed = self._decrypted(name)
+            key, seed = self._load_key_and_seed(name)
             if key.revoked_at:
                 raise ConfigurationError(
                     f"The API key {name} is revoked.",
@@ -316,7 +321,7 @@ class ApiKeys:
 
     def payer_of(self, name: str) -> Payer:
         """Returns who pays for the API key with this name."""
-        return _payer(*self._decrypted(name))
+        return _payer(*self._load_key_and_seed(name))
 
     def payer(self, secret: str) -> tuple[str, Payer] | None:
         """Returns the name and the payer of the API key with this secret, or None if the secret is
@@ -344,7 +349,7 @@ class ApiKeys:
         with self.database.connect() as connection:
             return [_key_of(row) for row in connection.execute(query).mappings()]
 
-    def _decrypted(self, name: str) -> tuple[ApiKey, bytes]:
+    def _load_key_and_seed(self, name: str) -> tuple[ApiKey, bytes]:
         query = select_sealed(API_KEYS).where(API_KEYS.c.name == self.get(name).name)
         ((row, seed),) = self.database.decrypted(query)
         return _key_of(row), seed
@@ -361,7 +366,9 @@ class ApiKeys:
             _update_children(change, key, **values)
         return self.get(name)
 
-    def _insert(self, change: Change, keys: Iterable[tuple[ApiKey, Signer | None]]) -> None:
+    def _insert(
+        self, change: WriteTransaction, keys: Iterable[tuple[ApiKey, Signer | None]]
+    ) -> None:
         cipher, rows = self.database.cipher(change), []
         for index, (key, signer) in enumerate(keys):
             row = asdict(key) | {
@@ -453,12 +460,12 @@ def _name_taken_error(name: str) -> NameTaken:
     )
 
 
-def _update(change: Change, name: str, /, **values: object) -> None:
+def _update(change: WriteTransaction, name: str, /, **values: object) -> None:
     update = API_KEYS.update().where(API_KEYS.c.name == name)
     change.connection.execute(update.values(revision=change.revision, **values))
 
 
-def _update_children(change: Change, parent: ApiKey, /, **values: object) -> None:
+def _update_children(change: WriteTransaction, parent: ApiKey, /, **values: object) -> None:
     update = API_KEYS.update().where(API_KEYS.c.parent == parent.tag, API_KEYS.c.revoked_at == 0)
     change.connection.execute(update.values(revision=change.revision, **values))
 

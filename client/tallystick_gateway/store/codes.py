@@ -43,7 +43,7 @@ class CodeBatch:
     is_revoked: bool
 
 
-class Codes:
+class RedemptionCodes:
     def __init__(self, database: Database) -> None:
         self._database = database
 

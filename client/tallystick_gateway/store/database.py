@@ -42,7 +42,7 @@ _PERMANENT: Final = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class WriteTransaction:
     """A transaction that excludes all other changes, with the revision to stamp its rows with."""
 
     connection: Connection
@@ -136,11 +136,13 @@ class Database:
             raise kind(f"Cannot use the gateway's database: {reason}.") from None
 
     @contextmanager
-    def change(self, *, is_bulk: bool = False) -> Iterator[Change]:
+    def change(self, *, is_bulk: bool = False) -> Iterator[WriteTransaction]:
         """Like `connect`, for changes that running gateways must notice."""
         with self.connect(is_bulk=is_bulk) as connection:
             connection.execute(STATE.update().values(revision=STATE.c.revision + 1))
-            yield Change(connection, connection.execute(select(STATE.c.revision)).scalar_one())
+            yield WriteTransaction(
+                connection, connection.execute(select(STATE.c.revision)).scalar_one()
+            )
 
     def insert(self, table: Table) -> "postgresql.Insert | sqlite.Insert":
         """Returns an INSERT that supports ON CONFLICT and `rowcount`."""
@@ -166,7 +168,7 @@ class Database:
         self._engine.dispose()
         return True
 
-    def cipher(self, change: Change) -> Cipher:
+    def cipher(self, change: WriteTransaction) -> Cipher:
         """Returns the cipher to encrypt with. The first use chooses the database's secret."""
         check = change.connection.execute(select(STATE.c.secret_check)).scalar_one()
         if check is None:
@@ -241,7 +243,7 @@ class Database:
             old = default if row is None else json.loads(self.cipher(change).decrypt(row))
             self._write_document(change, name, update(old))
 
-    def _write_document(self, change: Change, name: str, content: object) -> None:
+    def _write_document(self, change: WriteTransaction, name: str, content: object) -> None:
         sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
         change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
         change.connection.execute(DOCUMENTS.insert().values(name=name, sealed=sealed))

@@ -84,7 +84,7 @@ class Credit:
 
 
 @dataclass(frozen=True, slots=True)
-class Backlog:
+class PaymentBacklog:
     """The payments that are neither credited nor cancelled. Each is in one of the counts."""
 
     pending_count: int
@@ -93,14 +93,14 @@ class Backlog:
     oldest_pending_s: int
 
 
-def backlog(database: Database) -> Backlog:
+def backlog(database: Database) -> PaymentBacklog:
     query = select(CREDITS.c.failure, func.count(), func.min(CREDITS.c.created_at_ns))
     with database.connect() as connection:
         rows = connection.execute(query.where(*_IS_OPEN).group_by(CREDITS.c.failure)).all()
     counts = {failure: count for failure, count, _ in rows}
     pending, held = counts.pop("", 0), counts.pop(HELD, 0)
     ages_ns = [database.now_ns() - oldest_ns for failure, _, oldest_ns in rows if not failure]
-    return Backlog(pending, sum(counts.values()), held, max([0, *ages_ns]) // NS_PER_S)
+    return PaymentBacklog(pending, sum(counts.values()), held, max([0, *ages_ns]) // NS_PER_S)
 
 
 class Payments:

@@ -179,7 +179,7 @@ FLOAT_PROGRESS: Final = Table(
 EXPIRING: Final = [LEASES]
 
 
-def _expiring(
+def _define_expiring_table(
     table_name: str,
     /,
     *optional: Column[Any],
@@ -200,28 +200,32 @@ def _expiring(
     return table
 
 
-X402_CLAIMS: Final = _expiring("x402_claims", is_large=True, hold=Text, count=BigInteger)
-RATE_COUNTERS: Final = _expiring("rate_counters", is_large=True, family=Text, count=BigInteger)
-CONVERSATIONS: Final = _expiring(
+X402_CLAIMS: Final = _define_expiring_table(
+    "x402_claims", is_large=True, hold=Text, count=BigInteger
+)
+RATE_COUNTERS: Final = _define_expiring_table(
+    "rate_counters", is_large=True, family=Text, count=BigInteger
+)
+CONVERSATIONS: Final = _define_expiring_table(
     "conversation_upstreams", is_large=True, conversation=Text, upstream=Text
 )
 # What running gateways publish for the console and for `gateway status`: see `status.py`.
-OFFERS: Final = _expiring(
+OFFERS: Final = _define_expiring_table(
     "published_offers",
     *(Column("region", Text), Column("context_length", BigInteger), Column("prices", JSON)),
     position=Integer, model=Text, provider=Text, account=Text, max_output=BigInteger,
 )  # fmt: skip
-SERVERS: Final = _expiring(
+SERVERS: Final = _define_expiring_table(
     "published_servers",
     position=Integer, provider=Text, account=Text, url=Text, models=JSON, is_up=Boolean,
 )  # fmt: skip
-WORKERS: Final = _expiring(
+WORKERS: Final = _define_expiring_table(
     "worker_status",
     id=Text, name=Text, seen_at=BigInteger, is_ledger_unreachable=Boolean, is_journal_full=Boolean,
     ending=Integer, health=JSON, attempts=JSON,
 )  # fmt: skip
-PROBLEMS: Final = _expiring("replica_problems", replica=Text, problems=JSON)
-REMOVALS: Final = _expiring("provider_removals", provider=Text, reason=Text)
+PROBLEMS: Final = _define_expiring_table("replica_problems", replica=Text, problems=JSON)
+REMOVALS: Final = _define_expiring_table("provider_removals", provider=Text, reason=Text)
 
 
 # A database of version N has had the first N of these.

@@ -33,7 +33,7 @@ from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.profile import load_signer
 from tallystick.statements._restores import restore_since
 from tallystick_gateway.settings import TopUp
-from tallystick_gateway.store.codes import CODE_SOURCE, Codes
+from tallystick_gateway.store.codes import CODE_SOURCE, RedemptionCodes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, FloatCursor
 from tallystick_gateway.store.payments import Credit, Payments, require_amount
@@ -185,7 +185,9 @@ class FloatHistory:
         if not newest.records or old.debits + sum(x.amount for x in known) != debits:
             return await self._read_page(old, debits)
         sequence, time_ns = newest.records[0].sequence, newest.records[0].timestamp_ns
-        transfers = [self._cached(x.key, x.account, x.amount, x.sequence, time_ns) for x in known]
+        transfers = [
+            self._to_cached_transfer(x.key, x.account, x.amount, x.sequence, time_ns) for x in known
+        ]
         new = FloatCursor(old.epoch, sequence, time_ns, debits, is_verified=True)
         return _HistoryPage(new, transfers, is_last=True)
 
@@ -208,14 +210,16 @@ class FloatHistory:
                 debits += sent.amount
                 if sent.unique:
                     transfers.append(
-                        self._cached(sent.reference, sent.credit_account, sent.amount, *position)
+                        self._to_cached_transfer(
+                            sent.reference, sent.credit_account, sent.amount, *position
+                        )
                     )
         if is_last := not page.page_token:
             debits = max(debits, posted_debits)  # the rest were not transfers
         new = FloatCursor(old.epoch, *position, debits, old.is_verified or is_last)
         return _HistoryPage(new, transfers, is_last)
 
-    def _cached(
+    def _to_cached_transfer(
         self, key: int, account: AccountId, amount: int, sequence: int, time_ns: int
     ) -> CachedTransfer:
         own = self._account.hex()
@@ -236,7 +240,7 @@ class FloatHistory:
             new = replace(new, is_verified=False)
         for credit in lost:
             if credit.source == CODE_SOURCE:
-                Codes(self._database).mark_credited(credit.payment_id)
+                RedemptionCodes(self._database).mark_credited(credit.payment_id)
         if not self._cache.advance(old, new, step.transfers, lost, is_last=step.is_last):
             return None
         for credit in lost:

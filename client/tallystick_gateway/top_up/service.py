@@ -57,7 +57,7 @@ from tallystick_gateway.errors import (
     NotFound,
 )
 from tallystick_gateway.settings import PaymentLink, Settings
-from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
+from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, RedemptionCodes, new_batch_id
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import (
     CANCELLED,
@@ -125,7 +125,7 @@ class TopUps:
         self._load_signer()
         self._database = database
         self._payments = Payments(database)
-        self._codes = Codes(database)
+        self._codes = RedemptionCodes(database)
         self._history = FloatHistory(client, database, self._float, self._load_signer)
 
     @property
@@ -399,7 +399,7 @@ class TopUps:
                 if rechecks:
                     await self._history.recheck(RECHECK_TIMEOUT_S)
                 for _ in range(MAX_ATTEMPTS):
-                    credit, envelope = await asyncio.to_thread(self._recorded, wanted)
+                    credit, envelope = await asyncio.to_thread(self._load_payment, wanted)
                     if credit.sequence:
                         return credit
                     failure = (
@@ -424,7 +424,7 @@ class TopUps:
             raise CreditPending(f"{name} is pending: {reason}.") from error
         raise CreditPending(f"{name} is pending: other requests are working on it.")
 
-    def _recorded(self, wanted: Credit) -> tuple[Credit, bytes]:
+    def _load_payment(self, wanted: Credit) -> tuple[Credit, bytes]:
         """Returns a payment's row and envelope. Raises if it is cancelled, or differs."""
         credit, envelope = self._payments.get(wanted.source, wanted.payment_id)
         if credit.failure == CANCELLED:

@@ -41,32 +41,32 @@ _Response = tuple[int, dict[str, str]]
 stripe.enable_telemetry = False
 
 
-class _Data(BaseModel):
+class _EventData(BaseModel):
     object: dict[str, object]
 
 
-class _Event(BaseModel):
+class _StripeEvent(BaseModel):
     type: str
     livemode: StrictBool
-    data: _Data
+    data: _EventData
 
 
-class _Totals(BaseModel):
+class _SessionTotals(BaseModel):
     amount_tax: StrictInt = Field(default=0, ge=0)
 
 
-class _Session(BaseModel):
+class _CheckoutSession(BaseModel):
     id: str = Field(pattern=r"^cs_[A-Za-z0-9_]{1,250}$")
     mode: str
     payment_link: str = Field(pattern=r"^plink_\w{1,100}$")
     currency: str = Field(pattern="^[a-z]{3}$")
     amount_total: StrictInt = Field(ge=0, lt=2**63)
-    total_details: _Totals | None = None
+    total_details: _SessionTotals | None = None
     client_reference_id: str | None = None
     payment_intent: str | None = Field(default=None, pattern=r"^[A-Za-z0-9_]{1,100}$")
 
 
-class _Refund(BaseModel):
+class _RefundOrDispute(BaseModel):
     """A refunded Charge, or a Dispute, which has no `amount_refunded`."""
 
     payment_intent: str = Field(pattern=r"^[A-Za-z0-9_]{1,100}$")
@@ -91,7 +91,7 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
             _log.warning("Rejected a Stripe signature. Check %s.", options.secret_variable)
         return 400, {"error": f"The signature is invalid, or older than {MAX_AGE_S} seconds."}
     try:
-        return await _handle(top_ups, options, _Event.model_validate_json(body))
+        return await _handle(top_ups, options, _StripeEvent.model_validate_json(body))
     except ValidationError as error:
         place = ".".join(map(str, error.errors()[0]["loc"])) or "JSON"
         _log.warning("Stripe sent an event with an invalid %s.", place)
@@ -101,15 +101,17 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
         return 503, {"error": error.message}
 
 
-async def _handle(top_ups: TopUps, options: Stripe, event: _Event) -> _Response:
+async def _handle(top_ups: TopUps, options: Stripe, event: _StripeEvent) -> _Response:
     if reason := _reason_to_ignore(event, options):
         return 200, {"status": "ignored", "reason": reason}
     if event.type in _REFUND_EVENTS:
-        return await _refund(top_ups, _Refund.model_validate(event.data.object))
-    return await _credit(top_ups, options, event, _Session.model_validate(event.data.object))
+        return await _refund(top_ups, _RefundOrDispute.model_validate(event.data.object))
+    return await _credit(
+        top_ups, options, event, _CheckoutSession.model_validate(event.data.object)
+    )
 
 
-def _reason_to_ignore(event: _Event, options: Stripe) -> str:
+def _reason_to_ignore(event: _StripeEvent, options: Stripe) -> str:
     session = event.data.object
     if event.type not in _PAID_EVENTS | _REFUND_EVENTS:
         return "the event is of another type"
@@ -127,7 +129,7 @@ def _reason_to_ignore(event: _Event, options: Stripe) -> str:
     return ""
 
 
-def _require_top_up(event: _Event, session: _Session, options: Stripe) -> AccountId:
+def _require_top_up(event: _StripeEvent, session: _CheckoutSession, options: Stripe) -> AccountId:
     """Returns the account to credit. Raises InvalidArgument with the reason if there is none."""
     if event.livemode and not options.live_mode:
         raise InvalidArgument("The payment is real, but top_up.stripe.live_mode is false.")
@@ -145,7 +147,9 @@ def _decimal(amount: int, currency: str) -> str:
     return f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
 
 
-async def _credit(top_ups: TopUps, options: Stripe, event: _Event, session: _Session) -> _Response:
+async def _credit(
+    top_ups: TopUps, options: Stripe, event: _StripeEvent, session: _CheckoutSession
+) -> _Response:
     tax = session.total_details.amount_tax if session.total_details else 0  # the seller owes it
     paid = _decimal(session.amount_total, session.currency)
     note = f"{paid} {session.currency.upper()} {session.payment_intent or ''}".strip()
@@ -161,9 +165,9 @@ async def _credit(top_ups: TopUps, options: Stripe, event: _Event, session: _Ses
         await top_ups.credit(SOURCE, session.id, account, amount, note, is_automatic=True)
     except InvalidArgument as error:
         await top_ups.record_failure(SOURCE, session.id, amount, note, error.message)
-        return _failed(session, error.message)
+        return _failure_response(session, error.message)
     except (CreditFailed, CreditConflict) as error:  # both are recorded already
-        return _failed(session, error.message)
+        return _failure_response(session, error.message)
     return 200, {"status": "credited"}
 
 
@@ -172,7 +176,7 @@ def _require_payment(amount: int) -> None:
         raise InvalidArgument("Nothing was paid, and the link has no fixed `credit`.")
 
 
-async def _refund(top_ups: TopUps, refund: _Refund) -> _Response:
+async def _refund(top_ups: TopUps, refund: _RefundOrDispute) -> _Response:
     totals = (0, refund.amount) if refund.amount_refunded is None else (refund.amount_refunded, 0)
     is_full = refund.refunded or refund.amount_refunded == refund.amount
     status = "recorded"
@@ -182,6 +186,6 @@ async def _refund(top_ups: TopUps, refund: _Refund) -> _Response:
     return 200, {"status": status}
 
 
-def _failed(session: _Session, reason: str) -> _Response:
+def _failure_response(session: _CheckoutSession, reason: str) -> _Response:
     _log.warning("Stripe's payment %s was not credited. %s", session.id, reason)
     return 200, {"status": "failed", "reason": reason}

@@ -26,7 +26,11 @@ from tallystick.texts.timestamps import format_instant
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
 from tallystick_admin.commands.progress import progress
 from tallystick_admin.cross_ledger_audit.extract import Extract
-from tallystick_admin.cross_ledger_audit.reconcile import Direction, Payment, reconcile_direction
+from tallystick_admin.cross_ledger_audit.reconcile import (
+    Payment,
+    ReconciledDirection,
+    reconcile_direction,
+)
 from tallystick_ledger.encoding.envelope import Header
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
@@ -165,7 +169,7 @@ class AuditedPair:
     """
 
     ledgers: tuple[AuditedSource, AuditedSource]
-    directions: tuple[Direction, Direction]
+    directions: tuple[ReconciledDirection, ReconciledDirection]
 
     @property
     def faults(self) -> list[Payment]:

@@ -14,23 +14,26 @@ from tallystick.texts.amounts import format_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.cross_ledger_audit.reconcile import (
-    Direction,
+    DestinationTransfer,
     Fault,
-    Paid,
     Payment,
+    PaymentTotals,
+    ReconciledDirection,
     RelayerAccount,
-    Total,
     Verdict,
 )
 from tallystick_ledger.ids import UnitId
 
-_T = TypeVar("_T", Payment, Paid)
+_T = TypeVar("_T", Payment, DestinationTransfer)
 _MAX_LISTED: Final = 20  # per list; a busy relayer has thousands of payments in progress
 _ALWAYS_SHOWN: Final = (Verdict.ARRIVED, Verdict.CAME_BACK, Verdict.UNDER_WAY)
 
 
 def print_crossings(
-    reports: Sequence[tuple[str, Report]], directions: Sequence[Direction], *, as_json: bool
+    reports: Sequence[tuple[str, Report]],
+    directions: Sequence[ReconciledDirection],
+    *,
+    as_json: bool,
 ) -> None:
     """Prints both ledgers' audit reports and the payments in each direction.
 
@@ -66,7 +69,7 @@ def _count(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def _summary(directions: Sequence[Direction]) -> str:
+def _summary(directions: Sequence[ReconciledDirection]) -> str:
     sent = sum(len(each.payments) for each in directions)
     counts = {
         verdict: sum(len(each.with_verdict(verdict)) for each in directions) for verdict in Verdict
@@ -98,7 +101,7 @@ class _DirectionPrinter:
     `here` and `there` are the letters that label the source and destination ledgers.
     """
 
-    def __init__(self, direction: Direction, here: str, there: str) -> None:
+    def __init__(self, direction: ReconciledDirection, here: str, there: str) -> None:
         self._direction, self._here, self._there = direction, here, there
 
     def print(self) -> None:
@@ -142,7 +145,7 @@ class _DirectionPrinter:
             here = (self._format_amount(steps, agent.unit) for steps in (total.held, total.charged))
             yield label, f"{total.count:,}", *here, " + ".join(amounts) or "0"
 
-    def _format_transfer(self, paid: Paid) -> str:
+    def _format_transfer(self, paid: DestinationTransfer) -> str:
         at = f"record {paid.sequence} of {self._there}, {format_instant(paid.timestamp_ns)} UTC"
         return f"{self._format_amount(paid.amount, paid.unit)} paid by {at}"
 
@@ -187,11 +190,11 @@ class _DirectionPrinter:
         return format_amount(steps, *self._direction.units[unit])
 
 
-def _format_hold(item: Payment | Paid) -> str:
-    return (item.hold if isinstance(item, Paid) else item.held.hold).hex()
+def _format_hold(item: Payment | DestinationTransfer) -> str:
+    return (item.hold if isinstance(item, DestinationTransfer) else item.held.hold).hex()
 
 
-def _direction_data(direction: Direction) -> dict[str, Any]:
+def _direction_data(direction: ReconciledDirection) -> dict[str, Any]:
     listed = {
         "faults": direction.faults,
         "under_way": direction.with_verdict(Verdict.UNDER_WAY),
@@ -218,7 +221,7 @@ def _direction_data(direction: Direction) -> dict[str, Any]:
     }
 
 
-def _total_data(total: Total) -> dict[str, Any]:
+def _total_data(total: PaymentTotals) -> dict[str, Any]:
     amounts = {(unit or b"").hex(): str(steps) for unit, steps in total.amounts.items()}
     return {"count": total.count, **json_amounts(total, "held charged"), "amounts": amounts}
 
@@ -237,7 +240,7 @@ def _payment_data(payment: Payment) -> dict[str, Any]:
     }
 
 
-def _paid_data(paid: Paid) -> dict[str, Any]:
+def _paid_data(paid: DestinationTransfer) -> dict[str, Any]:
     return json_fields(paid, "hold sequence timestamp_ns owner unit misfit") | json_amounts(
         paid, "amount"
     )

@@ -97,7 +97,7 @@ _Operators = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class _Plan:
+class _ValidatedOptions:
     """The validated options. `public` has each node's address for clients."""
 
     places: Mapping[int, NodeAddresses]
@@ -142,7 +142,7 @@ def prepare(
         rules_version=rules or NEWEST,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
     )
-    plan = _Plan(
+    plan = _ValidatedOptions(
         places,
         _public_addresses(public or (), places),
         _read_requests(requests or (), len(places)),
@@ -223,7 +223,7 @@ def _normalize_address(address: str) -> tuple[str, int]:
     return parse_host(address), parse_port(address)
 
 
-def _check_addresses(plan: _Plan) -> None:
+def _check_addresses(plan: _ValidatedOptions) -> None:
     """Rejects an address that is used twice, and a name that would identify another node."""
     used = Counter(
         _normalize_address(each)
@@ -246,7 +246,7 @@ def _check_addresses(plan: _Plan) -> None:
                 )
 
 
-def _certificate_names(plan: _Plan, raft_id: int) -> list[str]:
+def _certificate_names(plan: _ValidatedOptions, raft_id: int) -> list[str]:
     return [
         *pki.DEFAULT_NAMES,
         parse_host(plan.places[raft_id].client),
@@ -254,7 +254,7 @@ def _certificate_names(plan: _Plan, raft_id: int) -> list[str]:
     ]
 
 
-def _write(directory: Path, plan: _Plan) -> dict[int, Bundle]:
+def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
     """Writes all files and returns the bundles. Raises `LedgerError` for an invalid genesis."""
     now_ns = time.time_ns()
     backups = {each: directory / KEEP_DIRECTORY / pki.node_name(each) for each in plan.places}
@@ -305,7 +305,7 @@ def _bundle_path(directory: Path, raft_id: int) -> Path:
     return directory / f"{pki.node_name(raft_id)}.zip"
 
 
-def _port_list(plan: _Plan) -> str:
+def _port_list(plan: _ValidatedOptions) -> str:
     """Returns a tab-separated table of all TCP ports and who needs to reach them."""
     lines = ["node\thost\tTCP port\tpurpose\topen it to"]
     for raft_id, ports in node_ports(plan.places).items():
@@ -320,7 +320,9 @@ def _port_list(plan: _Plan) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _build_report(directory: Path, plan: _Plan, bundles: Mapping[int, Bundle]) -> Report:
+def _build_report(
+    directory: Path, plan: _ValidatedOptions, bundles: Mapping[int, Bundle]
+) -> Report:
     ports, ledger_id = node_ports(plan.places), bundles[1].genesis.ledger_id.hex()
     nodes = [
         {

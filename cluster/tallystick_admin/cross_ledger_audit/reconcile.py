@@ -57,7 +57,7 @@ class Fault(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Paid:
+class DestinationTransfer:
     """A transfer on the destination ledger. Its reference, `hold`, may be the ID of a hold on the
     source ledger.
 
@@ -88,7 +88,7 @@ class Payment:
     held: FundingHold
     verdict: Verdict
     fault: Fault | None
-    paid: tuple[Paid, ...]
+    paid: tuple[DestinationTransfer, ...]
     unit: UnitId | None
     refunded_there: int
     refunded_here: int
@@ -101,7 +101,7 @@ class Payment:
 
 
 @dataclass(slots=True)
-class Total:
+class PaymentTotals:
     """The count and total amounts of a group of payments. `held` and `charged` are in the payer's
     minor units.
 
@@ -131,14 +131,14 @@ class RelayerAccount:
     account: AccountId
     owner: PrincipalId
     unit: UnitId
-    sent: Total = field(default_factory=Total)
-    totals: dict[Verdict, Total] = field(
-        default_factory=lambda: {verdict: Total() for verdict in Verdict}
+    sent: PaymentTotals = field(default_factory=PaymentTotals)
+    totals: dict[Verdict, PaymentTotals] = field(
+        default_factory=lambda: {verdict: PaymentTotals() for verdict in Verdict}
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Direction:
+class ReconciledDirection:
     """The reconciled payments from one ledger to another.
 
     Attributes:
@@ -155,8 +155,8 @@ class Direction:
     to_ledger: LedgerId
     payments: Sequence[Payment]
     agents: Mapping[AccountId, RelayerAccount]
-    without_hold: Sequence[Paid]
-    by_others: Sequence[Paid]
+    without_hold: Sequence[DestinationTransfer]
+    by_others: Sequence[DestinationTransfer]
     units: Mapping[UnitId, tuple[str, int]]
 
     def with_verdict(self, verdict: Verdict) -> list[Payment]:
@@ -178,8 +178,8 @@ class Direction:
         return len(self.with_verdict(Verdict.NOT_JUDGED)) + len(self.without_hold)
 
 
-def reconcile_direction(here: Extract, there: Extract) -> Direction:
-    comparison = _Comparison(here, there)
+def reconcile_direction(here: Extract, there: Extract) -> ReconciledDirection:
+    comparison = _PaymentMatcher(here, there)
     payments = [comparison.payment(held) for held in comparison.holds.values()]
     agents: dict[AccountId, RelayerAccount] = {}
     for payment in payments:
@@ -188,7 +188,7 @@ def reconcile_direction(here: Extract, there: Extract) -> Direction:
             agents[account] = RelayerAccount(account, *here.accounts[account])
         agents[account].sent.add(payment)
         agents[account].totals[payment.verdict].add(payment)
-    return Direction(
+    return ReconciledDirection(
         here.ledger_id,
         there.ledger_id,
         payments,
@@ -199,7 +199,7 @@ def reconcile_direction(here: Extract, there: Extract) -> Direction:
     )
 
 
-class _Comparison:
+class _PaymentMatcher:
     """Indexes the holds and transfers of one direction for matching."""
 
     def __init__(self, here: Extract, there: Extract) -> None:
@@ -209,7 +209,7 @@ class _Comparison:
             for hold, held in here.holds.items()
             if held.destination.is_on(there.ledger_id)
         }
-        self._candidates: defaultdict[HoldId, list[Paid]] = defaultdict(list)
+        self._candidates: defaultdict[HoldId, list[DestinationTransfer]] = defaultdict(list)
         for filed in there.transfers() if self.holds else ():
             if filed.hold in self.holds:
                 self._candidates[filed.hold].append(
@@ -248,7 +248,7 @@ class _Comparison:
             self._here.refunded[held.ended_at],
         )
 
-    def without_hold(self) -> Iterator[Paid]:
+    def without_hold(self) -> Iterator[DestinationTransfer]:
         """Yields relayer transfers whose hold is missing from the source ledger's log."""
         newest = self._newest_cited
         oldest = min(newest.values(), default=0)
@@ -261,7 +261,7 @@ class _Comparison:
                 if 0 < newest[paid.owner] < paid.sequence and not paid.is_mark:
                     yield paid
 
-    def by_others(self) -> Iterator[Paid]:
+    def by_others(self) -> Iterator[DestinationTransfer]:
         """Yields transfers that match a hold but whose sender is not a known relayer."""
         for hold, candidates in self._candidates.items():
             owners = self._owners[self._relayer(self.holds[hold])]
@@ -270,7 +270,10 @@ class _Comparison:
                     yield each
 
     def _verdict(
-        self, held: FundingHold, cited: Paid | None, paid: Sequence[Paid]
+        self,
+        held: FundingHold,
+        cited: DestinationTransfer | None,
+        paid: Sequence[DestinationTransfer],
     ) -> Verdict | Fault:
         if held.status is HoldStatus.CAPTURED:
             if held.delivered > self._there.last_sequence and not paid:
@@ -292,14 +295,14 @@ class _Comparison:
     def _relayer(self, held: FundingHold) -> PrincipalId:
         return self._here.accounts[held.agent_account].owner
 
-    def _cited_transfer(self, held: FundingHold) -> Paid | None:
+    def _cited_transfer(self, held: FundingHold) -> DestinationTransfer | None:
         candidates = self._candidates.get(held.hold, ())
         return next((each for each in candidates if each.sequence == held.delivered), None)
 
-    def _paid(self, filed: StoredTransfer, transfer: Transfer) -> Paid:
+    def _paid(self, filed: StoredTransfer, transfer: Transfer) -> DestinationTransfer:
         owner, unit = self._there.accounts[transfer.debit_account]
         is_mark = self._there.accounts[transfer.credit_account].owner == owner
         held = self.holds.get(filed.hold)
         differs = "" if held is None else misfit(transfer, held.hold, held.destination)
         at = filed.sequence, filed.timestamp_ns
-        return Paid(filed.hold, *at, owner, unit, transfer.amount, is_mark, differs)
+        return DestinationTransfer(filed.hold, *at, owner, unit, transfer.amount, is_mark, differs)

@@ -190,7 +190,7 @@ def _load_model_prices(
 
 def _parse_servers(
     upstream: str, secret: str, providers: list[str], *, has_model: bool
-) -> demo_gateway.Servers:
+) -> demo_gateway.ModelServerOptions:
     """Validates the options that name model servers."""
     if providers and (upstream or secret):
         raise InvalidArgument(
@@ -217,7 +217,9 @@ def _parse_servers(
                 f"Invalid --provider: the name {name} {problem}.", advice="Choose another name."
             )
         urls[name] = _checked_url(url, f"--provider {name}")
-    return demo_gateway.Servers(upstream and _checked_url(upstream, "--upstream"), secret, urls)
+    return demo_gateway.ModelServerOptions(
+        upstream and _checked_url(upstream, "--upstream"), secret, urls
+    )
 
 
 def _checked_url(url: str, option: str) -> str:

@@ -25,7 +25,7 @@ from tallystick_gateway import Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.customers.logins import origin_of, staff_login
 from tallystick_gateway.settings import FILE_NAME, Console, TopUp
-from tallystick_gateway.store.codes import Codes
+from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Logins, Role
 from tallystick_gateway.top_up import new_batch_id, open_float
@@ -101,5 +101,7 @@ def create_logins(
         links = {
             x.role.value: Logins(database).create_link(origin, x, _LINK_LIFE_S) for x in logins
         }
-        (code,) = Codes(database).create(CODE_USD * USD, 1, 0, "tallystick dev", new_batch_id())
+        (code,) = RedemptionCodes(database).create(
+            CODE_USD * USD, 1, 0, "tallystick dev", new_batch_id()
+        )
     return f"{origin}{CONSOLE_PATH}/", links, code

@@ -42,7 +42,7 @@ Prices = Mapping[str, Mapping[str, str]]  # by model and meter
 
 
 @dataclass(frozen=True, slots=True)
-class Servers:
+class ModelServerOptions:
     """The model servers that were passed as options. Without any, the demo model is used.
 
     Attributes:
@@ -63,7 +63,12 @@ def ignore_database_variables() -> None:
 
 
 def set_up_gateway(
-    place: DevMarket, servers: Servers, prices: Prices, listen: str, *, has_second: bool = False
+    place: DevMarket,
+    servers: ModelServerOptions,
+    prices: Prices,
+    listen: str,
+    *,
+    has_second: bool = False,
 ) -> tuple[Settings, str]:
     """Sets up the gateway and its providers. Returns its settings, and the demo model's address if
     that is needed.

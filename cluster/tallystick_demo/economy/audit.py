@@ -53,7 +53,7 @@ class MatchedCharge:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class PostedCharge:
     """A charge in nano-USD from the ledger's postings, before it is matched to a simulated request.
 
     Prices were locked at `at_ns`.
@@ -97,7 +97,7 @@ def read_holds(stage: ScenarioContext, closing: ClosingStatements) -> MatchedCha
     """Matches the ledger's holds and captures to the simulated requests that were paid with a
     hold.
     """
-    found: dict[int, Found] = {}
+    found: dict[int, PostedCharge] = {}
     problems: list[str] = []
     captures = _captures(stage, closing)
     for party in stage.cast.consumers:
@@ -107,7 +107,7 @@ def read_holds(stage: ScenarioContext, closing: ClosingStatements) -> MatchedCha
             payee, card, amount = captures.pop(posting.origin, (NOBODY, b"", 0))
             if posting.reference in found:
                 problems.append(f"request {posting.reference} was reserved twice")
-            found[posting.reference] = Found(payee, card, amount, posting.timestamp_ns)
+            found[posting.reference] = PostedCharge(payee, card, amount, posting.timestamp_ns)
     problems += [f"unexpected capture of hold {origin.hex()}" for origin in captures]
     return _match_charges(stage, stage.plan.paid_by(PaymentMethod.HOLD), found, problems)
 
@@ -118,7 +118,7 @@ def read_metered(
     """Matches the ledger's metered payments to simulated requests, skipping the request numbers in
     `without`.
     """
-    found: dict[int, Found] = {}
+    found: dict[int, PostedCharge] = {}
     problems: list[str] = []
     for party in stage.cast.providers.values():
         for posting in closing.postings[party.money]:
@@ -126,7 +126,7 @@ def read_metered(
                 continue
             if posting.reference in found:
                 problems.append(f"request {posting.reference} was metered twice")
-            found[posting.reference] = Found(
+            found[posting.reference] = PostedCharge(
                 party.money, posting.card, posting.amount, posting.timestamp_ns
             )
     jobs = [job for job in stage.plan.paid_by(PaymentMethod.METER) if job.number not in without]
@@ -134,7 +134,7 @@ def read_metered(
 
 
 def _match_charges(
-    stage: ScenarioContext, jobs: Sequence[Job], found: dict[int, Found], problems: list[str]
+    stage: ScenarioContext, jobs: Sequence[Job], found: dict[int, PostedCharge], problems: list[str]
 ) -> MatchedCharges:
     """Matches charges to simulated requests by reference, and reports missing or extra charges."""
     versions = stage.tariffs.by_id

@@ -50,7 +50,7 @@ def _check_units(stage: ScenarioContext, closing: ClosingStatements) -> Iterator
         balances = by_unit.get(unit, {})
         issuance = balances.get(AccountId(unit), 0)
         held = sum(balances.values()) - issuance
-        issued = _issued(closing.postings.get(AccountId(unit), ()))
+        issued = _total_issued(closing.postings.get(AccountId(unit), ()))
         problems = []
         if held + issuance or held != issued:
             problems.append(f"accounts hold {held:,}, but {issued:,} was issued")
@@ -63,5 +63,5 @@ def _check_units(stage: ScenarioContext, closing: ClosingStatements) -> Iterator
         )
 
 
-def _issued(postings: tuple[Posting, ...]) -> int:
+def _total_issued(postings: tuple[Posting, ...]) -> int:
     return sum(-posting.posted_change for posting in postings)

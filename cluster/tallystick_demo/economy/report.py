@@ -6,7 +6,7 @@ from tallystick.prices import ALWAYS
 from tallystick_demo.console import Screen, plain_table
 from tallystick_demo.data.request_traces import Trace
 from tallystick_demo.economy.model_prices import PRICE_LISTS, Catalogs, provider_models
-from tallystick_demo.economy.report_statistics import Figures
+from tallystick_demo.economy.report_statistics import EconomyStatistics
 from tallystick_demo.economy.request_plan import PaymentMethod, Plan, Role
 from tallystick_demo.log_checks import usd
 
@@ -79,7 +79,7 @@ def show_prices(screen: Screen, books: Catalogs) -> None:
     screen.line()
 
 
-def show_figures(screen: Screen, figures: Figures) -> None:
+def show_figures(screen: Screen, figures: EconomyStatistics) -> None:
     _show_models(screen, figures)
     _show_parties(screen, figures)
     _show_income(screen, figures)
@@ -106,7 +106,7 @@ def show_figures(screen: Screen, figures: Figures) -> None:
     )
 
 
-def _show_models(screen: Screen, figures: Figures) -> None:
+def _show_models(screen: Screen, figures: EconomyStatistics) -> None:
     table = plain_table("provider, model", "requests", "tokens in", "cached", "out", "USD")
     for each in figures.models:
         table.add_row(
@@ -128,7 +128,7 @@ def _show_models(screen: Screen, figures: Figures) -> None:
     screen.table(table)
 
 
-def _show_parties(screen: Screen, figures: Figures) -> None:
+def _show_parties(screen: Screen, figures: EconomyStatistics) -> None:
     table = plain_table("the day's statements, USD", "opening", "in", "out", "closing")
     for each in (*figures.providers, *figures.consumers):
         table.add_row(
@@ -141,7 +141,7 @@ def _show_parties(screen: Screen, figures: Figures) -> None:
     screen.table(table)
 
 
-def _show_income(screen: Screen, figures: Figures) -> None:
+def _show_income(screen: Screen, figures: EconomyStatistics) -> None:
     table = plain_table("income by authorization, USD", "payee-claimed", "payer-signed", "refunded")
     for each in figures.providers:
         table.add_row(

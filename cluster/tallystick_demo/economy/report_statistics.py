@@ -64,7 +64,7 @@ class PartyFigures:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class EconomyStatistics:
     """The statistics and check results of one run of the economy demo.
 
     `requests` counts planned ones. `consumers` combines one-person companies. Scenarios add

@@ -34,7 +34,7 @@ from tallystick_demo.economy.participants import Participants, deposit_funds, re
 from tallystick_demo.economy.rate_cards import RateCards, max_price_nano, set_times
 from tallystick_demo.economy.report import print_intro, show_prices
 from tallystick_demo.economy.report_statistics import (
-    Figures,
+    EconomyStatistics,
     consumer_totals,
     model_totals,
     provider_totals,
@@ -99,7 +99,7 @@ class Outcome:
     wall_s: float
 
 
-def run_economy(options: Options, screen: Screen) -> Figures:
+def run_economy(options: Options, screen: Screen) -> EconomyStatistics:
     """Runs the economy demo and returns its statistics and the results of its checks.
 
     Raises:
@@ -121,7 +121,7 @@ def run_simulation(options: Options, screen: Screen) -> Outcome:
         return run_interruptible(_simulate(layout, plan, books, options, screen))
 
 
-def compute_statistics(outcome: Outcome) -> Figures:
+def compute_statistics(outcome: Outcome) -> EconomyStatistics:
     """Runs all checks on a finished run and computes its statistics."""
     stage, closing, acts = outcome.stage, outcome.closing, outcome.acts
     checks = [each for act in acts.all for each in act.checks(stage, closing)]
@@ -131,7 +131,7 @@ def compute_statistics(outcome: Outcome) -> Figures:
     checks.append(_check_nodes(outcome.told))
     charged = (*priced, *acts.vouchers.charged)
     told = {label: value for act in acts.all for label, value in act.told.items()}
-    return Figures(
+    return EconomyStatistics(
         len(stage.plan.jobs),
         model_totals(charged),
         provider_totals(stage, closing),

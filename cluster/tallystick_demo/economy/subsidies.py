@@ -41,7 +41,7 @@ CAPTURE: Final = Cause.CAPTURE.name
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class GrantShare:
     """The part of one hold that a grant reserved and paid, in nano-USD.
 
     The grant reserved `pinned` out of `whole`, and paid `paid` out of `charge`. `solo` is the
@@ -193,7 +193,7 @@ class Subsidies(Scenario):
         columns = ("the city's grants, USD", "companies", "charges", "charged", "paid")
         yield ReportTable(columns, tuple(rows))
 
-    def shares(self, stage: ScenarioContext, closing: ClosingStatements) -> list[Share]:
+    def shares(self, stage: ScenarioContext, closing: ClosingStatements) -> list[GrantShare]:
         """Returns the grant's share of every subsidized hold, read from the postings."""
         names = {party.money: name for name, party in stage.cast.providers.items()}
         found = []
@@ -208,7 +208,7 @@ class Subsidies(Scenario):
                 own_pinned, own_paid, _ = own.get(hold, (0, 0, payee))
                 provider = names.get(payee, "nobody")
                 whole, charge = pinned + own_pinned, paid + own_paid
-                found.append(Share(solo.name, provider, pinned, whole, paid, charge))
+                found.append(GrantShare(solo.name, provider, pinned, whole, paid, charge))
         return found
 
 

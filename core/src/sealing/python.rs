@@ -10,7 +10,7 @@ use pyo3::types::PyBytes;
 use super::signing_thread::{Batch, Helper, Order};
 use super::{Key, Sealed, Terms};
 use crate::threads::run_tasks;
-use crate::verify::exactly;
+use crate::verify::to_fixed_array;
 
 /// A `Sealer` followed by the arguments of its `seal` method.
 type Wanted = (
@@ -32,7 +32,7 @@ struct Sealer {
 impl Sealer {
     #[new]
     fn new(seed: &[u8]) -> PyResult<Self> {
-        let key = Arc::new(Key::new(exactly(seed, "a seed")?));
+        let key = Arc::new(Key::new(to_fixed_array(seed, "a seed")?));
         Ok(Self { key })
     }
 
@@ -50,8 +50,8 @@ impl Sealer {
         atomic: bool,
     ) -> PyResult<Bound<'py, PyBytes>> {
         let terms = Terms {
-            ledger_id: &exactly(ledger_id, "a ledger id")?,
-            envelope_id: &exactly(envelope_id, "an envelope id")?,
+            ledger_id: &to_fixed_array(ledger_id, "a ledger id")?,
+            envelope_id: &to_fixed_array(envelope_id, "an envelope id")?,
             valid_until_ns,
             atomic,
         };
@@ -83,8 +83,8 @@ fn seal_all(
     let ids = wanted
         .iter()
         .map(|(_, ledger_id, envelope_id, ..)| {
-            let ledger_id = exactly(ledger_id, "a ledger id")?;
-            Ok((ledger_id, exactly(envelope_id, "an envelope id")?))
+            let ledger_id = to_fixed_array(ledger_id, "a ledger id")?;
+            Ok((ledger_id, to_fixed_array(envelope_id, "an envelope id")?))
         })
         .collect::<PyResult<Vec<_>>>()?;
     let sealed = py.detach(|| {
@@ -122,8 +122,8 @@ impl SealingThread {
         let order = |(sealer, ledger_id, envelope_id, valid_until_ns, records, atomic): Wanted| {
             Ok(Order {
                 key: Arc::clone(&sealer.get().key),
-                ledger_id: exactly(&ledger_id, "a ledger id")?,
-                envelope_id: exactly(&envelope_id, "an envelope id")?,
+                ledger_id: to_fixed_array(&ledger_id, "a ledger id")?,
+                envelope_id: to_fixed_array(&envelope_id, "an envelope id")?,
                 valid_until_ns,
                 atomic,
                 records: records.to_vec(),

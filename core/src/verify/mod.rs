@@ -22,9 +22,9 @@ pub use block::{check_block, BlockContext, CheckedBlock};
 pub use envelopes::{verify_envelopes, Verdicts};
 pub use key::{key_is_acceptable, point_is_canonical};
 #[cfg(feature = "python")]
-pub(crate) use python::exactly;
-#[cfg(feature = "python")]
 pub use python::register;
+#[cfg(feature = "python")]
+pub(crate) use python::to_fixed_array;
 pub use upgrade::InForce;
 pub use vouchers::{verify_voucher, verify_vouchers, KeyedVoucher};
 pub use zip215::verify_zip215;

@@ -10,7 +10,7 @@ use crate::format::limits::{BLOCK_HEADER_BYTES, MAX_ENVELOPE_BYTES, RULES_VERSIO
 use crate::format::{self, write_block_header, Refusal};
 
 /// Converts bytes to an array of length `N`, or raises `ValueError` naming `what`.
-pub(crate) fn exactly<const N: usize>(bytes: &[u8], what: &str) -> PyResult<[u8; N]> {
+pub(crate) fn to_fixed_array<const N: usize>(bytes: &[u8], what: &str) -> PyResult<[u8; N]> {
     bytes.try_into().map_err(|_| {
         PyValueError::new_err(format!("{what} must be {N} bytes, not {}", bytes.len()))
     })
@@ -23,8 +23,8 @@ fn verify_ed25519(
     message: PyBackedBytes,
     signature: PyBackedBytes,
 ) -> PyResult<bool> {
-    let key = exactly(&public_key, "a public key")?;
-    let signature = exactly(&signature, "a signature")?;
+    let key = to_fixed_array(&public_key, "a public key")?;
+    let signature = to_fixed_array(&signature, "a signature")?;
     Ok(py.detach(|| super::verify_zip215(&key, &message, &signature)))
 }
 
@@ -92,10 +92,10 @@ fn check_block(
 ) -> PyResult<BlockCheck> {
     let operators: Vec<_> = operators
         .iter()
-        .map(|key| exactly(key, "an operator's key"))
+        .map(|key| to_fixed_array(key, "an operator's key"))
         .collect::<PyResult<_>>()?;
-    let ledger_id = exactly(&ledger_id, "a ledger id")?;
-    let seed = exactly(&seed, "a seed")?;
+    let ledger_id = to_fixed_array(&ledger_id, "a ledger id")?;
+    let seed = to_fixed_array(&seed, "a seed")?;
     let context = BlockContext {
         ledger_id: &ledger_id,
         max_lifetime_ns,

@@ -19,7 +19,7 @@ class BaselineName(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class RunStatistics:
     """The throughput and latency of one run, or their ratios between two runs.
 
     For etcd, a put is a transfer. Latency is per message: in `bulk`, a whole envelope or
@@ -30,18 +30,18 @@ class Figures:
     p50_ms: float
     p99_ms: float
 
-    def ratio_to(self, other: Self) -> "Figures":
+    def ratio_to(self, other: Self) -> "RunStatistics":
         return _combine_fields(lambda pair: round(pair[0] / pair[1], 3), (self, other))
 
 
-def medians(runs: Sequence[Figures]) -> Figures:
+def medians(runs: Sequence[RunStatistics]) -> RunStatistics:
     return _combine_fields(lambda values: round(statistics.median(values), 3), runs)
 
 
 def _combine_fields(
-    combine: Callable[[tuple[float, ...]], float], runs: Sequence[Figures]
-) -> Figures:
-    return Figures(*map(combine, zip(*map(astuple, runs), strict=True)))
+    combine: Callable[[tuple[float, ...]], float], runs: Sequence[RunStatistics]
+) -> RunStatistics:
+    return RunStatistics(*map(combine, zip(*map(astuple, runs), strict=True)))
 
 
 class Peer(Protocol):
@@ -53,7 +53,9 @@ class Peer(Protocol):
     def profiles(self) -> tuple[Profile, ...]:
         """The benchmark profiles that the system supports."""
 
-    def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
+    def measure(
+        self, profile: Profile, directory: Path, *, nodes: int, seconds: float
+    ) -> RunStatistics:
         """Starts the system in `directory`, measures one profile and stops the system.
 
         Args:

@@ -12,7 +12,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from tallystick_loadtests.baselines.baseline_interface import BaselineName, Figures, Peer, medians
+from tallystick_loadtests.baselines.baseline_interface import (
+    BaselineName,
+    Peer,
+    RunStatistics,
+    medians,
+)
 from tallystick_loadtests.baselines.etcd import Etcd
 from tallystick_loadtests.baselines.postgres import Postgres
 from tallystick_loadtests.errors import InvalidRunError, UnsupportedProfileError
@@ -30,16 +35,16 @@ PEERS: Final[dict[BaselineName, Callable[[Path], Peer]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Pair:
+class BaselineComparison:
     """One ledger run and the baseline run that immediately followed it."""
 
     ledger: Report
-    peer: Figures
+    peer: RunStatistics
 
     @property
-    def ledger_results(self) -> Figures:
+    def ledger_results(self) -> RunStatistics:
         latency_ms = self.ledger.latency_ms
-        return Figures(self.ledger.transfers_per_s, latency_ms["p50"], latency_ms["p99"])
+        return RunStatistics(self.ledger.transfers_per_s, latency_ms["p50"], latency_ms["p99"])
 
     @property
     def per_verification(self) -> float:
@@ -53,10 +58,10 @@ class Comparison:
 
     profile: Profile
     beside: str
-    pairs: tuple[Pair, ...]
+    pairs: tuple[BaselineComparison, ...]
 
     @property
-    def medians(self) -> dict[str, Figures]:
+    def medians(self) -> dict[str, RunStatistics]:
         """The median results of the ledger and the baseline, and their median ratios."""
         return {
             "ledger": medians([pair.ledger_results for pair in self.pairs]),
@@ -166,7 +171,9 @@ def _profiles_to_run(peer: Peer, profile: Profile | None) -> tuple[Profile, ...]
     return (profile,)
 
 
-def _run_pair(peer: Peer, settings: Settings, directory: Path, screen: Screen) -> Pair:
+def _run_pair(
+    peer: Peer, settings: Settings, directory: Path, screen: Screen
+) -> BaselineComparison:
     with TemporaryDirectory(prefix="ledger-", dir=directory, ignore_cleanup_errors=True) as place:
         report = run(settings, Path(place), screen)
     if report.lost:
@@ -178,7 +185,7 @@ def _run_pair(peer: Peer, settings: Settings, directory: Path, screen: Screen) -
         figures = peer.measure(
             settings.profile, Path(place), nodes=settings.nodes, seconds=settings.seconds
         )
-    pair = Pair(report, figures)
+    pair = BaselineComparison(report, figures)
     screen.print_line(
         f"{settings.profile}: {pair.ledger_results.transfers_per_s:,.0f} transfers/s, "
         f"{peer.title} {figures.transfers_per_s:,.0f}"

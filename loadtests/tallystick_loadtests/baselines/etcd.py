@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_cluster.layout import free_addresses
-from tallystick_loadtests.baselines.baseline_interface import Figures, parse_version
+from tallystick_loadtests.baselines.baseline_interface import RunStatistics, parse_version
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,
@@ -66,7 +66,9 @@ class Etcd:
         programs = Programs(Path(), environment_without("ETCD_"))
         return cls(server, load_tool, parse_version(programs.run(server, "--version")))
 
-    def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
+    def measure(
+        self, profile: Profile, directory: Path, *, nodes: int, seconds: float
+    ) -> RunStatistics:
         """Starts a cluster, warms it up and measures puts for about `seconds`."""
         programs = Programs(directory, environment_without("ETCD_"))
         clients = SHAPES[profile].window
@@ -113,7 +115,7 @@ class Etcd:
         clients: int,
         count: int,
         timeout_s: float,
-    ) -> Figures:
+    ) -> RunStatistics:
         return parse(
             programs.run(
                 self._load_tool,
@@ -142,7 +144,7 @@ def _is_healthy(address: str) -> bool:
         connection.close()
 
 
-def parse(output: str) -> Figures:
+def parse(output: str) -> RunStatistics:
     """Parses throughput and latency from the output of etcd's `benchmark` tool.
 
     Raises:
@@ -157,4 +159,4 @@ def parse(output: str) -> Figures:
         raise PeerFailedError(
             f"failed to parse the rate and latencies in the output of {LOAD_TOOL}: {output[-500:]}"
         ) from error
-    return Figures(round(per_s, 1), round(p50_s * MS_PER_S, 2), round(p99_s * MS_PER_S, 2))
+    return RunStatistics(round(per_s, 1), round(p50_s * MS_PER_S, 2), round(p99_s * MS_PER_S, 2))

@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Final, Self
 
 from tallystick_cluster.random_transfers import quantiles
-from tallystick_loadtests.baselines.baseline_interface import Figures, parse_version
+from tallystick_loadtests.baselines.baseline_interface import RunStatistics, parse_version
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,
@@ -93,7 +93,9 @@ class Postgres:
         version = parse_version(programs.run(binaries / "postgres", "--version"))
         return cls(binaries, programs.user, version)
 
-    def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
+    def measure(
+        self, profile: Profile, directory: Path, *, nodes: int, seconds: float
+    ) -> RunStatistics:
         """Starts the servers, creates the schema and runs `pgbench` for `seconds`.
 
         The number of servers equals a majority of the ledger's `nodes`.
@@ -108,7 +110,7 @@ class Postgres:
                 self._query(programs, SCHEMA)
                 return self._load(programs, profile, seconds)
 
-    def _load(self, programs: Programs, profile: Profile, seconds: float) -> Figures:
+    def _load(self, programs: Programs, profile: Profile, seconds: float) -> RunStatistics:
         shape = SHAPES[profile]
         script = programs.write("load.sql", MANY if profile is Profile.BULK else ONE)
         output = programs.run(
@@ -205,7 +207,7 @@ def _non_root_user() -> pwd.struct_passwd | None:
         ) from error
 
 
-def parse(output: str, logs: str, transfers_each: int) -> Figures:
+def parse(output: str, logs: str, transfers_each: int) -> RunStatistics:
     """Parses throughput from `pgbench` output and latency from its transaction logs.
 
     Args:
@@ -223,4 +225,4 @@ def parse(output: str, logs: str, transfers_each: int) -> Figures:
     if not rates or not latencies_ms:
         raise PeerFailedError(f"pgbench completed no transactions: {output[-500:]}")
     found = quantiles(latencies_ms)
-    return Figures(round(float(rates[-1]) * transfers_each, 1), found["p50"], found["p99"])
+    return RunStatistics(round(float(rates[-1]) * transfers_each, 1), found["p50"], found["p99"])

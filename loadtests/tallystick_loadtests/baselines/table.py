@@ -6,7 +6,7 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
-from tallystick_loadtests.baselines.baseline_interface import Figures
+from tallystick_loadtests.baselines.baseline_interface import RunStatistics
 from tallystick_loadtests.baselines.comparison import Comparisons
 from tallystick_loadtests.hardware_probes import processor
 
@@ -37,5 +37,5 @@ def print_comparisons(found: Comparisons, console: Console) -> None:
             )
 
 
-def _cells(figures: Figures) -> tuple[str, ...]:
+def _cells(figures: RunStatistics) -> tuple[str, ...]:
     return (f"{figures.transfers_per_s:,.0f}", f"{figures.p50_ms:.2f}", f"{figures.p99_ms:.2f}")

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from tallystick import AsyncClient, Signer, SigningKey, TallystickError
 from tallystick.errors import Refused
 from tallystick_cluster.funded_principals import Party
-from tallystick_loadtests.connection import Target
+from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer
 
@@ -24,7 +24,7 @@ class CallerDriver:
     `party` owns all accounts used. For `outcome`, see `Driver`.
     """
 
-    target: Target
+    target: TargetCluster
     party: Party
     callers: int
     generator: random.Random

@@ -12,7 +12,7 @@ from typing import Final
 
 from grpc import aio
 
-from tallystick_loadtests.connection import LeaderTracker, StreamCall, Target, submit_stream
+from tallystick_loadtests.connection import LeaderTracker, StreamCall, TargetCluster, submit_stream
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer
 from tallystick_proto.transport import wire
@@ -27,7 +27,7 @@ Sent = tuple[int, float]
 class StreamDriver:
     """Streams messages to the leader, with at most `window` of them in flight."""
 
-    def __init__(self, target: Target, messages: list[bytes], window: int) -> None:
+    def __init__(self, target: TargetCluster, messages: list[bytes], window: int) -> None:
         self.outcome = Outcome()
         self._target = target
         self._leader = LeaderTracker(target)

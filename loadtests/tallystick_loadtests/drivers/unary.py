@@ -11,7 +11,7 @@ from typing import Final
 from grpc import aio
 
 from tallystick_cluster.random_transfers import AsyncSubmit, async_submitter
-from tallystick_loadtests.connection import LeaderTracker, Target
+from tallystick_loadtests.connection import LeaderTracker, TargetCluster
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer
 
@@ -21,7 +21,7 @@ ANSWER_TIMEOUT_S: Final = 10.0
 class UnaryDriver:
     """Sends messages to the leader from `workers` concurrent tasks."""
 
-    def __init__(self, target: Target, messages: list[bytes], workers: int) -> None:
+    def __init__(self, target: TargetCluster, messages: list[bytes], workers: int) -> None:
         self.outcome = Outcome()
         self._leader = LeaderTracker(target)
         self._target = target

@@ -30,7 +30,7 @@ _POLL_S: Final = 0.2
 
 
 @dataclass(slots=True)
-class Calls:
+class ObservedCalls:
     """What the users saw of their calls.
 
     Attributes:
@@ -62,7 +62,7 @@ def begin(client: Client, account: str) -> int:
     return client.status(linearizable=True).next_sequence
 
 
-def check(client: Client, account: str, since: int, calls: Calls) -> str:
+def check(client: Client, account: str, since: int, calls: ObservedCalls) -> str:
     """Compares an account's charges from sequence number `since` on, and returns a summary.
 
     Raises:
@@ -111,7 +111,7 @@ def main(
         try:
             with Client.from_profile(profile, key=key) as client:
                 if since:
-                    summary = check(client, account, since, Calls(**json.load(sys.stdin)))
+                    summary = check(client, account, since, ObservedCalls(**json.load(sys.stdin)))
                     typer.echo(f"locust: {summary}", err=True)
                 else:
                     typer.echo(begin(client, account))

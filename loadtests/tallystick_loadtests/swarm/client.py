@@ -13,7 +13,7 @@ import grpc
 
 from tallystick_cluster.random_transfers import UNDECIDED, Submit, status_codes, submitter
 from tallystick_ledger.codes import Code
-from tallystick_loadtests.connection import CHANNEL_OPTIONS, LeaderTracker, Target
+from tallystick_loadtests.connection import CHANNEL_OPTIONS, LeaderTracker, TargetCluster
 from tallystick_loadtests.response_counts import refused_results
 from tallystick_proto.transport import wire
 
@@ -31,7 +31,7 @@ class NoAnswerError(NotAcceptedError):
 class SwarmClient:
     """Submits messages to the leader, following redirects and retrying failures."""
 
-    def __init__(self, target: Target, sleep: Callable[[float], None] = time.sleep) -> None:
+    def __init__(self, target: TargetCluster, sleep: Callable[[float], None] = time.sleep) -> None:
         self._leader = LeaderTracker(target)
         self._credentials = grpc.ssl_channel_credentials(target.ca_pem)
         self._submits: dict[str, Submit] = {}

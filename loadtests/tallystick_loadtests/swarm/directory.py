@@ -20,7 +20,7 @@ from typing import Final, Self
 
 from tallystick_cluster.funded_principals import Population
 from tallystick_ledger.limits import HASH_BYTES
-from tallystick_loadtests.connection import Target
+from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.errors import LoadNotPreparedError
 
 # The environment variable that gives Locust processes the directory's path.
@@ -50,11 +50,11 @@ class LoadDirectory:
     """A directory with the cluster's connection details, test keys and worker results."""
 
     path: Path
-    target: Target
+    target: TargetCluster
     population: Population
 
     @classmethod
-    def write(cls, path: Path, target: Target, population: Population) -> Self:
+    def write(cls, path: Path, target: TargetCluster, population: Population) -> Self:
         """Creates a load directory that only its owner can access."""
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         content = {"endpoints": list(target.endpoints), "genesis": target.genesis.hex()}
@@ -75,7 +75,9 @@ class LoadDirectory:
                 f"{error.filename} not found: create the load directory with `python -m "
                 "tallystick_loadtests.swarm prepare`"
             ) from error
-        target = Target(tuple(content["endpoints"]), ca_pem, bytes.fromhex(content["genesis"]))
+        target = TargetCluster(
+            tuple(content["endpoints"]), ca_pem, bytes.fromhex(content["genesis"])
+        )
         return cls(path, target, population)
 
     @classmethod

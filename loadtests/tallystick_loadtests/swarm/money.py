@@ -25,7 +25,7 @@ _RESEND_DEADLINE_S: Final = 30.0
 
 
 @dataclass(slots=True)
-class Movements:
+class BalanceChanges:
     """Each account's net change by acknowledged envelopes, and the envelopes without an outcome."""
 
     net: Counter[bytes] = field(default_factory=Counter)
@@ -44,7 +44,7 @@ class Movements:
         (directory / self.name).write_text(json.dumps(content))
 
     @classmethod
-    def read(cls, path: Path) -> "Movements":
+    def read(cls, path: Path) -> "BalanceChanges":
         content = json.loads(path.read_text())
         net = Counter({bytes.fromhex(each): amount for each, amount in content["net"].items()})
         return cls(net, set(map(bytes.fromhex, content["undecided"])), path.name)
@@ -63,7 +63,7 @@ def verify_balances(load: LoadDirectory) -> int:
     try:
         with Client(target.endpoints, target.genesis, tls=target.ca_pem) as client:
             for path in load.path.glob("moved-*.json"):
-                movements = Movements.read(path)
+                movements = BalanceChanges.read(path)
                 if movements.undecided:
                     _resolve_unknown(client, movements)
                     movements.write(load.path)
@@ -85,7 +85,7 @@ def verify_balances(load: LoadDirectory) -> int:
     return count
 
 
-def _resolve_unknown(client: Client, movements: Movements) -> None:
+def _resolve_unknown(client: Client, movements: BalanceChanges) -> None:
     for envelope in list(movements.undecided):
         try:
             if client.submit(envelope, deadline_s=_RESEND_DEADLINE_S).ok:

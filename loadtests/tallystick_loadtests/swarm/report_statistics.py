@@ -12,7 +12,7 @@ BOUND_SHARE = 0.9
 
 
 @dataclass(frozen=True, slots=True)
-class Requests:
+class RequestStatistics:
     """Statistics for one type of Locust request: counts, latency and mean rate. The rate is
     measured up to the last request.
 
@@ -43,7 +43,7 @@ class SwarmReport:
     workers: int
     seconds: float
     transfers_per_s: float
-    by_name: dict[str, Requests]
+    by_name: dict[str, RequestStatistics]
     signed_late: int
     locust_busy: float
     locust_bound: bool
@@ -58,15 +58,15 @@ class SwarmReport:
         return sum(each.failures for each in self.by_name.values())
 
 
-def request_stats(statistics: list[dict[str, Any]]) -> dict[str, Requests]:
+def request_stats(statistics: list[dict[str, Any]]) -> dict[str, RequestStatistics]:
     return {each["name"]: _requests(each) for each in statistics}
 
 
-def _requests(entry: dict[str, Any]) -> Requests:
+def _requests(entry: dict[str, Any]) -> RequestStatistics:
     count: int = entry["num_requests"]
     wall_s = entry["last_request_timestamp"] - entry["start_time"] if count else 0.0
     times = Counter({float(ms): number for ms, number in entry["response_times"].items()})
-    return Requests(
+    return RequestStatistics(
         requests=count,
         failures=entry["num_failures"],
         per_s=round(count / wall_s, 1) if wall_s > 0 else 0.0,

@@ -24,8 +24,8 @@ from tallystick_cluster.funded_principals import plan_population
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_loadtests.catch_up import wait_for_all
-from tallystick_loadtests.connection import Target
-from tallystick_loadtests.durability_check import Acknowledged, read_stored
+from tallystick_loadtests.connection import TargetCluster
+from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
 from tallystick_loadtests.errors import InvalidRunError, SetupFailedError
 from tallystick_loadtests.hardware_probes import git_commit
 from tallystick_loadtests.profiles import SHAPES, Profile
@@ -145,7 +145,7 @@ def prepare_ledger(
             for envelope in (each for group in plan.groups for each in group):
                 client.submit(envelope).require_ok()
             endpoints = tuple(dict.fromkeys((*leaders, *client.endpoints)))
-            target = Target(endpoints, ca_pem, client.genesis.encode())
+            target = TargetCluster(endpoints, ca_pem, client.genesis.encode())
         return LoadDirectory.write(directory, target, plan.population)
     except (TallystickError, OSError) as error:
         raise SetupFailedError(
@@ -165,7 +165,7 @@ def read_back(layout: ClusterLayout, load: Path) -> tuple[int, int]:
         wait_for_all(layout)
     finally:
         stop_nodes(layout)
-    acknowledged = Acknowledged()
+    acknowledged = AcknowledgedEnvelopes()
     acknowledged.add_digests(LoadDirectory.open(load).acknowledged())
     stored = read_stored(layout.node_directory(READ_NODE))
     return len(acknowledged.digests), stored.lost(acknowledged)

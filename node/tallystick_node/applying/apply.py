@@ -44,7 +44,7 @@ from tallystick_node.errors import DamagedSegmentError
 from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
-from tallystick_node.storage.merkle_tree import Leaves
+from tallystick_node.storage.merkle_tree import AppendedLeaves
 
 OnApplied = Callable[[int, int, Applied | None], None]
 # Older blocks, as seen when a node catches up, do not count against the log budget.
@@ -80,7 +80,7 @@ def apply_entry(
         rows=rows,
         ids=applied.ids,
         names=applied.names,
-        leaves=Leaves(applied.first_leaf, applied.leaf_hashes, applied.subtrees),
+        leaves=AppendedLeaves(applied.first_leaf, applied.leaf_hashes, applied.subtrees),
         steps=tuple(changes_in_block(index, payload, rows, applied))
         if applied.has_new_nodes
         else (),

@@ -58,7 +58,7 @@ class LogFileError(Exception):
     """A log file is missing, truncated or corrupt."""
 
 
-class Appender:
+class LogFileAppender:
     """Appends log to an open file. `hashed` and `size_bytes` cover all log in the file."""
 
     def __init__(self, file: IO[bytes], part: LogFileEntry) -> None:

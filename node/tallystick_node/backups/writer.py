@@ -28,7 +28,7 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members, decode
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.log_files import (
-    Appender,
+    LogFileAppender,
     LogFileEntry,
     LogFileError,
     unreadable_file_error,
@@ -58,7 +58,7 @@ class BackupWriter:
         self._threads = threads
         self._part_bytes = part_bytes or backup.storage.part_bytes
         self._proofs: dict[int, Note] = {}
-        self._tail: Appender | None = None
+        self._tail: LogFileAppender | None = None
         with ExitStack() as stack:
             stack.enter_context(backup.lock())
             self._new = backup.contents
@@ -212,7 +212,7 @@ class BackupWriter:
         except FileNotFoundError as error:
             raise self._backup.damage_error(last, unreadable_file_error(last, error)) from error
         try:
-            self._tail = Appender(file, last)
+            self._tail = LogFileAppender(file, last)
         except LogFileError as error:
             file.close()
             raise self._backup.damage_error(last, error) from error
@@ -223,7 +223,7 @@ class BackupWriter:
             self._close_log_file()
 
     def _store_log_file(
-        self, tail: Appender, parts: tuple[LogFileEntry, ...]
+        self, tail: LogFileAppender, parts: tuple[LogFileEntry, ...]
     ) -> tuple[LogFileEntry, ...]:
         """Stores and verifies the open log file, and returns the updated file list."""
         part = tail.flush()
@@ -238,9 +238,9 @@ class BackupWriter:
             ) from error
         return (*(each for each in parts if each.name != part.name), part)
 
-    def _open_log_file(self) -> Appender:
+    def _open_log_file(self) -> LogFileAppender:
         part = LogFileEntry(self._new.next_sequence, 0, "", gzip=True)
-        return Appender(self._backup.storage.edit(part.name, is_new=True), part)
+        return LogFileAppender(self._backup.storage.edit(part.name, is_new=True), part)
 
     def _close_log_file(self) -> None:
         if self._tail is not None:

@@ -14,7 +14,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 
 @dataclass(frozen=True, kw_only=True)
-class MembershipService(ReadService):
+class MembershipProofService(ReadService):
     steps: MembershipProofs
 
     def methods(self) -> dict[str, Work]:

@@ -37,7 +37,12 @@ from typing import Final, Protocol
 from tallystick_core import FrameInfo, RaftCore, RaftFrameError, RaftMessageType
 
 from tallystick_node.consensus.actions import BlockJob, CheckBlocks
-from tallystick_node.consensus.block_continuity import BlockPosition, Chain, ChainTip, parse_block
+from tallystick_node.consensus.block_continuity import (
+    BlockPosition,
+    ChainTip,
+    ChainTracker,
+    parse_block,
+)
 
 Entry = tuple[int, int, int, bytes]
 """A log entry as (index, term, entry type, payload), as in `FrameInfo.entries`."""
@@ -48,7 +53,7 @@ _NO_TICKET: Final = 0
 
 
 class TermLookup(Protocol):
-    """Looks up the terms of log entries in the Raft core, for entries older than `Chain` tracks."""
+    """Looks up in the Raft core the terms of entries that `ChainTracker` no longer tracks."""
 
     def term_at(self, index: int) -> int:
         """Returns the term of the entry at `index`, or 0 for index 0 or a compacted entry."""
@@ -104,7 +109,7 @@ class _PeerQueue:
 class AppendQueue:
     """Per-peer queues of AppendEntries messages that await block validation."""
 
-    def __init__(self, chain: Chain, terms: TermLookup) -> None:
+    def __init__(self, chain: ChainTracker, terms: TermLookup) -> None:
         self._chain = chain
         self._terms = terms
         self._queues = defaultdict[int, _PeerQueue](_PeerQueue)

@@ -2,9 +2,9 @@
 
 A block states its first sequence number and timestamp, and each record consumes one sequence number
 and one nanosecond. The next block starts after both (format.md section 8); `ChainTip` is that
-position. `Chain` tracks it for every entry that Raft may still overwrite, from the last applied
-entry to the end of the log. Raft's internal entries are empty and do not move the tip. `Chain` also
-tracks which of these blocks may change the membership (membership.py).
+position. `ChainTracker` tracks it for every entry that Raft may still overwrite, from the last
+applied entry to the end of the log. Raft's internal entries are empty and do not move the tip.
+`ChainTracker` also tracks which of these blocks may change the membership (membership.py).
 
 Invariants: the chain covers the indexes [floor, last] without gaps, and floor ≤ applied ≤ last.
 Entries below the floor are applied and can never be overwritten.
@@ -76,7 +76,7 @@ def newest_rules(payloads: Iterable[bytes]) -> int | None:
     return next((place.rules_version for place in places if place), None)
 
 
-class ChainEntry(NamedTuple):  # created for every entry, and a tuple is cheapest
+class LogEntryMetadata(NamedTuple):  # created for every entry, and a tuple is cheapest
     """A log entry's term and size, and the constraints on the block that follows it."""
 
     term: int
@@ -84,7 +84,7 @@ class ChainEntry(NamedTuple):  # created for every entry, and a tuple is cheapes
     size_bytes: int
 
 
-class Chain:
+class ChainTracker:
     """Tracks the constraints on the next block (`ChainTip`) after each log entry, from the last
     applied entry onward.
 
@@ -96,13 +96,13 @@ class Chain:
     """
 
     def __init__(self, applied_index: int, applied_term: int, applied_tip: ChainTip) -> None:
-        self._links = {applied_index: ChainEntry(applied_term, applied_tip, 0)}
+        self._links = {applied_index: LogEntryMetadata(applied_term, applied_tip, 0)}
         self.floor = self.last = applied_index
         self.tip = applied_tip
         self._changes: list[int] = []
         self.next_change = 0
 
-    def entry_at(self, index: int) -> ChainEntry | None:
+    def entry_at(self, index: int) -> LogEntryMetadata | None:
         return self._links.get(index)
 
     def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:
@@ -127,7 +127,7 @@ class Chain:
             before = self._links[index - 1].tip
             place = parse_block(payload)
             self.last, self.tip = index, place.tip if place else before
-            self._links[index] = ChainEntry(term, self.tip, len(payload))
+            self._links[index] = LogEntryMetadata(term, self.tip, len(payload))
             if place and place.record_count == 1 and is_members_record(payload):
                 self._change(add=index)
         return dropped_bytes

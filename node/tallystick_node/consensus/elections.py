@@ -8,7 +8,7 @@ from typing import Final
 
 from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, RaftStatus
 
-from tallystick_node.consensus.block_continuity import Chain
+from tallystick_node.consensus.block_continuity import ChainTracker
 from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 
@@ -44,7 +44,7 @@ class Timeouts:
 class CampaignGuard:
     """Restricts election campaigns during membership changes (guards 1 and 4 in membership.py)."""
 
-    def __init__(self, core: RaftCore, chain: Chain, writes: PendingWrites) -> None:
+    def __init__(self, core: RaftCore, chain: ChainTracker, writes: PendingWrites) -> None:
         self._core = core
         self._chain = chain
         self._writes = writes

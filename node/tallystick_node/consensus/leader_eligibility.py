@@ -38,7 +38,7 @@ from tallystick_node.consensus.stale_replica import (
     LogEnd,
     StaleReplicaGuard,
     is_copy,
-    is_new,
+    is_recreated_and_behind,
     mark_original,
 )
 from tallystick_node.limits import (
@@ -170,7 +170,7 @@ class LeaderEligibility:
         self._doubt: StaleReplicaGuard | None = None
         self._companions = frozenset[int]()
         if directory is not None and is_copy(directory):
-            self._companions = companions if is_new(directory) else frozenset()
+            self._companions = companions if is_recreated_and_behind(directory) else frozenset()
             self._doubt = StaleReplicaGuard(self._companions or set(peers) - self._lost)
             candidate.set_stale_guard(self._doubt)
 

@@ -67,7 +67,12 @@ from tallystick_node.consensus.append_validation_queue import (
     QueuedAppend,
     parse_append,
 )
-from tallystick_node.consensus.block_continuity import Chain, ChainTip, changes_members, parse_block
+from tallystick_node.consensus.block_continuity import (
+    ChainTip,
+    ChainTracker,
+    changes_members,
+    parse_block,
+)
 from tallystick_node.consensus.elections import (
     LEADER_MESSAGE_BYTES,
     LEADER_MESSAGES,
@@ -119,7 +124,7 @@ class Consensus:
         self._core = core
         self._raft_id = raft_id
         self._patience = patience
-        self._chain = Chain(applied_index, core.term_at(applied_index), applied_tip)
+        self._chain = ChainTracker(applied_index, core.term_at(applied_index), applied_tip)
         self._chain.extend((entry.index, entry.term, entry.payload) for entry in tail)
         self._uncommitted_bytes = sum(len(entry.payload) for entry in tail)
         self._inbox = AppendQueue(self._chain, core)

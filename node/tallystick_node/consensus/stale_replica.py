@@ -110,7 +110,7 @@ def mark_copy(directory: Path) -> None:
     replace_file(directory / DATABASE_DIRECTORY / ORIGINAL_FILE, _NEW)
 
 
-def is_new(directory: Path) -> bool:
+def is_recreated_and_behind(directory: Path) -> bool:
     """Returns whether the node was recreated in this directory and has not caught up yet."""
     path = directory / DATABASE_DIRECTORY / ORIGINAL_FILE
     return path.exists() and path.read_bytes() == _NEW

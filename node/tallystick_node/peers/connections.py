@@ -197,10 +197,10 @@ class Connections(Transport):
         # later tables take precedence
         tables = (self._told.rows, self._given.rows, membership.rows)
         self._proofs.set_peers((*others.values(), *membership.gone.values()), tables)
-        former = self._open_lanes.raft_ids
+        former = self._open_lanes.raft_id_by_key_hash
         self._open_lanes.change_members(others.values(), membership.gone)
         self.change_peers(others.values())
-        if ended := dict(former.items() - self._open_lanes.raft_ids.items()):
+        if ended := dict(former.items() - self._open_lanes.raft_id_by_key_hash.items()):
             asyncio.get_running_loop().call_later(OLD_KEYS_S, self._retire_keys, ended)
 
     def _retire_keys(self, raft_ids: Mapping[bytes, int]) -> None:

@@ -180,7 +180,7 @@ def initialise(directory: Path, genesis_bytes: bytes, raft_id: int, *, nodes: by
     _checked_member(genesis, nodes, raft_id, directory / IDENTITY_DIRECTORY)
     incarnation = secrets.token_bytes(INCARNATION_BYTES)
     ledger_id = hashlib.sha256(genesis_bytes).digest()
-    Store.create(directory / DATABASE_DIRECTORY, _Owner(ledger_id, raft_id, incarnation))
+    Store.create(directory / DATABASE_DIRECTORY, _CertificateOwner(ledger_id, raft_id, incarnation))
     _write_new(directory / GENESIS_FILE, genesis_bytes)
     if nodes:
         _write_new(directory / NODES_FILE, nodes)
@@ -204,7 +204,7 @@ def transport_identity(certificate_pem: bytes) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class _Owner:
+class _CertificateOwner:
     ledger_id: bytes
     raft_id: int
     incarnation: bytes

@@ -85,7 +85,7 @@ class InboundStreams:
         self._lanes: dict[tuple[int, str], _OpenStream] = {}
 
     @property
-    def raft_ids(self) -> Mapping[bytes, int]:
+    def raft_id_by_key_hash(self) -> Mapping[bytes, int]:
         """The Raft id for each accepted TLS key hash."""
         return self._raft_ids
 

@@ -175,19 +175,21 @@ class PeerPort:
 
     async def _relay(self, connection: socket.socket) -> None:
         """Relays a connection to the internal gRPC server on the loopback interface."""
-        loop, inner = asyncio.get_running_loop(), _Pipe()
+        loop, inner = asyncio.get_running_loop(), _RelayDirection()
         try:
             grpc, _ = await loop.create_connection(lambda: inner, "127.0.0.1", self._grpc_port)
         except OSError:  # this node is stopping
             connection.close()
             return
         # gRPC sends nothing until it receives data, so `inner` is set up in time.
-        inner.way_out, _ = await loop.connect_accepted_socket(lambda: _Pipe(grpc), connection)
+        inner.way_out, _ = await loop.connect_accepted_socket(
+            lambda: _RelayDirection(grpc), connection
+        )
         if grpc.is_closing():
             inner.way_out.close()
 
 
-class _Pipe(asyncio.Protocol):
+class _RelayDirection(asyncio.Protocol):
     """One direction of a TCP relay, with backpressure."""
 
     def __init__(self, way_out: asyncio.Transport | None = None) -> None:

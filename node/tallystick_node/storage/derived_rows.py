@@ -25,7 +25,7 @@ from tallystick_node.limits import ID_SPAN_BITS
 from tallystick_node.storage.card_index import CardRows
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.membership_changes import MembershipChange, MembershipChangeRows
-from tallystick_node.storage.merkle_tree import Leaves, TreeRows
+from tallystick_node.storage.merkle_tree import AppendedLeaves, TreeRows
 from tallystick_node.storage.name_index import NameRows
 from tallystick_node.storage.operator_index import OperatorRows
 from tallystick_node.storage.row_encoding import index_key, index_of_key
@@ -61,7 +61,7 @@ class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRo
         rows: bytes,
         ids: bytes,
         names: bytes = b"",
-        leaves: Leaves | None = None,
+        leaves: AppendedLeaves | None = None,
         steps: Sequence[MembershipChange] = (),
     ) -> None:
         """Writes one block's results and index rows in a single unsynced batch. A failure is fatal.

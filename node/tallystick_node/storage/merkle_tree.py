@@ -29,7 +29,7 @@ _SIGNED: Final = struct.Struct("<Q32s")
 _BLOCK_ENDS: Final = 255  # above any real level: 2^64 leaves need only eight
 
 
-class Leaves(NamedTuple):
+class AppendedLeaves(NamedTuple):
     """A block's additions to the log's Merkle tree, starting at the leaf index `first`.
 
     `hashes` has 32 bytes per envelope and is never empty. `subtrees` is as in `Applied.subtrees`.
@@ -49,7 +49,7 @@ class TreeRows:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def put_leaves(self, batch: WriteBatch, leaves: Leaves, timestamp_ns: int) -> None:
+    def put_leaves(self, batch: WriteBatch, leaves: AppendedLeaves, timestamp_ns: int) -> None:
         family = self._database.handles["tree"]
         end = leaves.first + len(leaves.hashes) // HASH_BYTES
         batch.put(_row_key(0, leaves.first), leaves.hashes, family)

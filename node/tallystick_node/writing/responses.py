@@ -81,13 +81,13 @@ NOTHING_ORDERED: Final = BlockSlice()
 
 
 @dataclass(frozen=True, slots=True)
-class _Executed:
+class _ExecutedEnvelope:
     outcomes: bytes
     results: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class _Duplicate:
+class _DuplicateEnvelope:
     first_sequence: int
 
 
@@ -103,21 +103,21 @@ async def build_mixed_response(
 
     `position` is the message's in `admission`, which covers its batch.
     """
-    parts: list[_Executed | _Duplicate | _NeedsLookup] = []
+    parts: list[_ExecutedEnvelope | _DuplicateEnvelope | _NeedsLookup] = []
     firsts = memoryview(admission.original(position)).cast("Q")
     ordered = _OutcomeCursor(share, memoryview(admission.record_counts(position)).cast("I"))
     for code, start, end in _equal_code_runs(admission.codes(position)):
         if code == Code.OK:
             parts.extend(ordered.take(start, end))
         elif code == Code.DUPLICATE:
-            parts.extend(map(_Duplicate, firsts[start:end]))
+            parts.extend(map(_DuplicateEnvelope, firsts[start:end]))
         elif code in _KEY_IS_OVER:
             parts.extend(_refused_for_key(admission, position, range(start, end)))
         elif code == Code.TOO_LATE:
             parts.extend(map(_NeedsLookup, range(start, end)))
         else:
-            parts.append(_Executed(refusal_outcome(code) * (end - start), b""))
-    wanted = [part.first_sequence for part in parts if isinstance(part, _Duplicate)]
+            parts.append(_ExecutedEnvelope(refusal_outcome(code) * (end - start), b""))
+    wanted = [part.first_sequence for part in parts if isinstance(part, _DuplicateEnvelope)]
     known = await lookups.by_sequence(wanted) if wanted else {}
     late = [
         admission.envelope(position, part.number)
@@ -128,13 +128,13 @@ async def build_mixed_response(
     outcomes, results = [], []
     retry = False
     for part in parts:
-        if isinstance(part, _Executed):
+        if isinstance(part, _ExecutedEnvelope):
             outcomes.append(part.outcomes)
             results.append(part.results)
             continue
         found = (
             known.get(part.first_sequence, Code.OVERLOADED)
-            if isinstance(part, _Duplicate)
+            if isinstance(part, _DuplicateEnvelope)
             else next(decided)
         )
         if isinstance(found, OriginalResult):
@@ -159,7 +159,9 @@ class _OutcomeCursor:
         self._envelope = 0
         self._record = 0
 
-    def take(self, start: int, end: int) -> Iterator[_Executed | _Duplicate | _NeedsLookup]:
+    def take(
+        self, start: int, end: int
+    ) -> Iterator[_ExecutedEnvelope | _DuplicateEnvelope | _NeedsLookup]:
         """Yields the response parts for envelopes [start, end) among those that entered the log."""
         count = end - start
         at = self._envelope * OUTCOME.size
@@ -169,7 +171,7 @@ class _OutcomeCursor:
         if Code.DUPLICATE not in codes and Code.UNKNOWN_KEY not in codes:
             records = sum(self._record_counts[start:end])
             self._envelope += count
-            yield _Executed(outcomes, self._results(records))
+            yield _ExecutedEnvelope(outcomes, self._results(records))
             return
         for number in range(start, end):
             records = self._record_counts[number]
@@ -178,12 +180,14 @@ class _OutcomeCursor:
             self._envelope += 1
             results = self._results(records)
             if outcome[0] == Code.DUPLICATE:
-                yield _Duplicate(_U64.unpack_from(self._share.rows, row + ORIGINAL_OFFSET)[0])
+                yield _DuplicateEnvelope(
+                    _U64.unpack_from(self._share.rows, row + ORIGINAL_OFFSET)[0]
+                )
             elif outcome[0] == Code.UNKNOWN_KEY:
                 # The key was evicted after admission, perhaps after an earlier copy was executed.
                 yield _NeedsLookup(number)
             else:
-                yield _Executed(outcome, results)
+                yield _ExecutedEnvelope(outcome, results)
 
     def _results(self, records: int) -> bytes:
         at = self._record * RESULT_BYTES
@@ -192,14 +196,16 @@ class _OutcomeCursor:
         return results or bytes(records * RESULT_BYTES)
 
 
-def _refused_for_key(admission: Admission, position: int, numbers: range) -> Iterator[_Executed]:
+def _refused_for_key(
+    admission: Admission, position: int, numbers: range
+) -> Iterator[_ExecutedEnvelope]:
     """Yields responses for envelopes whose key is revoked or expired, in the same form as if they
     had entered the log.
     """
     counts = memoryview(admission.record_counts(position)).cast("I")
     for number in numbers:
         outcome = OUTCOME.pack(Code.OK, 0, counts[number], 0, 0, 0)
-        yield _Executed(outcome, admission.refused_results(position, number))
+        yield _ExecutedEnvelope(outcome, admission.refused_results(position, number))
 
 
 def _equal_code_runs(codes: bytes) -> Iterator[tuple[int, int, int]]:

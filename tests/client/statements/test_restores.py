@@ -94,7 +94,7 @@ def test_restore_is_detected_after_sequence_numbers_are_reused(busiest, delay_ns
     assert corrected == content(projection)
 
 
-def test_a_key_that_cannot_read_the_account_removes_nothing(busiest):
+def test_catch_up_on_an_unreadable_account_fails_and_keeps_its_rows(busiest):
     projection, row, entries = busiest
     catch_up(Node(row, entries, int), projection, [row.account])
     before = projection.rows()

@@ -529,7 +529,7 @@ def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
 
 def test_concurrent_exports_per_login_are_limited(monkeypatch):
     monkeypatch.setattr(
-        calls, "_filtered", lambda *_, **__: (Period(date.min, date.min, UTC), None, None)
+        calls, "_apply_filters", lambda *_, **__: (Period(date.min, date.min, UTC), None, None)
     )
     visit = SimpleNamespace(who=SimpleNamespace(budget="login"), gettext=str)
     running = [calls.calls_csv(None, visit) for _ in range(limits.MAX_EXPORTS_EACH)]

@@ -72,7 +72,7 @@ def test_member_failure_cascade_matches_iterative_netting() -> None:
     assert followed > CROWDS, "most failures take others along"
 
 
-def test_member_failure_does_not_cascade_in_v1() -> None:
+def test_v1_netting_default_leaves_other_members_debts_unchanged() -> None:
     for seed in range(2):
         digests = set()
         for engine in (SpecEngine, KernelEngine):

@@ -256,7 +256,7 @@ def test_maximum_voucher_amount_pays_only_the_deposit(book: Book) -> None:
     assert book.channel_row(channel).highest == MAX_U128
 
 
-def test_operators_manage_audit_keys(book: Book) -> None:
+def test_operator_can_add_rotate_and_revoke_audit_keys(book: Book) -> None:
     first, second = book.audit_key(), book.audit_key()
     row = book.engine.key(first)
     assert row is not None

@@ -23,7 +23,7 @@ def stop(place, monkeypatch):
     """Makes a call, and returns its cost. The model pauses until the gateway sees a disconnect."""
     left, on_client_disconnect = asyncio.Event(), Relay.on_client_disconnect
     monkeypatch.setattr(
-        Relay, "client_left", lambda relay: (on_client_disconnect(relay), left.set())
+        Relay, "on_client_disconnect", lambda relay: (on_client_disconnect(relay), left.set())
     )
     monkeypatch.setattr(limits, "DRAIN_S", 0)
 

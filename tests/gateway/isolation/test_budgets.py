@@ -140,9 +140,9 @@ async def test_only_a_providers_full_budget_causes_a_fallback(
     party = party.format(ApiKeys(place.directory).get("ann").family)
     hub.labs["lab-a"].model.words = ("x" * 100_000,)
     async with Gateway(place.settings(max_abandoned=1)) as gateway:
-        memory.add([party], 5 * MB)
+        memory.adjust_usage([party], 5 * MB)
         assert (await place.chat(gateway)).status == status
-        memory.add([party], -5 * MB)
+        memory.adjust_usage([party], -5 * MB)
         assert (await place.chat(gateway, provider="lab-b")).status == status  # if abandoned
 
 

@@ -21,7 +21,7 @@ from tallystick_gateway.isolation.fairness import RateLimit
 from tallystick_gateway.runtime.supervisor import ConsoleProcess
 from tallystick_gateway.settings import require_stripe_secret
 from tallystick_gateway.store.logins import Login, Logins, Role
-from tallystick_gateway.store.payments import Backlog, backlog
+from tallystick_gateway.store.payments import PaymentBacklog, backlog
 from tallystick_gateway.top_up import stripe_webhook
 from tallystick_gateway.top_up.stripe_webhook import receive
 
@@ -204,7 +204,7 @@ async def test_only_the_seller_releases_a_held_payment(shop: Shop, ann, cause, c
     assert await deliver(shop, refund(100, kind=cause)) == (200, "failed")
     await shop.fill(FLOAT)
     assert (await deliver(shop, paid), await shop.top_ups.retry_pending()) == ((200, "failed"), 0)
-    assert backlog(shop.database) == Backlog(0, 0, 1, 0)
+    assert backlog(shop.database) == PaymentBacklog(0, 0, 1, 0)
     await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD, "Reviewed")
     assert await deliver(shop, refund(12_000)) == (200, "credited")
     assert await shop.balance(ann) == 119 * USD

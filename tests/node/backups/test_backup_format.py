@@ -19,8 +19,8 @@ from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, DamagedBackupError
 from tallystick_node.backups.log_files import (
     CHUNK_BYTES,
-    Appender,
     JoinedFiles,
+    LogFileAppender,
     LogFileEntry,
     LogFileError,
     verify,
@@ -46,7 +46,7 @@ def test_multi_chunk_log_files_support_random_access(tmp_path: Path) -> None:
     for first, is_compressed in enumerate((True, False, True), 1):
         part = LogFileEntry(first, 0, "", is_compressed)
         with storage.edit(part.name, is_new=True) as file:
-            appender = Appender(file, part)
+            appender = LogFileAppender(file, part)
             appender.write(piece)
             parts.append(appender.flush())
             file.write(b"not committed")

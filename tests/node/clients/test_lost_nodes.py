@@ -94,7 +94,7 @@ def test_upgrade_waits_for_lost_nodes_briefly_after_startup() -> None:
     assert clocks.all_support_rules(2, (2, 3), (3,), ClockReading(0, 5 + LISTEN_NS))
 
 
-def test_upgrade_waits_for_nodes_with_draft_rules() -> None:
+def test_upgrade_is_blocked_while_a_node_runs_prerelease_rules() -> None:
     """Otherwise they would compute a different state from the same log and halt permanently."""
     clocks = PeerHealth(2, 0)
 

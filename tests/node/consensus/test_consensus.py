@@ -7,7 +7,7 @@ import pytest
 from tests.node.consensus_tools import BAD, NODES, START_NS, Net, Shell, accept, after, block
 
 from tallystick_node.consensus.actions import AlarmKind, MayPropose, Role
-from tallystick_node.consensus.block_continuity import Chain, ChainTip
+from tallystick_node.consensus.block_continuity import ChainTip, ChainTracker
 from tallystick_node.errors import NotLeaderError
 
 
@@ -579,7 +579,7 @@ def _heal(net: Net) -> None:
 
 
 def test_chain_rejects_gaps_and_overwriting_applied_entries() -> None:
-    chain = Chain(5, 1, ChainTip(10, 100))
+    chain = ChainTracker(5, 1, ChainTip(10, 100))
     made = block(ChainTip(10, 100), records=3)
     assert chain.extend([(6, 1, made), (7, 2, b"")]) == 0
     assert chain.tip == ChainTip(13, 103)

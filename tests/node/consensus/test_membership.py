@@ -3,7 +3,7 @@
 import pytest
 from tests.node.consensus_tools import block
 
-from tallystick_node.consensus.block_continuity import Chain, ChainTip, changes_members
+from tallystick_node.consensus.block_continuity import ChainTip, ChainTracker, changes_members
 from tallystick_node.consensus.membership import RemovalTracker
 
 HEADER_BYTES = 64
@@ -26,7 +26,7 @@ def test_membership_change_is_recognised_only_alone_in_block() -> None:
 
 
 def test_chain_tracks_next_unapplied_membership_change() -> None:
-    chain = Chain(0, 0, ChainTip(1, 1))
+    chain = ChainTracker(0, 0, ChainTip(1, 1))
     assert chain.next_change == 0
     for index in (1, 2, 3):
         payload = block(chain.tip) if index == 1 else members_block(chain.tip)

@@ -41,7 +41,7 @@ from tallystick_node.limits import CHECKPOINTS_REMEMBERED
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.reading import proofs
 from tallystick_node.storage import Store
-from tallystick_node.storage.merkle_tree import Leaves
+from tallystick_node.storage.merkle_tree import AppendedLeaves
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -320,7 +320,7 @@ async def test_node_with_a_diverged_log_neither_signs_nor_starts(tmp_path: Path)
 # -- the rows --------------------------------------------------------------------------------------
 
 
-def leaves_of(hashes: list[bytes], first: int, end: int) -> Leaves:
+def leaves_of(hashes: list[bytes], first: int, end: int) -> AppendedLeaves:
     """Computes from the definition what a block of these leaves adds to the tree."""
     subtrees = b""
     for level in (1, 2):
@@ -328,7 +328,7 @@ def leaves_of(hashes: list[bytes], first: int, end: int) -> Leaves:
         for index in range(first // width, end // width):
             root = merkle.root_of_hashes(hashes[index * width : (index + 1) * width])
             subtrees += bytes([level]) + index.to_bytes(8, "big") + root
-    return Leaves(first, b"".join(hashes[first:end]), subtrees)
+    return AppendedLeaves(first, b"".join(hashes[first:end]), subtrees)
 
 
 def written(store: Store, sizes: list[int], hashes: list[bytes], first_leaf: int = 0) -> None:

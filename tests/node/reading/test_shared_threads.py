@@ -69,7 +69,7 @@ class Counted:
         return self.kernel.snapshot()
 
 
-async def test_digests_are_made_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_digest_requests_share_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_digest, "DIGEST_PAUSES", 0)
     kernel = make_world().kernel
     counted = Counted(kernel)

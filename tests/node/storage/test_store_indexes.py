@@ -10,7 +10,7 @@ from tallystick_node.errors import UnreadableIndexError
 from tallystick_node.storage import Store
 from tallystick_node.storage.history import RunCatalog, SortedRun
 from tallystick_node.storage.indexes import REBUILD_FILE
-from tallystick_node.storage.merkle_tree import Leaves
+from tallystick_node.storage.merkle_tree import AppendedLeaves
 
 ALICE = b"A" * 16
 ID = (1000 << 80 | 5).to_bytes(16, "little")
@@ -68,7 +68,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
         rows=b"what applying made",
         ids=ID[::-1] + ALICE + (7_777).to_bytes(8, "big"),
         names=NAME + ALICE + b"\x01\x00\x03\x00" + b"gpt",
-        leaves=Leaves(0, b"H" * 32, b""),
+        leaves=AppendedLeaves(0, b"H" * 32, b""),
     )
     store.write_pages(RUN, [(b"K" * 24, b"a page", 1)])
     store.publish(RunCatalog(8, (RUN,)))

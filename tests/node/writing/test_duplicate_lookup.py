@@ -104,7 +104,7 @@ async def test_lookup_in_damaged_segment_returns_unavailable(
     assert past.originals._read([1, 2], []) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
 
 
-async def test_unindexed_in_flight_duplicate_is_not_reported_too_late(past: Past) -> None:
+async def test_expired_duplicate_that_is_not_yet_indexed_returns_overloaded(past: Past) -> None:
     """The copy is sequenced after its resend was admitted, and is not in the id index yet."""
     until_ns = past.log_time_ns + SECOND_NS
     late = past.envelope(1, until_ns)

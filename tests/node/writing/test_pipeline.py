@@ -20,7 +20,7 @@ from tests.node.pipeline_world import World, apply, encoded, make_world
 from tallystick import errors
 from tallystick.results import Receipt, outcome_of
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
-from tallystick_cluster.random_transfers import Party, Traffic
+from tallystick_cluster.random_transfers import Party, RandomTransfers
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs, new_envelope_id
@@ -575,5 +575,5 @@ async def test_bad_signatures_ban_only_the_sending_connection(rig: Rig) -> None:
 
 def test_fixture_provides_traffic_and_accounts() -> None:
     world = make_world()
-    assert isinstance(world.traffic, Traffic)
+    assert isinstance(world.traffic, RandomTransfers)
     assert world.kernel.status().accounts > 0

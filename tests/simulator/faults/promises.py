@@ -8,7 +8,7 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import elections
 
 from tallystick_node.consensus import raft_driver
-from tallystick_node.consensus.block_continuity import Chain
+from tallystick_node.consensus.block_continuity import ChainTracker
 from tallystick_node.consensus.raft_driver import Consensus
 
 
@@ -35,11 +35,11 @@ def committed_entries_are_skipped(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="accuses", scene=elections.a_former_leader_leads_again)
 def a_replaced_suffix_is_not_forgotten(patch: pytest.MonkeyPatch) -> None:
-    class Stubborn(Chain):
+    class Stubborn(ChainTracker):
         def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:
             before = self.tip
             dropped_bytes = super().extend(entries)
             self.tip = max(before, self.tip, key=lambda tip: tip.next_sequence)
             return dropped_bytes
 
-    patch.setattr(raft_driver, "Chain", Stubborn)
+    patch.setattr(raft_driver, "ChainTracker", Stubborn)

@@ -130,7 +130,7 @@ def reprice(
         if used:
             steps, account = _parse_amount(opened, cited, amount or (), of_payee=True)
             ids = CardId(parse_id("card", card)), NameId(parse_id("model", model))
-            new = _Repriced(steps, *ids, read_served(used, tier, region))
+            new = _RepricedCharge(steps, *ids, read_served(used, tier, region))
         else:
             account = cited_account(opened, cited, of_payee=True)
             new = _reprice_usage(opened, cited, account, usage, (card, model, tier, region))
@@ -146,7 +146,7 @@ def reprice(
 
 
 @dataclass(frozen=True, slots=True)
-class _Repriced:
+class _RepricedCharge:
     amount: int
     card: CardId
     model: NameId
@@ -159,7 +159,7 @@ def _reprice_usage(
     account: AccountId | None,
     usage: str,
     options: tuple[str, str, str, str],
-) -> _Repriced:
+) -> _RepricedCharge:
     """Prices a charge's corrected usage, by default with the original rate card and model.
 
     Raises:
@@ -187,7 +187,7 @@ def _reprice_usage(
     name = listed.model(model or priced.card.text(priced.model))
     was_tier, was_region = tier_and_region(priced, before)
     served = listed.served(name, parse_usage(usage), tier or was_tier, region or was_region)
-    return _Repriced(listed.price(name, served, at_ns), listed.row.card, name, served)
+    return _RepricedCharge(listed.price(name, served, at_ns), listed.row.card, name, served)
 
 
 @dispute_app.command("open", cls=AmountCommand)

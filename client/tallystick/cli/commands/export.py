@@ -155,7 +155,7 @@ class _ExportJob:
         """Writes the export files, and returns the row counts of the main export and of the usage
         export.
         """
-        exported = list(self._exported())
+        exported = list(self._iter_exports())
         grants = names_of_grants(self.opened, self.kept, self.accounts, self.period)
         names = _load_names(self.opened, grants)
         zone, reader = self.period.zone, self.reader
@@ -192,7 +192,7 @@ class _ExportJob:
             )
             return count, 0
 
-    def _exported(self) -> Iterator[Exported]:
+    def _iter_exports(self) -> Iterator[Exported]:
         return iter_exports(self.opened, self.kept, self.accounts, self.period)
 
     def _require_free(self, paths: list[Path]) -> None:
@@ -239,7 +239,7 @@ class _ExportJob:
         return False
 
     def why_no_charges(self) -> str:
-        postings = [posting for of in self._exported() for posting in of.postings]
+        postings = [posting for of in self._iter_exports() for posting in of.postings]
         if not postings:
             return " Nothing was booked in this period."
         earned = [each for each in postings if finops_focus_export.is_earned(each)]

@@ -211,7 +211,7 @@ def _record_fields(record: HistoryRecord) -> dict[str, Any]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Line:
+class _HistoryLine:
     """One line of history output, describing a record or one of its effects."""
 
     kind: str
@@ -266,7 +266,7 @@ class RecordWriter:
             explains_itself=True,
         )
 
-    def _lines(self, record: HistoryRecord) -> Iterator[_Line]:
+    def _lines(self, record: HistoryRecord) -> Iterator[_HistoryLine]:
         """Yields the output lines for a record and its effects.
 
         Terminal output omits a CAPTURE that charged something and shows the charge instead.
@@ -277,7 +277,7 @@ class RecordWriter:
             is_movement = record.kind in OF_RECORDS
             is_pinned = any(effect.cause is Cause.PIN for effect in effects)
             is_for_people = not effects or not record.ok or (is_movement and not is_pinned)
-            yield _Line(_kind_name(record) or "", record.code.name, phrase, is_for_people)
+            yield _HistoryLine(_kind_name(record) or "", record.code.name, phrase, is_for_people)
         why = format_reason(record.record, self.names) if record.ok and record.data else ""
         bill = ""
         if self.bills is not None and record.ok:
@@ -288,7 +288,7 @@ class RecordWriter:
             reasons = (*charge, why)
             more = ", ".join(filter(None, reasons))
             phrase = replace(effect_phrase_for(self.account, effect, self.names), more=more)
-            yield _Line("effect", effect.cause.name, phrase)
+            yield _HistoryLine("effect", effect.cause.name, phrase)
 
     def _describe(self, record: HistoryRecord) -> Phrase:
         try:
