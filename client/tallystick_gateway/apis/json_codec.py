@@ -4,6 +4,7 @@ orjson does the work. The standard library takes over for what orjson rejects bu
 servers send: unpaired surrogates, integers beyond 64 bits, and `-Infinity` in log probabilities.
 """
 
+import codecs
 import json
 from dataclasses import dataclass
 from math import isfinite
@@ -85,6 +86,8 @@ def parse_request(body: bytes, bounds: JsonLimits) -> Json:
         ApiError: The body is invalid or exceeds a bound.
     """
     _check_size(body, bounds)
+    if body.startswith(codecs.BOM_UTF8):
+        raise _invalid_json("The request body is not valid JSON: it starts with a byte-order mark.")
     try:
         # Only UTF-8, because `_check_size` cannot measure UTF-16.
         value = _STRICT_DECODER.decode(body.decode())

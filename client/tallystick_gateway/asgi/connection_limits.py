@@ -126,6 +126,10 @@ class Connection(HttpToolsProtocol):
         super().connection_lost(exc)
         while self.on_lost:
             self.on_lost.pop()()
+        # A timer or a reference cycle would keep the last request in memory, outside all limits.
+        self._unset_keepalive_if_required()
+        self.app_state.clear()
+        self.scope = self.cycle = None  # type: ignore[assignment]
 
     def data_received(self, data: bytes) -> None:
         """Parses received data in small slices, so that oversized headers are rejected early."""
