@@ -33,7 +33,7 @@ _TimeZone = Annotated[
 ]
 
 
-class _RunOptions(Section):
+class _InitOptions(Section):
     listen: Address | None
     metrics: Address | None
     name: Name = "default"
@@ -80,9 +80,8 @@ def init(
             "omit --model, --price and --prices."
         )
     commission_rate(commission or "0")
-    validate_settings(
-        _RunOptions, {"listen": listen, "metrics": metrics, "name": name}, "The options"
-    )
+    basics = {"listen": listen, "metrics": metrics, "name": name}
+    validate_settings(_InitOptions, basics, "The options")
     given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}
     pages = validate_settings(Console, given, "The options") if console or given else None
     with options.session(sends=True) as opened:
@@ -148,7 +147,7 @@ def run(
     becomes a replica.
     """
     logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
-    given = validate_settings(_RunOptions, {"listen": listen, "metrics": metrics}, "The options")
+    given = validate_settings(_InitOptions, {"listen": listen, "metrics": metrics}, "The options")
     replicas.prepare(directory)
     changes = given.model_dump(exclude_unset=True, exclude_none=True)
     settings = Settings.load(directory).model_copy(update=changes)

@@ -8,6 +8,7 @@ from typing import Final
 
 from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, RaftStatus
 
+from tallystick_node.consensus.actions import Role
 from tallystick_node.consensus.block_continuity import ChainTracker
 from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
@@ -22,6 +23,12 @@ LEADER_MESSAGE_BYTES: Final = frozenset(int(kind) for kind in LEADER_MESSAGES)
 PRE_VOTE: Final = frozenset({int(RaftMessageType.REQUEST_PRE_VOTE)})
 _VOTE: Final = frozenset({int(RaftMessageType.REQUEST_VOTE)})
 _NOTHING: Final = frozenset[int]()
+ROLES: Final = {
+    RaftRole.LEADER: Role.LEADER,
+    RaftRole.FOLLOWER: Role.FOLLOWER,
+    RaftRole.CANDIDATE: Role.CANDIDATE,
+    RaftRole.PRE_CANDIDATE: Role.PRE_CANDIDATE,
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,7 +31,6 @@ These rules are enforced here and nowhere else:
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from itertools import starmap
-from typing import Final
 
 from tallystick_core import (
     FrameInfo,
@@ -78,6 +77,7 @@ from tallystick_node.consensus.elections import (
     LEADER_MESSAGES,
     MESSAGE_TYPE_OFFSET,
     PRE_VOTE,
+    ROLES,
     CampaignGuard,
     Timeouts,
     may_process,
@@ -89,13 +89,6 @@ from tallystick_node.consensus.sent_entries import SentEntries
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 from tallystick_node.errors import NotLeaderError
 from tallystick_node.storage.row_encoding import LogEntry
-
-_ROLES: Final = {
-    RaftRole.LEADER: Role.LEADER,
-    RaftRole.FOLLOWER: Role.FOLLOWER,
-    RaftRole.CANDIDATE: Role.CANDIDATE,
-    RaftRole.PRE_CANDIDATE: Role.PRE_CANDIDATE,
-}
 
 
 class Consensus:
@@ -509,7 +502,7 @@ class Consensus:
         self._report_role(term)
 
     def _report_role(self, term: int) -> None:
-        role, leader_id = _ROLES[self._core_role], self._leader_id
+        role, leader_id = ROLES[self._core_role], self._leader_id
         if self._is_stepped_down():
             role, leader_id = Role.FOLLOWER, 0
         shown = RoleChanged(role, term, leader_id)
