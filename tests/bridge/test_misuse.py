@@ -30,7 +30,7 @@ from tallystick.resources.holds import Holds
 from tallystick_bridge import incoming_holds, limits
 from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.metrics import Metrics, RouteMetrics
-from tallystick_bridge.payment_worker import PaymentWorker, _Payment
+from tallystick_bridge.payment_worker import PaymentWorker, _PaymentState
 from tallystick_bridge.status import read_status
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -184,7 +184,7 @@ async def test_in_doubt_payment_is_not_blocked_by_one_over_max_in_flight(scene):
     (status,) = await read_status(scene.company.settings(max_amount="7 CNY", max_in_flight="7 CNY"))
     carrier = PaymentWorker(status.route, RouteMetrics(Metrics(), "route"))
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
-    older, in_doubt = (_Payment(os.urandom(16), True, 0, destination=named) for _ in range(2))
+    older, in_doubt = (_PaymentState(os.urandom(16), True, 0, destination=named) for _ in range(2))
     assert carrier._within_in_flight_limit([in_doubt]) == [in_doubt]
     assert carrier._within_in_flight_limit([older, in_doubt]) == [in_doubt]
 

@@ -61,7 +61,7 @@ async def test_every_metric_is_documented_and_updated(
         return nullcontext()
 
     with pytest.MonkeyPatch().context() as patched:
-        patched.setattr(metrics, "serving", serving)
+        patched.setattr(metrics, "serve_metrics", serving)
         settings = place.settings(metrics="127.0.0.1:1")
         async with Gateway(settings) as gateway, place.client(gateway) as client:
             place.model.usage = {"surprise": 1}
