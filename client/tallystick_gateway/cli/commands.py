@@ -12,7 +12,7 @@ from tallystick.cli.support.output import Report
 from tallystick.profile import find_profile
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick_gateway import setup
-from tallystick_gateway.cli import database, hub, keys, shared
+from tallystick_gateway.cli import database, hub, keys, providers, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub import joining
 from tallystick_gateway.runtime import replicas
@@ -179,5 +179,5 @@ def _print_ready(url: str) -> None:
     typer.echo(f"Serving at {url}. Ctrl-C stops it.")
 
 
-for _group in (keys.app, hub.app, database.app):
+for _group in (keys.app, hub.app, providers.app, database.app):
     app.registered_commands += _group.registered_commands
