@@ -18,10 +18,11 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
+from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-from pydantic import Field
+from pydantic import Field, field_validator
 from sqlalchemy import ColumnElement, bindparam, select
 
 from tallystick import (
@@ -55,6 +56,7 @@ PREFIX: Final = "sk-tally-"
 _OLD_FILE: Final = "api-keys.json"
 _OLD_DIRECTORY: Final = "spend-keys"
 _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
+_PRICE: Final = re.compile(r" *(input|output) *= *([0-9]{1,39}(?:\.[0-9]{1,39})?) *")
 _SECRET_BYTES: Final = 32
 _TAG_BYTES: Final = 16
 _UNREVOKED: Final = select_sealed(API_KEYS).where(API_KEYS.c.revoked_at == 0)
@@ -70,6 +72,19 @@ class Restrictions(Section):
     providers: tuple[Name, ...] = ()
     regions: tuple[Name, ...] = ()
     rate_limit: int = Field(default=0, ge=0, le=1_000_000_000, strict=True)
+    max_price: str = ""
+
+    @field_validator("max_price", mode="before")
+    @classmethod
+    def _normalize_max_price(cls, given: object) -> str:
+        if isinstance(given, dict):
+            parts = [f"{name}={_plain(price)}" for name, price in given.items()]
+        else:
+            parts = [] if given == "" else str(given).split(",")
+        prices = dict(found.groups() for x in parts if (found := _PRICE.fullmatch(x)))
+        if len(prices) != len(parts):
+            raise ValueError("must be prices per million tokens, such as input=2,output=8")
+        return ",".join(f"{name}={price}" for name, price in sorted(prices.items()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +110,7 @@ class ApiKey:
         rate_limit: Its calls per minute, over all workers; 0 for no limit.
         parent: The tag of its parent; empty unless it is a child key.
         label: What the customer calls a child key.
+        max_price: Its price ceiling per million tokens, as in `input=2,output=8`; empty for none.
     """
 
     name: str
@@ -115,6 +131,7 @@ class ApiKey:
     rate_limit: int = 0
     parent: str = ""
     label: str = ""
+    max_price: str = ""
 
     @property
     def family(self) -> str:
@@ -440,6 +457,11 @@ class ApiKeys:
 
 def hash_of(secret: str) -> str:
     return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def _plain(price: object) -> object:
+    """Writes a float without an exponent."""
+    return f"{Decimal(str(price)):f}" if isinstance(price, float) else price
 
 
 def _mandates_of(payer: Payer) -> dict[str, Any]:

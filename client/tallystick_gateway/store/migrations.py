@@ -95,7 +95,10 @@ CREATE TABLE uncharged_calls (
     model TEXT, reason TEXT NOT NULL);
 CREATE INDEX ix_uncharged_calls_time ON uncharged_calls (time)
 """
-SCRIPTS: Final = (_VERSION_1, _VERSION_2, _VERSION_3)
+_VERSION_4: Final = """
+ALTER TABLE api_keys ADD max_price TEXT NOT NULL DEFAULT ''
+"""
+SCRIPTS: Final = (_VERSION_1, _VERSION_2, _VERSION_3, _VERSION_4)
 
 
 def run(script: str, connection: Connection) -> None:

@@ -5,6 +5,7 @@ charges for the provider's calls. The hub stores it encrypted in its database.
 """
 
 import json
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, Self
@@ -28,8 +29,8 @@ _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 # Route settings that would read the hub's environment or disk, or change how the hub routes.
 _HUB_ONLY: Final = frozenset(
     """
-    answer_timeout_s finish_abandoned first_token_timeout_s order provider secret_variable tokenizer
-    upstreams
+    answer_timeout_s finish_abandoned first_token_timeout_s hidden_reasoning max_price order
+    provider recount recount_tolerance secret_variable tokenizer upstreams
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
 
@@ -131,6 +132,7 @@ class JoinedProvider:
         is_suspended: Whether its arrears exceed the hub's threshold.
         totals: The running totals of its commission.
         arrears: The commission that the last collection could not take, in minor units.
+        terms: What the hub has accepted, as JSON; None if an earlier release stored the provider.
     """
 
     file: ProviderFile
@@ -138,6 +140,7 @@ class JoinedProvider:
     is_suspended: bool
     totals: Totals
     arrears: int
+    terms: Any = None
 
 
 class ProviderStore:
@@ -158,8 +161,9 @@ class ProviderStore:
         with self._database.connect() as connection:
             return connection.scalar(select(func.max(PROVIDERS.c.revision))) or 0
 
-    def add(self, file: ProviderFile) -> None:
-        """Adds a provider, or replaces the file of the one with the same account.
+    def add(self, file: ProviderFile, terms: Any = None) -> None:  # noqa: ANN401 - any JSON
+        """Adds a provider, or replaces the file of the one with the same account. Without `terms`,
+        it keeps the stored ones, or stores `{}` for a new provider.
 
         Raises:
             ConfigurationError: Another provider has the name, or the fee card has changed.
@@ -169,7 +173,9 @@ class ProviderStore:
         )  # or no worker could read it
         file.require_printable()
         with self._database.change() as change:
+            stored: Any = {}
             for known in (each for each in self.all() if each.file.account == file.account):
+                stored = known.terms
                 if known.file.fee_card != file.fee_card:
                     raise ConfigurationError(
                         f"The account {file.account} already joined this hub with a different fee "
@@ -184,13 +190,30 @@ class ProviderStore:
             if change.connection.execute(others).first():
                 raise NameTaken(f"Provider {file.name} already exists.", advice="Remove it first.")
             row: dict[str, Any] = {"account": file.account, "name": file.name}
-            sealed = self._database.cipher(change).encrypt(file.encode().encode(), row)
+            content = _encode(file, stored if terms is None else terms)
+            sealed = self._database.cipher(change).encrypt(content, row)
             row |= {"sealed": sealed, "is_removed": False, "revision": change.revision}
             new = row | {"is_suspended": False, "totals": {}, "position": change.revision}
             insert = self._database.insert(PROVIDERS).values(new)
             change.connection.execute(
                 insert.on_conflict_do_update(index_elements=["account"], set_=row)
             )
+
+    def update_terms(self, account: str, update: Callable[[Any], Any]) -> None:
+        """Replaces a provider's terms with what `update` makes of them, atomically.
+
+        Raises:
+            NotFound: No provider has this account.
+        """
+        with self._database.change() as change:
+            known = next((x for x in self.all() if x.file.account == account), None)
+            if known is None:
+                raise NotFound(f"Provider with the account {account} not found.")
+            content = _encode(known.file, update(known.terms))
+            row = {"account": account, "name": known.file.name}
+            sealed = self._database.cipher(change).encrypt(content, row)
+            own = PROVIDERS.update().where(PROVIDERS.c.account == account)
+            change.connection.execute(own.values(sealed=sealed, revision=change.revision))
 
     def remove(self, name: str, only: ProviderFile | None = None) -> None:
         """Stops routing to a provider, unless `only` is given and is not its file any more. Its
@@ -219,7 +242,14 @@ class ProviderStore:
             execute(changed.values(is_suspended=is_suspended, revision=change.revision))
 
 
+def _encode(file: ProviderFile, terms: object) -> bytes:
+    """Returns the file's JSON and, after a zero byte, that of the terms."""
+    return f"{file.encode()}\0{json.dumps(terms)}".encode()
+
+
 def _decode_provider(row: Any, content: bytes) -> JoinedProvider:  # noqa: ANN401 - a row
     amounts = {name: int(value) for name, value in row["totals"].items()}
-    arrears, file = amounts.pop("arrears", 0), ProviderFile.model_validate_json(content)
-    return JoinedProvider(file, row["is_removed"], row["is_suspended"], Totals(**amounts), arrears)
+    text, _, terms = content.partition(b"\0")
+    arrears, file = amounts.pop("arrears", 0), ProviderFile.model_validate_json(text)
+    state = row["is_removed"], row["is_suspended"], Totals(**amounts), arrears
+    return JoinedProvider(file, *state, json.loads(terms or b"null"))

@@ -64,6 +64,7 @@ API_KEYS: Final = Table(
     Column("revision", BigInteger, nullable=False, index=True),
     Column("parent", Text, nullable=False, server_default="", index=True),
     Column("label", Text, nullable=False, server_default=""),
+    Column("max_price", Text, nullable=False, server_default=""),
 )
 CUSTOMERS: Final = Table(
     "customers",
