@@ -20,6 +20,7 @@ import logging
 import os
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
 from urllib.parse import urlsplit
@@ -53,6 +54,12 @@ def _price(value: object) -> object:
     if isinstance(value, float):
         raise ValueError('must be quoted to stay exact, as in "0.15"')  # noqa: TRY004 - pydantic's
     return FREE if value == _LEGACY_FREE else str(value) if isinstance(value, int) else value
+
+
+def _decimal(text: str) -> str:
+    if not re.fullmatch(r"[0-9]{1,30}(\.[0-9]{1,30})?", text):
+        raise ValueError('must be a number such as "0.15"')
+    return text
 
 
 def _name(text: str) -> str:
@@ -110,11 +117,22 @@ def _zone(name: str) -> str:
 
 
 _Price = Annotated[str, BeforeValidator(_price)]
+_Amount = Annotated[str, BeforeValidator(_price), AfterValidator(_decimal)]
 # The name of a provider or a region. It is safe in a header.
 Name = Annotated[str, AfterValidator(_name)]
 # Settings that belong to one server or to the whole model, and those that belong to one provider.
 _NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
+# A route without an upstream needs one of these.
+_FOR_JOINED: Final = frozenset({"order", "tokenizer", "hidden_reasoning", "max_price"})
 _OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as", "wait_for_usage"})
+
+
+@dataclass(frozen=True, slots=True)
+class JoinedLimits:
+    """What a hub allows a joined provider's server. `networks` is None for any."""
+
+    max_output: int
+    networks: frozenset[str] | None = None
 
 
 class Route(Section):
@@ -122,7 +140,7 @@ class Route(Section):
 
     Attributes:
         upstream: The base URL of the model server's API, up to `/v1`. It may be empty if the route
-            has `upstreams`, or sets `order` for the providers that have joined.
+            has `upstreams`, or sets rules for the providers that have joined.
         max_output: The most output tokens of one response. It is sent upstream as the cap, and
             sizes holds. 0 for an embedding or reranking model.
         model: The model's name on the server; None for the route's name.
@@ -143,7 +161,13 @@ class Route(Section):
         cap_field: The name of the cap in chat completions; None to detect it.
         context_length: The model's context, in tokens; None to ask the server.
         tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds
-            are then sized by tokens instead of bytes.
+            are then sized by tokens instead of bytes, and joined providers' calls are recounted.
+        recount: Whether to only `report` a lower count of the hub, or to `charge` it.
+        recount_tolerance: By how many percent a provider's count may exceed the hub's.
+        hidden_reasoning: Whether joined providers are paid for reasoning that they do not send.
+            None: as the hub has accepted each provider.
+        template_tokens: The tokens that a joined provider's chat template may add to a prompt.
+        max_price: The highest `input` and `output` prices at which the model is sold.
         image_tokens: The most tokens of one image; 0 for a model that takes no images.
         file_tokens: The tokens to hold for a request's PDFs; 0 to refuse PDFs. They also need
             `image_tokens`.
@@ -174,6 +198,11 @@ class Route(Section):
     cap_field: Literal["max_tokens", "max_completion_tokens"] | None = None
     context_length: int | None = Field(default=None, gt=0, le=1_000_000_000)
     tokenizer: str | None = Field(default=None, min_length=1)
+    recount: Literal["report", "charge"] = "report"
+    recount_tolerance: float = Field(default=5, ge=0, le=100)
+    hidden_reasoning: bool | None = None
+    template_tokens: int = Field(default=1_024, ge=0, le=1_000_000)
+    max_price: dict[Literal["input", "output"], _Amount] = Field(default_factory=dict)
     image_tokens: int = Field(default=0, ge=0, le=1_000_000)
     file_tokens: int = Field(default=100_000, ge=0, le=1_000_000)
     fields: tuple[str, ...] = ()
@@ -185,6 +214,7 @@ class Route(Section):
     order: Annotated[str | tuple[str, ...], BeforeValidator(_order)] = "price"
     upstreams: tuple["Route", ...] = ()
     _secret: str = PrivateAttr(default="")
+    _joined: JoinedLimits | None = PrivateAttr(default=None)
 
     @field_validator("upstreams", mode="before")
     @classmethod
@@ -195,7 +225,7 @@ class Route(Section):
 
     @model_validator(mode="after")
     def _has_upstream(self) -> Self:
-        if not (self.upstream or self.upstreams or "order" in self.model_fields_set):
+        if not (self.upstream or self.upstreams or self.model_fields_set & _FOR_JOINED):
             raise ValueError("missing setting upstream")
         if any(not each.upstream or each.upstreams for each in self.upstreams):
             raise ValueError(
@@ -209,6 +239,17 @@ class Route(Section):
         copy = self.model_copy(update=changes)
         copy._secret = secret  # noqa: SLF001 - of the same class
         return copy
+
+    def with_limits(self, joined: JoinedLimits, changes: Mapping[str, object]) -> Self:
+        """Returns a copy with these changes, for a provider that has joined a hub."""
+        copy = self.model_copy(update=changes)
+        copy._joined = joined  # noqa: SLF001 - of the same class
+        return copy
+
+    @property
+    def joined(self) -> JoinedLimits | None:
+        """None for the gateway's own provider, whose counts are trusted."""
+        return self._joined
 
     @field_validator("upstream")
     @classmethod
@@ -374,6 +415,10 @@ class Settings(Section):
         database: The URL of a PostgreSQL database; None for SQLite.
         commission: What providers that join must pay, in percent of what customers pay them.
         max_arrears: Routing to a provider stops while it owes more commission, in the unit.
+        max_provider_output: The most output tokens of a joined provider's response, unless a route
+            of the hub sets `max_output` for the model.
+        max_call_cost: The most that a joined provider is paid for one call, in the unit. None: a
+            million input and 100,000 output tokens, at the prices that the hub has accepted.
         register_key: The file of a REGISTER key, with which the admin API adds customers.
         console: The web console; None for no console.
         top_up: The float that credits outside payments; None for no top-ups.
@@ -402,6 +447,8 @@ class Settings(Section):
     database: str | None = Field(default=None, repr=False)
     commission: Annotated[_Price, AfterValidator(_percent)] | None = None
     max_arrears: _Price = "10"
+    max_provider_output: int = Field(default=32_768, gt=0, le=10_000_000)
+    max_call_cost: _Amount | None = None
     register_key: Path | None = None
     console: Console | None = None
     top_up: TopUp | None = None
@@ -520,9 +567,10 @@ def _route_table(route: Route) -> dict[str, object]:
         given = upstream.model_dump(mode="json", include={*given, *taken}, exclude_none=True)
         others.append({key: value for key, value in given.items() if taken.get(key) != value})
     for table in (own, *others):
-        if prices := table.get("prices"):  # inline, so that a line added below is the route's
-            table["prices"] = tomlkit.inline_table()
-            table["prices"].update(prices)
+        for name in ("prices", "max_price"):
+            if prices := table.get(name):  # inline, so that a line added below is the route's
+                table[name] = tomlkit.inline_table()
+                table[name].update(prices)
     return own | ({"upstreams": others} if others else {})
 
 

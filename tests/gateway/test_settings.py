@@ -20,6 +20,9 @@ ROUTE = {
     "wait_for_usage": False,
     "cap_field": "max_tokens",
     "context_length": 7,
+    "recount": "charge",
+    "hidden_reasoning": True,
+    "max_price": {"input": "2", "output": "0.5"},
     "provider": "lab",
     "region": "eu",
     "upstreams": [{"upstream": URL, "fields": [], "prices": {"input": "1", "output": "2"}}],
@@ -36,7 +39,7 @@ STRIPE = {"currency": "usd", "links": [LINK | {"credit": "20 USD"}, LINK], "secr
 ALL = {
     **dict.fromkeys(("profile", "key", "price_key", "register_key", "name", "region"), "other"),
     **dict.fromkeys(("listen", "metrics"), "127.0.0.1:3"),
-    **dict.fromkeys(("commission", "max_arrears"), "2.5"),
+    **dict.fromkeys(("commission", "max_arrears", "max_call_cost"), "2.5"),
     "unit": "USD",
     "account": TEXT,
     "database": TEXT,

@@ -28,6 +28,7 @@ from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import MemoryBudget
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
+from tallystick_gateway.upstreams.networks import RestrictedResolver, WrongNetwork
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
@@ -71,22 +72,22 @@ class ServerStatus:
     """A model server's health. `is_up` is true if it responded, unless the response was an error
     from a proxy or from a server still starting.
 
-    `context_lengths` is by the server's name for each model, where it reports them.
+    `status` is that of its list of `models`; 0 without a response. `context_lengths` is by the
+    server's name for each model, where it reports them.
     """
 
-    is_up: bool
+    status: int = 0
+    models: frozenset[str] = frozenset()
     context_lengths: Mapping[str, int] = field(default_factory=dict)
+
+    @property
+    def is_up(self) -> bool:
+        return self.status not in {0, 502, 503, 504}
 
 
 class Upstreams:
     def __init__(self) -> None:
-        self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S),
-            timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
-            auto_decompress=False,  # no compression is requested, so nothing can blow up
-            cookie_jar=aiohttp.DummyCookieJar(),  # a cookie would pass between customers
-            read_bufsize=limits.STREAM_SLICE_BYTES,
-        )
+        self._sessions: dict[frozenset[str] | None, aiohttp.ClientSession] = {}  # by networks
         self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), CpuBudget()  # outside calls
         self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
@@ -94,7 +95,27 @@ class Upstreams:
     async def close(self) -> None:
         for _, check in self._checks.values():
             check.cancel()
-        await self._session.close()
+        for session in self._sessions.values():
+            await session.close()
+
+    def _session(self, route: Route) -> aiohttp.ClientSession:
+        """Returns the session for a server. An HTTP proxy resolves host names itself."""
+        joined = route.joined
+        networks = None if joined is None or _proxy_for(route.upstream) else joined.networks
+        if networks not in self._sessions:
+            connector = aiohttp.TCPConnector(
+                limit=0,
+                keepalive_timeout=limits.UPSTREAM_IDLE_S,
+                resolver=None if networks is None else RestrictedResolver(networks),
+            )
+            self._sessions[networks] = aiohttp.ClientSession(
+                connector=connector,
+                timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
+                auto_decompress=False,  # no compression is requested, so nothing can blow up
+                cookie_jar=aiohttp.DummyCookieJar(),  # a cookie would pass between customers
+                read_bufsize=limits.STREAM_SLICE_BYTES,
+            )
+        return self._sessions[networks]
 
     async def call(self, request: Request, attempt: Attempt) -> aiohttp.ClientResponse:
         """Sends a request to the model server, and returns its successful (status 200) response.
@@ -166,7 +187,7 @@ class Upstreams:
             headers["X-Request-Id"] = request.id if attempt else f"{request.id}-probe"
         if "anthropic-version" in headers and route.secret:
             headers["x-api-key"] = route.secret
-        return await self._session.post(
+        return await self._session(route).post(
             url,
             data=_JsonBody(dumps(body), attempt or Attempt()),
             headers=headers,
@@ -195,6 +216,8 @@ class Upstreams:
         self._checks.pop(route.upstream, None)
         number = getattr(error, "errno", None)
         reason = os.strerror(number) if type(number) is int and number > 1 else type(error).__name__
+        if isinstance(error.__cause__, WrongNetwork):
+            reason = "its host name resolves into a kind of network that the hub has not accepted"
         _LOG.warning("The request to %s failed: %s", route.upstream, reason)
         return UpstreamError(502, "upstream_unavailable", "The model server is unreachable.")
 
@@ -213,22 +236,24 @@ class Upstreams:
         return {address: await asyncio.shield(check) for address, check in checks.items()}
 
     async def _check(self, route: Route, share: ResponseBudget) -> ServerStatus:
-        status = ServerStatus(is_up=False)
+        status = ServerStatus()
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
             async with (
                 asyncio.timeout(limits.UPSTREAM_CHECK_S),
-                self._session.get(
+                self._session(route).get(
                     f"{route.upstream}/models",
                     headers=_base_headers(route),
                     allow_redirects=False,
                     proxy=_proxy_for(route.upstream),
                 ) as response,
             ):
-                status = ServerStatus(response.status not in {502, 503, 504})
+                status = ServerStatus(response.status)
                 if response.status == 200:
                     with closing(UpstreamBody(response, share)) as source:
                         listing = source.parse(await source.read_all(limit=limits.MAX_EVENT_BYTES))
-                    status = ServerStatus(is_up=True, context_lengths=_context_lengths(listing))
+                    models = objects_in(listing.get("data"))[: limits.MAX_LISTED_MODELS]
+                    names = frozenset(str(x.get("id"))[:_MODEL_CHARACTERS] for x in models)
+                    status = ServerStatus(200, names, _context_lengths(models))
         return status
 
 
@@ -288,12 +313,11 @@ def _numbers(error: UpstreamError) -> list[int]:
     return [int(each) for each in _NUMBER.findall(re.sub(r",(?=[0-9]{3})", "", error.message))]
 
 
-def _context_lengths(listing: Json) -> dict[str, int]:
+def _context_lengths(models: list[Json]) -> dict[str, int]:
     """Returns each model's context length from a model list in the format of vLLM, SGLang,
     OpenRouter, Groq or llama.cpp.
     """
     found = {}
-    models = objects_in(listing.get("data"))[: limits.MAX_LISTED_MODELS]
     for model in models:
         names = ("max_model_len", "context_length", "context_window")
         lengths = (*map(model.get, names), as_object(model.get("meta")).get("n_ctx"))
