@@ -107,6 +107,11 @@ OWN: Final[Panels] = {
         "reconcile": _sdk_entry(
             "reconcile:app", "Compare a provider's request log with its earnings."
         ),
+        "log-proxy": Entry(
+            "tallystick_gateway.cli.log_proxy:app",
+            "Log a model server's calls for `reconcile`.",
+            "gateway",
+        ),
         "follow": _sdk_entry("statement:follow_app", "Keep the local history cache current."),
         "marketplace": _sdk_entry(
             "marketplace:app", "Set up an internal marketplace from a plan file."

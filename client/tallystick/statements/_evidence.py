@@ -29,11 +29,11 @@ from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, NameId, SequenceNumber
 from tallystick_ledger.limits import RECORD_BYTES
 from tallystick_ledger.proofs.receipts import SignedReceipt
-from tallystick_ledger.records import Capture, Kind, Mandate, Meter, Reserve
+from tallystick_ledger.records import Capture, Extend, Kind, Mandate, Meter, Reserve
 from tallystick_ledger.results import Cause
 
 FORMAT: Final = "tallystick/evidence/v1"
-_READ: Final = frozenset({*commission.KINDS, Kind.RESERVE, Kind.MANDATE})
+_READ: Final = frozenset({*commission.KINDS, Kind.RESERVE, Kind.EXTEND, Kind.MANDATE})
 
 _FROM_HEX: Final = BeforeValidator(lambda text: bytes.fromhex(str(text)))
 _TO_HEX: Final = PlainSerializer(bytes.hex, return_type=str)
@@ -55,7 +55,8 @@ class InvalidEvidence(TallystickError):  # noqa: N818 - named like InvalidArgume
 class Hold:
     """A hold of which the account is the payee. `card` is its rate card or quote, or zero.
 
-    `tier` and `region` are the first that its terms permit.
+    `tier` and `region` are the first that its terms permit. `maximum` includes extensions, and is
+    None in the evidence files of earlier releases.
     """
 
     created_ns: int
@@ -64,6 +65,7 @@ class Hold:
     tier: _Name = _NO_NAME
     region: _Name = _NO_NAME
     state: Literal["open", "captured", "released", "expired"] = "open"
+    maximum: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +158,8 @@ def collect(client: Client, account: AccountId, symbol: str, exponent: int) -> E
     context.fees = [
         Fee(at_ns, card, rate) for at_ns, card in fee_cards if (rate := rates.get(card)) is not None
     ]
-    names = {line.meter for prices in context.prices.values() for line in prices.lines}
+    lines = [line for prices in context.prices.values() for line in prices.lines]
+    names = {name for line in lines for name in (line.meter, line.model)}
     names |= {hold.model for hold in context.holds.values()}
     for entry in payments:
         if isinstance(record := entry.record, Capture) and record.usage:
@@ -173,8 +176,10 @@ def _track_holds(context: Context, entry: HistoryRecord, record: object) -> None
             context.holds[effect.origin].state = "expired" if is_expiry else "released"
     if isinstance(record, Capture) and record.final and record.hold in context.holds:
         context.holds[record.hold].state = "captured"
+    if isinstance(record, Extend) and (extended := context.holds.get(record.hold)):
+        extended.maximum = (extended.maximum or 0) + record.additional
     if isinstance(record, Reserve) and record.payee_account == context.account:
-        hold = context.holds[entry.made] = Hold(entry.timestamp_ns)
+        hold = context.holds[entry.made] = Hold(entry.timestamp_ns, maximum=record.maximum)
         if terms := record.terms:
             hold.card, hold.model = terms.priced_by, terms.model
             hold.tier, hold.region = (*terms.tiers, _NO_NAME)[0], (*terms.regions, _NO_NAME)[0]

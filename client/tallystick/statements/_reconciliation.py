@@ -1,7 +1,8 @@
 """Compares a provider's request log with the payments on its account.
 
 A call is one hold, whose ID the hub sends as the request ID. It belongs to the period in which its
-hold was created, so that both sides agree on calls at the period's boundaries.
+hold was created, so that both sides agree on calls at the period's boundaries. A log line of the
+period is judged even if its hold belongs to another one, because the hub chooses the ID.
 """
 
 from collections import Counter, defaultdict
@@ -14,15 +15,25 @@ from typing import Final
 from tallystick.prices.meters import BY_LABEL, SAME_AS, Group, Meter
 from tallystick.prices.usage import Usage
 from tallystick.statements._charges import moved_amounts
-from tallystick.statements._evidence import Context, Evidence, Hold
+from tallystick.statements._evidence import Context, Evidence, Hold, PriceLine
 from tallystick.statements._request_log import Request, tokens
 from tallystick.statements.commission import Totals, cited_by
 from tallystick_ledger import pricing
-from tallystick_ledger.ids import CardId
+from tallystick_ledger.ids import CardId, NameId
 from tallystick_ledger.records import Capture, Kind
 from tallystick_ledger.results import Cause
 
 _PLAIN: Final = {Group.INPUT_TOKENS: Meter.INPUT, Group.OUTPUT_TOKENS: Meter.OUTPUT}
+_MAX_CLOCK_SKEW_NS: Final = 300 * 10**9  # between the log and the ledger
+_MAX_PENDING_NS: Final = 3_600 * 10**9  # a hub captures within seconds of a response
+_MAX_COUNTING_REQUESTS: Final = 8  # of one hold, to tokenize its prompt and its output
+_HUB_COUNT: Final = "the hub charged its own count: it recounted the call, or the call was cut off"
+NO_COUNTS: Final = "the log has no token counts"
+_ENDINGS: Final = {
+    "released": "hold released without payment: the call failed at the hub, or the hub kept it",
+    "expired": "hold expired without payment",
+    "captured": "hold captured without payment",
+}
 
 
 class Status(StrEnum):
@@ -30,8 +41,10 @@ class Status(StrEnum):
 
     UNPAID = "unpaid"
     UNDERPAID = "underpaid"
+    UNPRICED = "unpriced"  # the hold has no prices for the logged tokens
     OVERPAID = "overpaid"
     MISCOUNTED = "miscounted"  # different counts at the same price
+    NOT_CHECKED = "not_checked"
     NOT_IN_LOG = "not_in_log"
     PENDING = "pending"
     REFUNDED = "refunded"
@@ -39,11 +52,15 @@ class Status(StrEnum):
     NOT_OWED = "not_owed"
 
 
+FAULTS: Final = (Status.UNPAID, Status.UNDERPAID, Status.UNPRICED)
+
+
 @dataclass(slots=True)
 class Call:
     """One call according to the log and the ledger, with amounts in minor units.
 
-    `expected` is the price of `logged`. It and the usages are None where unknown.
+    `expected` is the price of `logged`. It and the usages are None where unknown. `doubt` says what
+    the log leaves unchecked. `is_of_period` is false if another period counts the payment.
     """
 
     hold: bytes
@@ -57,6 +74,8 @@ class Call:
     logged: Usage | None = None
     captured: Usage | None = None
     expected: int | None = None
+    doubt: str = ""
+    is_of_period: bool = True
 
     @property
     def is_estimate(self) -> bool:
@@ -119,7 +138,7 @@ def compute_commission(evidence: Evidence, until_ns: int) -> Commission:
 
 
 def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -> list[Call]:
-    """Compares each call that began in a period of Unix nanoseconds, in the order of `Status`."""
+    """Compares the calls and log lines of a period in Unix nanoseconds, in `Status` order."""
     context, paid = evidence.context, _paid_calls(evidence)
     by_hold: dict[bytes, list[Request]] = defaultdict(list)
     calls = []
@@ -129,19 +148,64 @@ def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -
         elif request.time_ns is None or request.time_ns in period:
             calls.append(_unmatched_call(request, context))
     for hold_id in dict.fromkeys((*by_hold, *paid)):
-        call, created_ns = paid.get(hold_id) or (Call(hold_id), 0)
-        hold = context.holds.get(hold_id) or Hold(created_ns, state="captured")
-        if hold.created_ns in period:
-            call.requests = by_hold[hold_id]
-            _count_and_price(call, hold, context)
-            call.status, call.reason = _classify_call(call, hold)
+        call, paid_ns = paid.get(hold_id) or (Call(hold_id), 0)
+        hold = context.holds.get(hold_id) or Hold(paid_ns, state="captured")
+        call.is_of_period = hold.created_ns in period
+        times = [request.time_ns for request in by_hold[hold_id]]
+        if not (call.is_of_period or any(each is None or each in period for each in times)):
+            continue
+        call.requests = _with_owed_probes(by_hold[hold_id], call, hold, context)
+        _count_and_price(call, hold, context)
+        call.status, call.reason = _classify_call(call, hold, context.read_at_ns)
+        if call.is_of_period or call.status in FAULTS:
+            calls.append(call)
+        elif paid_ns and hold.state != "open":
+            calls += _reused_hold(call, paid_ns, period)
+        elif call.status in {Status.PENDING, Status.NOT_CHECKED}:
             calls.append(call)
     order = list(Status)
     return sorted(calls, key=lambda call: order.index(call.status))
 
 
+def _reused_hold(call: Call, paid_ns: int, period: range) -> list[Call]:
+    """Returns the lines of a period that a payment of another period does not surely cover."""
+    owed = [request for request in call.requests if request.is_owed]
+    times = [each.time_ns for each in owed if each.time_ns is not None and each.time_ns in period]
+    if max(times, default=0) > paid_ns + _MAX_CLOCK_SKEW_NS:
+        reason = "logged long after its hold was paid: a reused ID, or the wrong --zone"
+        return [replace(call, status=Status.UNPAID, reason=reason, paid=0, captured=None)]
+    if any(each.time_ns is None for each in owed):
+        reason = "the line has no time, and its hold is outside the period"
+        return [replace(call, status=Status.NOT_CHECKED, reason=reason)]
+    return [call] if call.status is Status.NOT_CHECKED else []
+
+
+def _with_owed_probes(
+    requests: Sequence[Request], call: Call, hold: Hold, context: Context
+) -> list[Request]:
+    """Marks as owed the probes that a hub had no need for. It needs one, with the call's own
+    prompt, and only for a model that generates.
+    """
+    if not any(request.is_probe for request in requests):
+        return [*requests]
+    meters = _meters(call, _price_lines(hold, hold.model, context), context)
+    usages = [each.usage for each in requests if each.is_owed] + [_captured_usage(call, meters)]
+    prompt = max((tokens(each, Group.INPUT_TOKENS) for each in usages if each), default=0)
+    probes_left = int(any(meter.group is Group.OUTPUT_TOKENS for meter in meters))
+    counting_left, marked = _MAX_COUNTING_REQUESTS, []
+    for each in requests:
+        is_free = True
+        if each.is_probe and each.usage:
+            is_free = probes_left > 0 and tokens(each.usage, Group.INPUT_TOKENS) <= prompt
+            probes_left -= is_free
+        elif each.is_probe:
+            is_free, counting_left = counting_left > 0, counting_left - 1
+        marked.append(each if is_free else replace(each, is_probe=False, is_owed=True))
+    return marked
+
+
 def _paid_calls(evidence: Evidence) -> dict[bytes, tuple[Call, int]]:
-    """Returns each captured hold's payment and refunds, with the time of its first capture."""
+    """Returns each captured hold's payment and refunds, with the time of its last capture."""
     account = evidence.context.account
     calls: dict[bytes, tuple[Call, int]] = {}
     by_sequence: dict[int, Call] = {}
@@ -149,7 +213,8 @@ def _paid_calls(evidence: Evidence) -> dict[bytes, tuple[Call, int]]:
         if isinstance(record := entry.record, Capture):
             # A repeated capture has no effects, and the ledger does not check its usage.
             if amount := moved_amounts(entry, account).earned:
-                call, _ = calls.setdefault(record.hold, (Call(record.hold), entry.timestamp_ns))
+                call, _ = calls.get(record.hold) or (Call(record.hold), 0)
+                calls[record.hold] = call, entry.timestamp_ns
                 call.capture, call.sequence, call.paid = record, entry.sequence, call.paid + amount
                 by_sequence[entry.sequence] = call
         elif (cited := cited_by(entry)) in by_sequence:
@@ -159,36 +224,67 @@ def _paid_calls(evidence: Evidence) -> dict[bytes, tuple[Call, int]]:
 
 def _unmatched_call(request: Request, context: Context) -> Call:
     call = Call(b"", [request], Status.UNPAID, "no hold has this ID", logged=request.usage)
-    if not request.usage or not (request.is_owed or request.is_probe):
-        return replace(call, status=Status.NOT_OWED, reason="")  # such as a health check
+    if not (request.is_owed or (request.is_probe and request.usage)):
+        return replace(call, status=Status.NOT_OWED, reason="")
+    if not (request.usage or request.events):  # perhaps a health check
+        return replace(call, status=Status.NOT_CHECKED, reason=f"{call.reason}; {NO_COUNTS}")
     if (request.time_ns or 0) > context.read_at_ns:
         return replace(call, status=Status.PENDING, reason="logged after the ledger was read")
     return call
 
 
-def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
-    """Sets a call's captured usage, and its logged usage and price in the hold's meters."""
-    served = call.capture.usage if call.capture else None
+def _price_lines(hold: Hold, model: NameId, context: Context) -> list[PriceLine]:
     prices = context.prices.get(hold.card)
-    lines = [line for line in prices.lines if line.model == hold.model] if prices else []
+    return [line for line in prices.lines if line.model == model] if prices else []
+
+
+def _meters(call: Call, lines: Sequence[PriceLine], context: Context) -> dict[Meter, NameId]:
+    """Returns the IDs of the meters that are priced or captured."""
+    served = call.capture.usage if call.capture else None
     ids = [line.meter for line in lines] + [meter for meter, _ in (served.lines if served else ())]
-    meters = {BY_LABEL[text]: each for each in ids if (text := context.names.get(each)) in BY_LABEL}
-    if served is not None:
-        counts = dict(served.lines)
-        call.captured = Usage({meter: counts.get(each, 0) for meter, each in meters.items()})
+    return {BY_LABEL[text]: each for each in ids if (text := context.names.get(each)) in BY_LABEL}
+
+
+def _captured_usage(call: Call, meters: dict[Meter, NameId]) -> Usage | None:
+    if call.capture is None or call.capture.usage is None:
+        return None
+    counts = dict(call.capture.usage.lines)
+    return Usage({meter: counts.get(each, 0) for meter, each in meters.items()})
+
+
+def _served_model(call: Call, hold: Hold, context: Context) -> NameId:
+    """Returns the hold's model, unless the log names another one on the same rate card."""
+    prices = context.prices.get(hold.card)
+    others = {each.model for each in call.requests} - {"", context.names.get(hold.model)}
+    lines = prices.lines if prices and others else ()
+    return next((x.model for x in lines if context.names.get(x.model) in others), hold.model)
+
+
+def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
+    """Sets a call's captured usage, and the usage and price of its lines that have counts."""
+    model = _served_model(call, hold, context)
+    lines = _price_lines(hold, model, context)
+    meters = _meters(call, lines, context)
+    call.captured = _captured_usage(call, meters)
     owed = [request for request in call.requests if request.is_owed]
-    if not owed or any(request.usage is None for request in owed):
+    counted = [request for request in owed if request.usage is not None]
+    call.doubt = NO_COUNTS if len(counted) < len(owed) else ""
+    if not counted:
         return
     known = set(meters) if lines else {*meters, *_PLAIN.values()}
-    call.logged = _billable_usage(owed, call.captured or Usage({}), known)
-    if call.capture and call.logged == call.captured:
+    call.logged = _billable_usage(counted, call.captured or Usage({}), known)
+    is_stated = any(Group.INPUT_TOKENS in request.detailed for request in counted)
+    if call.logged[Meter.CACHE_READ] and not is_stated:
+        call.doubt = call.doubt or "the log does not state cached tokens"
+    if call.capture and call.logged == call.captured and model == hold.model:
         call.expected = call.capture.amount
-    elif prices and lines:
-        place = served or hold
-        circumstances = pricing.Served(hold.model, place.tier, place.region, hold.created_ns)
+    elif lines:
+        place = (call.capture.usage if call.capture else None) or hold
+        circumstances = pricing.Served(model, place.tier, place.region, hold.created_ns)
         quantities = {meters[meter]: count for meter, count in call.logged}
+        length_meters = context.prices[hold.card].length_meters
         with suppress(pricing.UnpricedError):
-            call.expected = pricing.price(lines, prices.length_meters, quantities, circumstances)
+            call.expected = pricing.price(lines, length_meters, quantities, circumstances)
 
 
 def _billable_usage(requests: Sequence[Request], captured: Usage, priced: set[Meter]) -> Usage:
@@ -213,34 +309,55 @@ def _billable_usage(requests: Sequence[Request], captured: Usage, priced: set[Me
     return Usage(counts)
 
 
-def _classify_call(call: Call, hold: Hold) -> tuple[Status, str]:
+def _classify_call(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str]:
     owed = sum(request.is_owed for request in call.requests)
     if hold.state == "open" and (owed or call.paid):
-        return Status.PENDING, "the hold is open"
+        return _classify_open(call, hold, read_at_ns)
     if not call.paid:
-        if not owed or call.expected == 0:
+        if not owed or (call.expected == 0 and not call.doubt):
             return Status.NOT_OWED, ""
-        return Status.UNPAID, f"hold {hold.state} without payment"
+        return Status.UNPAID, _ENDINGS[hold.state]
     if not owed:
-        if all(request.is_probe for request in call.requests):
-            return Status.NOT_IN_LOG, ""
-        return Status.OVERPAID, "the request failed without output"
-    return _classify_payment(call, owed)
+        has_failed = not all(request.is_probe for request in call.requests)
+        failure = Status.OVERPAID, "the request failed without output"
+        return failure if has_failed else (Status.NOT_IN_LOG, "")
+    status, reason = _classify_payment(call)
+    if call.doubt and status not in FAULTS:
+        return Status.NOT_CHECKED, call.doubt
+    if owed > 1 and status in {Status.UNDERPAID, Status.OVERPAID, Status.MISCOUNTED}:
+        reason = f"{owed} log lines have this ID"
+    return status, reason
 
 
-def _classify_payment(call: Call, line_count: int) -> tuple[Status, str]:
-    if call.logged is not None and call.captured is not None and call.logged != call.captured:
-        reason = f"{line_count} log lines have this ID" if line_count > 1 else ""
-        return _classify_difference(call.shortfall, call.logged, call.captured), reason
-    if call.shortfall:
-        return Status.UNDERPAID, "capped at the hold's maximum"
-    return Status.REFUNDED if call.refunded else Status.MATCHED, ""
+def _classify_open(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str]:
+    """An open hold covers only its amount, and only while its capture can be expected."""
+    times = [each.time_ns or hold.created_ns for each in call.requests if each.is_owed]
+    if call.expected is None and call.logged is not None:
+        return Status.UNPRICED, "the hold is open, and has no prices for these tokens"
+    if hold.maximum is not None and (call.expected or 0) > hold.maximum:
+        return Status.UNDERPAID, "the hold is open, but smaller than the price"
+    is_due = not call.paid or (call.shortfall or 0) > 0
+    if is_due and max(times, default=read_at_ns) < read_at_ns - _MAX_PENDING_NS:
+        return Status.UNPAID, "the hold is still open more than an hour after the call"
+    if call.doubt:
+        return Status.NOT_CHECKED, call.doubt
+    return Status.PENDING, "the hold is open"
 
 
-def _classify_difference(shortfall: int | None, logged: Usage, captured: Usage) -> Status:
+def _classify_payment(call: Call) -> tuple[Status, str]:
+    logged, captured, shortfall = call.logged, call.captured, call.shortfall
+    if logged is None:
+        return Status.NOT_CHECKED, NO_COUNTS
     if shortfall is None:
-        is_short = any(tokens(logged, group) > tokens(captured, group) for group in Group)
-        return Status.UNDERPAID if is_short else Status.MISCOUNTED
+        return Status.UNPRICED, "the hold has no prices for these tokens"
+    if logged != captured:
+        reason = _HUB_COUNT if call.is_estimate else ""
+    elif call.capture and call.capture.amount != call.expected:
+        reason = "charged at the prices of another model"
+    elif shortfall:
+        reason = "capped at the hold's maximum"
+    else:
+        return Status.REFUNDED if call.refunded else Status.MATCHED, ""
     if shortfall == 0:
-        return Status.MISCOUNTED
-    return Status.UNDERPAID if shortfall > 0 else Status.OVERPAID
+        return Status.MISCOUNTED, reason
+    return Status.UNDERPAID if shortfall > 0 else Status.OVERPAID, reason

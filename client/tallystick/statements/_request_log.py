@@ -1,11 +1,14 @@
-"""Reads a provider's request log: JSON Lines or CSV, with one request per line."""
+"""Reads a provider's request log: JSON Lines, a JSON array, or CSV."""
 
 import csv
 import io
+import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +28,32 @@ from tallystick_ledger.errors import SavedTextError
 _ID: Final = ("x_request_id", "http_x_request_id", "request_id", "requestid", "id")
 _STATUS: Final = ("status", "status_code")
 _TIME: Final = ("timestamp", "time", "created_at", "created")
-_INPUT: Final = ("prompt_tokens", "input_tokens")
-_OUTPUT: Final = ("completion_tokens", "output_tokens")
+_PATH: Final = ("path", "uri", "request_uri", "url", "request")
+_INPUT: Final = ("prompt_tokens", "input_tokens", "tokens_in", "prompttokens", "inputtokens")
+_OUTPUT: Final = (
+    "completion_tokens",
+    "output_tokens",
+    "tokens_out",
+    "completiontokens",
+    "outputtokens",
+)
 _ANTHROPIC: Final = ("cache_read_input_tokens", "cache_creation_input_tokens")
 _FAILED: Final = re.compile(r"[45]\d\d|error|fail|cancel|abort|timeout", re.IGNORECASE)
 _HOLD: Final = re.compile(r"(?<![0-9a-f])([0-9a-f]{32})(?![0-9a-f])(-probe)?")
-_COUNT: Final = re.compile(r"([0-9]{1,18})(?:\.0)?")  # pandas writes 12.0 in a column with gaps
+# pandas writes 12.0 in a column with gaps. 12.000 could be either, so it does not match.
+_COUNT: Final = re.compile(
+    r"(\d{1,18})(?:[.,]00?)?"
+    r"|(?!\d+\.000$)([1-9]\d{0,2}([,.'\u2019\s])\d{3}(?:\3\d{3}){0,4})(?:(?!\3)[.,]00?)?",
+    re.ASCII,
+)
+# Paths that run no model.
+_FREE: Final = re.compile(
+    r"(?:\w+ )?[^?\s]*/(?:models|health|metrics|props|tokenize|apply-template|count_tokens)(?:\s|$)"
+)
+_TOTAL: Final = re.compile(r"(?:(?:grand )?totals?|sum|summe|gesamt|合计|总计):?", re.IGNORECASE)
+_BETWEEN_ITEMS: Final = re.compile(r"[\s,]*")
+_MAX_TITLE_LINES: Final = 20
+_MAX_PROBE_EVENTS: Final = 16  # the Responses API sends about ten events for one token
 _DETAILS: Final = {
     Group.INPUT_TOKENS: re.compile(r"cache\w*': \d"),
     Group.OUTPUT_TOKENS: re.compile(r"(?:reasoning|thinking)\w*': \d"),
@@ -61,10 +84,12 @@ class Request:
         request_id: The ID as logged, possibly shortened.
         hold: The hold ID within the request ID, or empty.
         is_probe: Whether the hub only counted the prompt, with at most one output token.
-        is_owed: False for a probe, and for a request that failed without output.
+        is_owed: False for a probe, a path that runs no model, and a failure without output.
         time_ns: The logged time, or None.
         usage: The token counts, or None if the line has none.
         detailed: The meter groups for which the line states cached or reasoning tokens, even 0.
+        model: The requested model, or empty.
+        events: How many events of a stream the hub received, or 0 if unknown.
     """
 
     line: int
@@ -75,6 +100,8 @@ class Request:
     time_ns: int | None
     usage: Usage | None
     detailed: frozenset[Group]
+    model: str = ""
+    events: int = 0
 
 
 def tokens(usage: Usage, group: Group) -> int:
@@ -90,7 +117,7 @@ def read_request_log(path: Path, zone: tzinfo = UTC) -> list[Request]:
         InvalidRequestLog: A line is invalid.
     """
     text = read_text(path, max_bytes=limits.MAX_RECONCILED_BYTES, error_type=InvalidArgument)
-    rows = _json_rows if text.lstrip().startswith(("{", "[")) else _csv_rows
+    rows = {"{": _json_rows, "[": _array_rows}.get(text.lstrip()[:1], _csv_rows)
     requests = []
     for line, row in rows(path, text):
         fields = {_field_name(key): value for key, value in row.items()}
@@ -100,7 +127,21 @@ def read_request_log(path: Path, zone: tzinfo = UTC) -> list[Request]:
             raise InvalidRequestLog(path, line, error.details) from error
         except SavedTextError as error:
             raise InvalidRequestLog(path, line, f"invalid usage: {error.reason}") from error
-    return requests
+    return requests[:-1] if rows is _csv_rows and _ends_with_total(requests) else requests
+
+
+def _ends_with_total(requests: list[Request]) -> bool:
+    """Whether the last row is a spreadsheet's total. A hub chooses the IDs, so a label alone must
+    not hide a call.
+    """
+    if not requests or requests[-1].time_ns is not None:
+        return False
+    *others, last = requests
+    is_sum = not last.usage or all(
+        tokens(last.usage, group) == sum(tokens(x.usage, group) for x in others if x.usage)
+        for group in _DETAILS
+    )
+    return is_sum and bool(_TOTAL.fullmatch(last.request_id))
 
 
 def _json_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
@@ -115,26 +156,57 @@ def _json_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object
             yield number, row
 
 
-def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
-    delimiter = max(",;\t", key=text.lstrip().partition("\n")[0].count)
-    reader = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True, strict=True)
-    rows = (row for row in reader if "".join(row).strip())
+def _array_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
+    """Yields each object of a JSON array, with the line on which it starts."""
     try:
-        header = next(rows, [])
-        if header and not {_field_name(name) for name in header}.intersection(_ID):
-            raise InvalidRequestLog(path, reader.line_num, "the header has no request_id column")
-        for row in rows:
+        rows = parse_json(text)
+    except SavedTextError as error:
+        raise InvalidRequestLog(path, error.line or 1, f"invalid JSON: {error.reason}") from error
+    line, start, end = 1, 0, text.index("[") + 1
+    for row in rows:
+        gap = _BETWEEN_ITEMS.match(text, end)
+        previous, start = start, gap.end() if gap else end
+        line += text.count("\n", previous, start)
+        if not isinstance(row, dict):
+            raise InvalidRequestLog(path, line, "expected an array of JSON objects")
+        _, end = json.JSONDecoder().raw_decode(text, start)
+        yield line, row
+
+
+def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
+    if not text.strip():
+        return
+    skipped, delimiter = _find_header(path, text)
+    lines = islice(io.StringIO(text, newline=""), skipped, None)
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
+    try:
+        header = next(reader)
+        for row in reader:
+            if row == header or not "".join(row).strip():  # joined files repeat the header
+                continue
             if len(row) != len(header):
                 reason = f"expected {len(header)} columns, but found {len(row)}"
-                raise InvalidRequestLog(path, reader.line_num, reason)
-            yield reader.line_num, dict(zip(header, row, strict=True))
+                raise InvalidRequestLog(path, skipped + reader.line_num, reason)
+            cells = dict(zip(header, row, strict=True))
+            ids = (cell for name, cell in cells.items() if _field_name(name) in _ID)
+            if not _TOTAL.fullmatch(row[0]) or any(ids):
+                yield skipped + reader.line_num, cells
     except csv.Error as error:
-        raise InvalidRequestLog(path, reader.line_num, f"invalid CSV: {error}") from error
+        raise InvalidRequestLog(path, skipped + reader.line_num, f"invalid CSV: {error}") from error
+
+
+def _find_header(path: Path, text: str) -> tuple[int, str]:
+    """Returns the number of lines before the header, such as titles, and the delimiter."""
+    for number, line in enumerate(islice(io.StringIO(text, newline=""), _MAX_TITLE_LINES)):
+        delimiter = max(",;\t|", key=line.count)
+        if any(_field_name(cell.strip().strip('"')) in _ID for cell in line.split(delimiter)):
+            return number, delimiter
+    raise InvalidRequestLog(path, 1, "the header has no request_id column")
 
 
 def _field_name(key: str) -> str:
     """Normalizes a field's name, so that `X-Request-Id` and `usage.prompt_tokens` are found."""
-    name = key.strip().lower().replace("-", "_").replace(" ", "_")
+    name = "_".join(key.lower().replace("-", " ").split())
     return name.rpartition(".")[2] if name.startswith("usage.") else name
 
 
@@ -151,39 +223,57 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
     found = _HOLD.search(request_id.lower())
     counts = fields.get("usage") or _flat_counts(fields)
     counts = parse_json(counts) if isinstance(counts, str) else counts
-    usage = _parse_usage(counts) if counts else None
-    output = tokens(usage or Usage({}), Group.OUTPUT_TOKENS)
-    is_probe = bool(found and found[2]) and output <= 1
-    has_failed = bool(_FAILED.match(_first_present(fields, _STATUS))) and not output
-    stated = repr(counts)
+    usage = _parse_usage(_unquoted(counts)) if counts else None
+    output, events = tokens(usage or Usage({}), Group.OUTPUT_TOKENS), _count(fields, "events") or 0
+    is_probe = bool(found and found[2]) and output <= 1 and events <= _MAX_PROBE_EVENTS
+    has_failed = bool(_FAILED.match(_first_present(fields, _STATUS))) and not (output or events)
+    is_free = not usage and bool(_FREE.match(_first_present(fields, _PATH)))
+    stated = repr(_unquoted(counts))
     return Request(
         line,
         request_id[:_MAX_SHOWN],
         bytes.fromhex(found[1]) if found else b"",
         is_probe,
-        not (is_probe or has_failed),
+        not (is_probe or has_failed or is_free),
         parse_instant(time[:_MAX_SHOWN], zone) if time else None,
         usage,
         frozenset(group for group, detail in _DETAILS.items() if detail.search(stated)),
+        _first_present(fields, ("model",)),
+        events,
     )
+
+
+def _count(fields: Mapping[str, object], *names: str) -> int | None:
+    text = _first_present(fields, names)
+    found = _COUNT.fullmatch(" ".join(text.split()))
+    if text and found is None:
+        name = next(name for name in names if _first_present(fields, (name,)))
+        raise InvalidArgument(
+            f"{name} is {text[:_MAX_SHOWN]!r}. Expected a whole number, such as 12000"
+        )
+    return int(re.sub(r"\D", "", found[1] or found[2])) if found else None
+
+
+def _unquoted(counts: object, depth: int = 2) -> object:
+    """Converts the counts in a `usage` object that were saved as text."""
+    if not isinstance(counts, dict) or not depth:
+        return counts
+    return {
+        name: _count(counts, name)
+        if isinstance(value, str) and name.endswith("tokens")
+        else _unquoted(value, depth - 1)
+        for name, value in counts.items()
+    }
 
 
 def _flat_counts(fields: Mapping[str, object]) -> dict[str, object]:
     """Returns a line's top-level token counts as a `usage` object, or an empty one."""
-
-    def count(*names: str) -> int | None:
-        text = _first_present(fields, names)
-        found = _COUNT.fullmatch(text)
-        if text and found is None:
-            name = next(name for name in names if _first_present(fields, (name,)))
-            raise InvalidArgument(f"{name} is {text[:_MAX_SHOWN]!r}, not a whole number")
-        return int(found[1]) if found else None
-
+    count = partial(_count, fields)
     prompt, output = count(*_INPUT), count(*_OUTPUT)
     if prompt is None and output is None:
         return {}
     cache = {name: found for name in _ANTHROPIC if (found := count(name)) is not None}
-    if cache and "input_tokens" in fields:
+    if cache and "prompt_tokens" not in fields:
         return {"input_tokens": prompt, "output_tokens": output or 0, **cache}
     if prompt is not None and (cached := count("cached_tokens") or 0) > prompt:
         raise InvalidArgument(f"cached_tokens is {cached}, but the prompt has only {prompt} tokens")

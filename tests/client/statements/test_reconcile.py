@@ -4,13 +4,13 @@ import time
 
 import pytest
 from tests.client.cli.test_cli import cluster, market, run
-from tests.client.statements.hub import Hub
+from tests.client.statements.hub import NO_CARD, PRICES, Hub
 
 from tallystick import Client, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.off_ledger.quotes import make_quote
 from tallystick_ledger import limits
-from tallystick_ledger.records import CaptureSource, QuoteLine, Scope
+from tallystick_ledger.records import CaptureSource, NameKind, Price, QuoteLine, Scope
 
 __all__ = ["cluster", "market", "run"]
 
@@ -38,7 +38,7 @@ def test_an_honest_hub_reconciles_with_any_key_of_the_provider(hub, run, tmp_pat
     retried = hub.reserve()
     hub.serve(retried, output=1, suffix="-probe")
     hub.serve(retried, output=0, status=400)
-    hub.serve(retried, status=200)  # the log does not say what was cached
+    hub.serve(retried, cached=80, status=200)
     hub.capture(retried, input=20, cache_read=80, output=10)
     failed = hub.reserve()
     hub.serve(failed, output=0, status=503)
@@ -126,15 +126,126 @@ def test_overcollection_is_measured_against_peak_commission_due(hub, run):
 
 
 def test_a_period_selects_calls_by_the_time_of_their_hold(hub, run):
-    hub.leave_unpaid()
+    unpaid = hub.reserve()
+    hub.serve(unpaid, time=time.time_ns())
+    hub.provider.holds.release(unpaid)
     hub.serve(bytes(16), time="2020-01-01T00:00:00Z")
     spanning = hub.reserve()
     boundary = str(time.time_ns())
     hub.serve(spanning, time=boundary)
     hub.capture(spanning, input=100, output=10)
-    hub.call()
+    later = hub.reserve()
+    hub.serve(later, time=time.time_ns())
+    hub.capture(later, input=100, output=10)
     assert run(*RECONCILE, "--since", boundary).out.endswith("Reconciled: 1 matched.\n")
     assert run(*RECONCILE, "--until", boundary).out.endswith(": 2 unpaid, 1 matched.\n")
+
+
+def verdict(run, *options):
+    ran = run(*RECONCILE, *options)
+    return ran.exit_code, ran.out.splitlines()[-1]
+
+
+def test_a_hold_without_prices_fails(hub, run):
+    for is_captured in (True, False):
+        hold = hub.customer.holds.reserve(hub.payer, hub.account, 1).id
+        hub.serve(hold)
+        if is_captured:
+            hub.provider.holds.capture(hold, 1, final=True)
+    assert verdict(run) == (1, "NOT RECONCILED: 2 unpriced.")
+
+
+def test_a_hold_of_an_earlier_period_pays_for_no_further_call(hub, run):
+    hold = hub.reserve()
+    hub.capture(hold, input=100, output=10)
+    since = ("--since", str(time.time_ns()))
+    hub.serve(hold, time=time.time_ns() + 600 * 10**9)  # the first call is in the previous log
+    ran = run(*RECONCILE, *since, "--json")
+    assert (found(ran), ran.json["earned"]) == ({hold.hex(): ("unpaid", "140000")}, "0")
+    hub.log.write_text("")
+    hub.serve(hold)
+    assert verdict(run, *since, "--strict") == (1, "Not checked: 1 not checked.")
+    hub.serve(hold, time=time.time_ns())
+    assert verdict(run, *since) == (1, "NOT RECONCILED: 1 underpaid.")
+
+
+def test_an_open_hold_covers_only_its_amount_and_only_for_an_hour(hub, run):
+    hold = hub.reserve(139_999)
+    hub.serve(hold)
+    assert verdict(run) == (1, "NOT RECONCILED: 1 underpaid.")
+    hub.log.write_text("")
+    hub.serve(hub.reserve(140_000))
+    assert verdict(run, "--strict") == (0, "Reconciled: 1 pending.")
+    hub.serve(hub.reserve(), time=time.time_ns() - 3_700 * 10**9)
+    assert verdict(run) == (1, "NOT RECONCILED: 1 unpaid, 1 pending.")
+
+
+@pytest.mark.parametrize(
+    ("prompts", "missing"), [([100], 0), ([100, 100], 100_000), ([101], 101_000)]
+)
+def test_only_one_probe_of_the_calls_size_is_free(hub, run, prompts, missing):
+    hold = hub.reserve()
+    hub.serve(hold)
+    for prompt in prompts:
+        hub.serve(hold, prompt, 0, "-probe")
+    hub.capture(hold, input=100, output=10)
+    ran = run(*RECONCILE, "--json")
+    assert (ran.exit_code, ran.json["missing"]) == (int(missing > 0), str(missing))
+
+
+def test_a_line_without_counts_hides_neither_other_lines_nor_a_stream(hub, run):
+    hold, cut, probed = hub.reserve(), hub.reserve(), hub.reserve()
+    hub.serve(hold, usage=None)
+    hub.serve(hold, output=11)
+    hub.capture(hold, input=100, output=10)
+    hub.serve(cut, usage=None, status=499, events=500)
+    hub.serve(probed, usage=None, suffix="-probe", events=500)
+    for each in (cut, probed):
+        hub.provider.holds.release(each)
+    assert verdict(run) == (1, "NOT RECONCILED: 2 unpaid, 1 underpaid.")
+
+
+def test_what_the_log_cannot_show_is_not_checked_and_fails_only_if_strict(hub, run):
+    hold = hub.reserve()
+    hub.capture(hold, input=20, cache_read=80, output=10)
+    for log, gap in {
+        "": "the log is empty",
+        "id,path\n-,/v1/models": "none of the paid calls",
+        f"id,in,out\n{hold.hex()},5000,10": "1 call: the log has no token counts",
+        f"id,tokens_in,tokens_out\n{hold.hex()},100,10": "does not state cached tokens",
+    }.items():
+        hub.log.write_text(log)
+        ran = run(*RECONCILE)
+        assert (ran.exit_code, gap in ran.out, "Reconciled" in ran.out) == (0, True, False), ran
+        ran = run(*RECONCILE, "--strict", "--json")
+        assert (ran.exit_code, ran.json["ok"]) == (1, False)
+
+
+def test_the_hubs_own_counts_and_failures_are_explained_but_still_fail(hub, run):
+    hub.leave_unpaid()
+    hold = hub.reserve()
+    hub.serve(hold)
+    hub.capture(hold, CaptureSource.GATEWAY_COUNTED, input=50, output=10)
+    ran = run(*RECONCILE, "--json")
+    failed, recounted = (call["reason"] for call in ran.json["calls"])
+    assert (ran.exit_code, ran.json["missing"]) == (1, "190000")
+    assert ("failed at the hub" in failed, "recounted" in recounted) == (True, True)
+
+
+def test_a_cheap_models_hold_does_not_pay_for_an_expensive_model(hub, run):
+    large = hub.provider.register_name(NameKind.MODEL, "m-large").id
+    lines = [
+        Price(NO_CARD, model, hub.meters[name], price * factor * 10**6)
+        for model, factor in ((hub.model, 1), (large, 10))
+        for name, price in PRICES.items()
+    ]
+    card = hub.provider.cards.publish(hub.unit, lines, effective_in_s=0.001).id
+    hub.terms = hub.provider.cards.read(card).terms(hub.model)
+    for model in ("m-small", "/models/small.gguf", "m-large"):
+        hold = hub.reserve()
+        hub.serve(hold, model=model)
+        hub.capture(hold, input=100, output=10)
+    assert found(run(*RECONCILE, "--json")) == {hold.hex(): ("underpaid", "1260000")}
 
 
 def test_log_text_is_escaped_and_input_errors_are_explained(hub, run):

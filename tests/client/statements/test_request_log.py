@@ -45,6 +45,10 @@ def read(tmp_path, text, encoding="utf-8"):
         ),
         ("id\tusage.prompt_tokens\tusage.completion_tokens\nHOLD\t100.0\t10.0", PLAIN),
         ('id, usage\nHOLD, "{""prompt_tokens"": 100, ""completion_tokens"": 10}"', PLAIN),
+        ('[\n {"id": "HOLD", "usage": {"prompt_tokens": "100", "output_tokens": "10"}}\n]', PLAIN),
+        ("sep=;\nCalls, December\n\nid;tokens_in;tokens_out\nHOLD;100;10\nTotal;100;10", PLAIN),
+        ('id,input_tokens,output_tokens\nHOLD,"1,532",2 000', "input=1532,output=2000"),
+        ("id;input_tokens\nid;input_tokens\nHOLD;1.234.000,00", "input=1234000"),
         ("id,status,prompt_tokens\nHOLD,200,7", "input=7"),
         ('{"http_x_request_id": "HOLD", "status": "200"}', "None"),
     ],
@@ -78,6 +82,13 @@ def test_server_tools_are_reported_only_if_they_were_used(searches, unknown):
     assert read_usage(usage).unknown_fields == unknown
 
 
+@pytest.mark.parametrize(
+    "rows", ["HOLD,5,\nTotal,9,", "Total,5,\nHOLD,5,", "HOLD,5,\nSum,5,20261201"]
+)
+def test_a_request_id_cannot_pass_for_a_total(tmp_path, rows):
+    assert len(read(tmp_path, f"id,prompt_tokens,time\n{rows}")) == 2
+
+
 def test_only_probes_and_failures_without_output_are_free(tmp_path):
     rows = ["HOLD-probe,200,1", "HOLD,429,0", "HOLD,error,0", "HOLD-probe,200,2", "HOLD,499,3"]
     text = "id,status,output_tokens,input_tokens\n" + "".join(f"{row},5\n" for row in rows)
@@ -88,7 +99,11 @@ def test_only_probes_and_failures_without_output_are_free(tmp_path):
     ("text", "line", "reason"),
     [
         ('{"id": "a"}\n\n{"id": ', 3, "invalid JSON"),
-        ('[{"id": "a"}]', 1, "one JSON object per line"),
+        ('{"id": "a"}\n[]', 2, "one JSON object per line"),
+        ('[{"id": "a"},\n 5]', 2, "array of JSON objects"),
+        ('[{"id": "a"},\n\n {"id": ]', 3, "invalid JSON"),
+        ("Requests\n\nid;prompt_tokens\na;12.000", 4, "whole number"),
+        ("id;prompt_tokens\na;1,5", 2, "whole number"),
         ('{"prompt_tokens": 1}', 1, "request_id is missing"),
         ('{"id": "a", "prompt_tokens": -1}', 1, "prompt_tokens is '-1'"),
         ('{"id": "a", "prompt_tokens": true}', 1, "prompt_tokens is 'True'"),

@@ -1,7 +1,7 @@
 """`tallystick reconcile`: compares a provider's request log with its earnings."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,8 @@ from tallystick.errors import InvalidArgument
 from tallystick.prices.usage import Usage
 from tallystick.statements._evidence import Context, Evidence, collect, load, save
 from tallystick.statements._reconciliation import (
+    FAULTS,
+    NO_COUNTS,
     Call,
     Commission,
     Status,
@@ -30,7 +32,6 @@ from tallystick.texts.amounts import format_amount
 
 app = typer.Typer(help="Compare a provider's request log with its earnings.")
 
-_FAULTS: Final = (Status.UNPAID, Status.UNDERPAID)
 _UNLISTED: Final = (Status.MATCHED, Status.NOT_OWED)
 _COLUMNS: Final = ("status", "request", "line>", "paid>", "missing>", "details")
 
@@ -42,7 +43,7 @@ def reconcile(
         str, typer.Argument(help="The provider's account, by name or ID. Optional with --evidence.")
     ] = "",
     log: Annotated[
-        Path | None, typer.Option(help="The provider's request log, as JSON Lines or CSV.")
+        Path | None, typer.Option(help="The provider's request log, as JSON or CSV.")
     ] = None,
     since: Annotated[
         str, typer.Option(metavar="DATE", help="Start of the period, such as 2026-12-01T18:00.")
@@ -65,11 +66,14 @@ def reconcile(
         int | None,
         typer.Option(min=1, help="Number of node signatures required per receipt. Default: all."),
     ] = None,
+    strict: Annotated[
+        bool, typer.Option("--strict", help="Also exit with code 1 if a call was not checked.")
+    ] = False,
 ) -> None:
     """List calls that a provider served but that a hub did not pay, or paid differently.
 
-    Also checks the hub's commission. Exits with code 1 if a call is unpaid or underpaid, if too
-    much commission was collected, or if the evidence fails verification.
+    Also checks the hub's commission. Exits with code 1 if a call is unpaid, underpaid or
+    unpriced, if too much commission was collected, or if the evidence fails verification.
     """
     if (evidence is None) != (genesis is None):
         raise InvalidArgument("--evidence and --genesis require each other.", advice="Pass both.")
@@ -100,12 +104,23 @@ def reconcile(
         options.report({"file": str(save_evidence), "receipts": count}, summary)
         return
     calls = reconcile_calls(found, requests, range(period.from_ns, period.to_ns))
-    report = _build_report(
-        found, calls, compute_commission(found, period.to_ns), is_offline=bool(evidence)
-    )
+    commission, gaps = compute_commission(found, period.to_ns), _gaps(calls, len(requests))
+    report = _build_report(found, calls, commission, gaps, is_offline=bool(evidence))
+    is_ok = report.data["ok"] = report.data["ok"] and not (strict and gaps)
     options.print(report)
-    if not report.data["ok"]:
+    if not is_ok:
         raise typer.Exit(1)
+
+
+def _gaps(calls: Sequence[Call], line_count: int) -> list[str]:
+    """Returns what could not be checked, and why."""
+    if not line_count:
+        return ["the log is empty"]
+    if {call.status for call in calls} - {Status.NOT_OWED} == {Status.NOT_IN_LOG}:
+        return ["the log has none of the paid calls"]
+    reasons = Counter(call.reason for call in calls if call.status is Status.NOT_CHECKED)
+    advice = {NO_COUNTS: ". Log usage, or prompt_tokens and completion_tokens"}
+    return [f"{counted(n, 'call')}: {why}{advice.get(why, '')}" for why, n in reasons.items()]
 
 
 def _fetch(options: Options, account: str, file: Path | None, quorum: int | None) -> Evidence:
@@ -121,22 +136,27 @@ def _fetch(options: Options, account: str, file: Path | None, quorum: int | None
 
 
 def _build_report(
-    evidence: Evidence, calls: Sequence[Call], commission: Commission, *, is_offline: bool
+    evidence: Evidence,
+    calls: Sequence[Call],
+    commission: Commission,
+    gaps: list[str],
+    *,
+    is_offline: bool,
 ) -> Report:
     context, counts = evidence.context, Counter(call.status for call in calls)
     money = partial(_format_amount, context)
     listed = [call for call in calls if call.status not in _UNLISTED]
-    faults = [call for call in calls if call.status in _FAULTS]
+    faults = [call for call in calls if call.status in FAULTS]
     totals = {
-        "earned": sum(call.paid for call in calls),
-        "refunded": sum(call.refunded for call in calls),
+        "earned": sum(call.paid for call in calls if call.is_of_period),
+        "refunded": sum(call.refunded for call in calls if call.is_of_period),
         "missing": sum(call.shortfall or 0 for call in faults),
     }
     unpriced = sum(call.shortfall is None for call in faults)
     probes = sum(request.is_probe for call in calls for request in call.requests)
-    due = commission.accrued - commission.collected
     data = {
         "ok": not faults and not commission.overcollections,
+        "not_checked": gaps,
         "account": context.account.hex(),
         "read_at_ns": context.read_at_ns,
         "verified_receipts": len(evidence.payments) if is_offline else 0,
@@ -146,7 +166,7 @@ def _build_report(
         "commission": {
             "rate_per_million": commission.rate,
             **json_amounts(commission, "accrued collected"),
-            "due": str(due),
+            "due": str(commission.accrued - commission.collected),
             "overcollections": [
                 {"sequence": sequence, "excess": str(excess)}
                 for sequence, excess in commission.overcollections
@@ -162,20 +182,23 @@ def _build_report(
         facts.append(("", f"and {counted(unpriced, 'call')} of unknown price"))
     if probes:
         facts.append(("probes", f"{probes}, not paid"))
-    if commission.rate is not None:
-        rest = f"{money(due)} due" if due >= 0 else f"{money(-due)} more than is due now"
-        percent = f"{Decimal(commission.rate) / 10_000:f} %"
-        facts.append(("commission", f"{percent}: {money(commission.collected)} collected, {rest}"))
-    facts += [
-        ("overcollected", f"{money(excess)} too much at record {sequence}")
-        for sequence, excess in commission.overcollections
-    ]
+    facts += [*_commission_facts(commission, context), *(("not checked", gap) for gap in gaps)]
     parts = [f"{counts[each]} {each.replace('_', ' ')}" for each in Status if counts[each]]
-    verdict = "Reconciled" if data["ok"] else "NOT RECONCILED"
+    verdict = "NOT RECONCILED" if not data["ok"] else "Not checked" if gaps else "Reconciled"
     summary = f"{verdict}: {', '.join(parts) or 'no calls'}."
     return Report(
         data, summary, facts, Table(_COLUMNS, [_call_row(call, context) for call in listed])
     )
+
+
+def _commission_facts(commission: Commission, context: Context) -> Iterator[tuple[str, str]]:
+    money, due = partial(_format_amount, context), commission.accrued - commission.collected
+    if commission.rate is not None:
+        rest = f"{money(due)} due" if due >= 0 else f"{money(-due)} more than is due now"
+        percent = f"{Decimal(commission.rate) / 10_000:f} %"
+        yield "commission", f"{percent}: {money(commission.collected)} collected, {rest}"
+    for sequence, excess in commission.overcollections:
+        yield "overcollected", f"{money(excess)} too much at record {sequence}"
 
 
 def _format_amount(context: Context, amount: int) -> str:

@@ -1,0 +1,204 @@
+"""A reverse proxy that writes the request log for `tallystick reconcile`.
+
+It runs in front of a provider's model server, and trusts nothing that the hub sends. Bodies are
+relayed unchanged. Of a request it logs only the ID and the model, and of a response only the
+numbers in `usage`. Other paths are refused, because they could run the model without a log line.
+"""
+
+import json
+import logging
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+from aiohttp import web
+
+from tallystick.environment import MACHINE
+from tallystick_gateway import limits
+from tallystick_gateway.apis import APIS
+from tallystick_gateway.apis.json_codec import Json, as_object
+from tallystick_gateway.apis.sse import EventParser
+from tallystick_gateway.errors import UpstreamError
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+_FREE: Final = (
+    "/v1/models",
+    "/health",
+    "/v1/messages/count_tokens",
+    "/tokenize",
+    "/apply-template",
+)
+_HOP_BY_HOP: Final = frozenset(
+    {"host", "connection", "keep-alive", "content-length", "transfer-encoding", "expect", "upgrade"}
+    | {"accept-encoding", "content-encoding"}  # aiohttp decompresses, to read the usage
+)
+_MAX_BODY_BYTES: Final = 1 << 28  # above any that a gateway sends or accepts
+_MAX_TEXT: Final = 256  # the longest name on the ledger
+_DISCONNECTED: Final = 499  # as in nginx
+
+
+@dataclass(slots=True)
+class _Call:
+    """What a response has shown so far. `reports` are its `usage` objects, up to one too many for
+    one per choice.
+    """
+
+    choices: int = 1
+    status: int = _DISCONNECTED
+    events: int = 0
+    usage: Json = field(default_factory=dict)
+    reports: list[Json] = field(default_factory=list)
+
+    def read(self, data: bytes) -> None:
+        """Reads an event or a whole body, of any API."""
+        if b'"usage"' not in data and b'"error"' not in data and b'"tokens"' not in data:
+            return
+        outer = _parse(data)
+        body = as_object(outer.get("response") or outer.get("message")) or outer
+        if self.status == _DISCONNECTED and (body.get("error") or outer.get("type") == "error"):
+            self.status = 502
+        found = body.get("usage") or body.get("tokens") or as_object(body.get("meta")).get("tokens")
+        if usage := _numbers(found):
+            # Anthropic's last event leaves out the prompt, or has zeros for it.
+            self.usage |= {name: x for name, x in usage.items() if x or name not in self.usage}
+            if len(self.reports) <= self.choices:
+                self.reports.append(usage)
+
+    def counts(self) -> Json | None:
+        usage = self.usage
+        if 1 < len(self.reports) == self.choices:  # llama.cpp reports each choice by itself
+            outputs = (each.get("completion_tokens") for each in self.reports)
+            total = sum(each for each in outputs if type(each) is int)
+            usage = self.reports[0] | {"completion_tokens": total, "total_tokens": None}
+        if not any(usage.get(name) for name in ("prompt_tokens", "input_tokens", "total_tokens")):
+            return usage if usage.get("cache_read_input_tokens") else None
+        # What the server does not report, the hub cannot know either.
+        return {"cached_tokens": 0, "reasoning_tokens": 0} | usage
+
+
+@dataclass(frozen=True, slots=True)
+class _Proxy:
+    session: aiohttp.ClientSession
+    upstream: str
+    log: Path
+
+    async def forward(self, request: web.Request) -> web.StreamResponse:
+        """Relays a call, and logs it even if the hub disconnects."""
+        data, path = await request.read(), request.path
+        if path in _FREE:
+            return await self._relay(request, data, _Call())
+        body = _parse(data)
+        call = _Call(n if type(n := body.get("n")) is int else 1)
+        try:
+            return await self._relay(request, data, call)
+        finally:
+            line = {
+                "time": f"{MACHINE.now_ns() // 10**6}",
+                "request_id": request.headers.get("X-Request-Id", "")[:_MAX_TEXT],
+                "path": path,
+                "model": model[:_MAX_TEXT] if type(model := body.get("model")) is str else None,
+                "status": call.status,
+                "events": 0 if call.status >= 500 else call.events,
+                "usage": call.counts(),
+            }
+            self._append(json.dumps(line))
+
+    async def _relay(self, request: web.Request, data: bytes, call: _Call) -> web.StreamResponse:
+        path, response = request.path, web.StreamResponse()
+        base = self.upstream if path.startswith("/v1/") else self.upstream.removesuffix("/v1")
+        try:
+            async with self.session.request(
+                request.method,
+                base + path.removeprefix("/v1"),
+                data=data or None,
+                headers=_end_to_end(request.headers) | {"Accept-Encoding": "identity"},
+                allow_redirects=False,
+            ) as source:
+                response = web.StreamResponse(
+                    status=source.status, headers=_end_to_end(source.headers)
+                )
+                if source.content_type == "text/event-stream":
+                    await _relay_stream(source, request, response, call)
+                else:  # read first, so that no output leaves uncounted
+                    call.read(whole := await source.read())
+                    await response.prepare(request)
+                    await response.write(whole)
+                call.status = source.status if call.status == _DISCONNECTED else call.status
+        except (aiohttp.ClientError, OSError, UpstreamError):
+            if request.transport is not None and not request.transport.is_closing():
+                call.status = 502
+                if not response.prepared:
+                    error = {"error": {"message": "The model server is unreachable."}}
+                    return web.json_response(error, status=502)
+                request.transport.close()  # a stream that broke must not look complete
+        return response
+
+    def _append(self, line: str) -> None:
+        """Opens the file each time, so that it can be rotated."""
+        try:
+            with self.log.open("a", encoding="utf-8") as file:
+                file.write(f"{line}\n")
+        except OSError as error:
+            _LOG.error("Failed to write to %s: %s. The line: %s", self.log, error.strerror, line)
+
+
+async def _relay_stream(
+    source: aiohttp.ClientResponse, request: web.Request, response: web.StreamResponse, call: _Call
+) -> None:
+    parser = EventParser()
+    await response.prepare(request)
+    async for data in source.content.iter_any():
+        for event in parser.feed(data):
+            call.events += 1
+            call.read(event)
+            if event == b"[DONE]" and call.status == _DISCONNECTED:  # clients may leave here
+                call.status = source.status
+        await response.write(data)
+
+
+@asynccontextmanager
+async def running(upstream: str, host: str, port: int, log: Path) -> AsyncIterator[int]:
+    """Runs the proxy for a server's base URL, and yields its port.
+
+    Raises:
+        OSError: The address is in use, or the log cannot be written.
+    """
+    log.open("a").close()
+    async with aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S),
+        timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
+        cookie_jar=aiohttp.DummyCookieJar(),
+    ) as session:
+        proxy = _Proxy(session, upstream.rstrip("/"), log)
+        app = web.Application(client_max_size=_MAX_BODY_BYTES)
+        app.add_routes(web.route("*", path, proxy.forward) for path in _FREE)
+        app.add_routes(web.post(f"/v1/{path}", proxy.forward) for path in APIS)
+        runner = web.AppRunner(app, access_log=None, handler_cancellation=True)
+        await runner.setup()
+        try:
+            await web.TCPSite(runner, host, port).start()
+            yield runner.addresses[0][1]
+        finally:
+            await runner.cleanup()
+
+
+def _end_to_end(headers: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in headers.items() if name.lower() not in _HOP_BY_HOP}
+
+
+def _parse(data: bytes) -> Json:
+    with suppress(ValueError, RecursionError):
+        return as_object(json.loads(data.decode(errors="replace")))
+    return {}
+
+
+def _numbers(usage: object, depth: int = 3) -> Json:
+    """Returns a `usage` object without any text."""
+    return {
+        name: value if type(value) is int else _numbers(value, depth - 1)
+        for name, value in as_object(usage).items()
+        if type(value) is int or (type(value) is dict and depth > 1)
+    }

@@ -1,0 +1,95 @@
+"""The log of `tallystick log-proxy` has what the gateway charges, and no text."""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+from tests.gateway import fake_model
+
+from tallystick.prices.meters import Group
+from tallystick.statements._request_log import read_request_log, tokens
+from tallystick_gateway import log_proxy
+
+HOLD, SECRET = "ab" * 16, "secret words"
+CHAT = {"messages": [{"role": "user", "content": SECRET}], "max_tokens": 50}
+END_TOKENS = {"llama.cpp": 1, "vllm": 0}
+BODIES = {
+    "chat/completions": CHAT,
+    "messages": CHAT,
+    "completions": {"prompt": SECRET},
+    "responses": {"input": SECRET},
+    "embeddings": {"input": SECRET},
+    "rerank": {"query": SECRET, "documents": [SECRET]},
+}
+
+
+@asynccontextmanager
+async def proxied(url, log):
+    headers = {"X-Request-Id": HOLD, "Authorization": f"Bearer {SECRET}"}
+    async with (
+        log_proxy.running(url, "127.0.0.1", 0, log) as port,
+        aiohttp.ClientSession(f"http://127.0.0.1:{port}", headers=headers) as session,
+    ):
+        yield session
+
+
+def counts(request):
+    return tuple(tokens(request.usage, x) for x in (Group.INPUT_TOKENS, Group.OUTPUT_TOKENS))
+
+
+@pytest.mark.parametrize("mode", ["llama.cpp", "vllm"])
+@pytest.mark.parametrize("stream", [False, True])
+async def test_every_api_is_logged_with_its_counts_and_without_text(tmp_path, mode, stream):
+    log = tmp_path / "log"
+    async with fake_model.running(mode) as model, proxied(model.url, log) as session:
+        model.prompt_tokens, model.cached_tokens, model.words = 9, 4, ("secret", " words")
+        options = {"model": "m", "stream": stream, "stream_options": {"include_usage": True}}
+        for path, body in BODIES.items():
+            async with session.post(f"/v1/{path}", json=body | options) as response:
+                assert response.status == 200, await response.text()
+                await response.read()
+        assert model.asked[0].headers["Authorization"] == f"Bearer {SECRET}"
+    requests = read_request_log(log)
+    assert [counts(each) for each in requests[:4]] == [(9, 2 + END_TOKENS[mode])] * 4
+    assert [counts(each)[0] > 0 for each in requests[4:]] == [True, True]
+    assert {(x.hold.hex(), x.model, x.is_owed) for x in requests} == {(HOLD, "m", True)}
+    assert "secret" not in log.read_text()
+
+
+@pytest.mark.parametrize("mode", ["llama.cpp", "vllm"])
+async def test_choices_are_added_up(tmp_path, mode):
+    body = CHAT | {"n": 3, "stream": True, "stream_options": {"include_usage": True}}
+    async with fake_model.running(mode) as model, proxied(model.url, tmp_path / "log") as session:
+        await (await session.post("/v1/chat/completions", json=body)).read()
+    assert counts(*read_request_log(tmp_path / "log"))[1] == 3 * (5 + END_TOKENS[mode])
+
+
+async def test_a_disconnect_cancels_the_call_which_is_still_owed(tmp_path):
+    async with fake_model.running("llama.cpp") as model:
+        model.tokens, model.pause_s = 50, 0.05
+        async with proxied(model.url, tmp_path / "log") as session:
+            response = await session.post("/v1/chat/completions", json=CHAT | {"stream": True})
+            await response.content.readline()
+            response.close()
+            await asyncio.wait_for(model.asked[0].is_over.wait(), 10)
+    (request,) = read_request_log(tmp_path / "log")
+    assert (request.is_owed, request.usage, model.sent < 50) == (True, None, True)
+
+
+async def test_failures_are_free_and_unknown_paths_are_refused(tmp_path):
+    log = tmp_path / "log"
+    async with fake_model.running("llama.cpp") as model, proxied(model.url, log) as session:
+        assert (await session.post("/completion", json={})).status == 404
+        assert (await session.get("/v1/models")).status == 200
+        assert (await session.post("/tokenize", json={"content": "a"})).status == 200
+        assert model.probes == ["/v1/models", "/tokenize"]
+        model.status = 429
+        assert (await session.post("/v1/chat/completions", json=CHAT)).status == 429
+        model.status, model.raw = 200, b'data: {"error": {"message": "secret"}}\n\n'
+        await (await session.post("/v1/chat/completions", json=CHAT)).read()
+    async with proxied(model.url, log) as session:  # the server has stopped
+        assert (await session.post("/v1/chat/completions", json=CHAT)).status == 502
+    assert [json.loads(x)["status"] for x in log.read_text().splitlines()] == [429, 502, 502]
+    assert not any(each.is_owed for each in read_request_log(log))
