@@ -288,8 +288,10 @@ class Batch:
         counterparty = other if usage.part is None else postings[usage.part].counterparty
         values = lines.get((usage.side, EntryKind.CHARGE, counterparty, usage.model))
         if values is None:
+            is_free = not any(kind is EntryKind.CHARGE for _, kind, _, _ in lines)
             key = usage.side, EntryKind.USAGE, counterparty, usage.model
             values = lines[key] = [0] * _sums.FIELD_COUNT
+            values[_sums.CHARGES] = int(is_free and usage.part is None)
         self._set_quantities(values, sorted((each.meter, each.quantity) for each in usages))
 
     def _set_quantities(self, values: Values, quantities: Iterable[tuple[bytes, int]]) -> None:

@@ -25,11 +25,13 @@ class Bill:
     """One customer's charges in one unit, grouped by model. Charges without a model are under
     `NO_MODEL`.
 
-    `discount` is the amount paid by the seller's own grants.
+    `discount` is the amount paid by the seller's own grants. A buyer's bill also has the same sums
+    by provider account and model, in `purchases`.
     """
 
     discount: int = 0
     models: dict[bytes, Sum] = field(default_factory=dict)
+    purchases: dict[tuple[bytes, bytes], Sum] = field(default_factory=dict, compare=False)
 
     @property
     def charges(self) -> int:
@@ -105,8 +107,9 @@ def purchases_from(sums: _Sums) -> dict[tuple[bytes, _Unit], Bill]:
     """Returns the same as `purchases_of`, from each account's sums."""
     bills: dict[tuple[bytes, _Unit], Bill] = {}
     for of, own in sums:
-        for (_, side, _, model), made in own.items():
+        for (_, side, provider, model), made in own.items():
             if side is Side.DEBIT:
                 bill = bills.setdefault((of.account, (of.unit, of.exponent)), Bill())
                 bill.models.setdefault(model, Sum()).add(made)
+                bill.purchases.setdefault((provider, model), Sum()).add(made)
     return bills

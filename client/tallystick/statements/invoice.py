@@ -3,12 +3,11 @@
 A provider gets rows for each customer, and a customer for each provider. Charges are captures,
 METERs, vouchers and paid claims. `given_back` totals refunds, accepted disputes and repricings on
 the day that they were booked. Neither those nor vouchers have a model. A grant's share of a charge
-has its own `grant for` row, but the charge is counted once, in the customer's row. Each meter that
-was used gets a column.
+has its own `grant for` row, but the charge is counted once, in the customer's row. Each meter name
+that was used gets a column, which all providers share.
 """
 
-from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, date, tzinfo
 from itertools import groupby
@@ -77,17 +76,24 @@ def write_lines(
     rows.
     """
     texts = {meter: names.name(meter) for meter in sorted(used)}
-    often = Counter([*texts.values(), *COLUMNS])
     meters = {
-        meter: text if text and often[text] == 1 else f"{text} {meter.hex()}".strip()
+        meter: text if text and text not in COLUMNS else f"{text} {meter.hex()}".strip()
         for meter, text in texts.items()
     }
+    unused = dict.fromkeys(meters.values(), 0)
     rows = (
-        _invoice_row(of, key, each, names, zone)
-        | {text: each.used.get(meter, 0) for meter, text in meters.items()}
+        _invoice_row(of, key, each, names, zone) | unused | by_name(each.used, meters)
         for of, key, each in lines
     )
-    return write_rows(path, (*COLUMNS, *meters.values()), rows, reader)
+    return write_rows(path, (*COLUMNS, *unused), rows, reader)
+
+
+def by_name(used: Mapping[bytes, int], texts: Mapping[bytes, str]) -> dict[str, int]:
+    """Adds up the quantities of meters with the same name: each provider registers its own."""
+    found: dict[str, int] = {}
+    for meter, count in used.items():
+        found[texts[meter]] = found.get(texts[meter], 0) + count
+    return found
 
 
 def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
@@ -96,7 +102,8 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
     """
     found: dict[_Key, Sum] = {}
     opposite: dict[tuple[int, int], bytes] = {}
-    for _, of_record in groupby(of.postings, lambda posting: posting.sequence):
+    sequences: set[int] = set()  # of the charges that are counted
+    for sequence, of_record in groupby(of.postings, lambda posting: posting.sequence):
         charged: list[tuple[bool, Sum]] = []
         is_estimate = False
         for posting in of_record:
@@ -116,11 +123,14 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
                     is_estimate = True
         if charged:  # count one charge, even if several sources paid it
             counted = min(charged, key=itemgetter(0))[1]
+            sequences.add(sequence)
             counted.charges += 1
             counted.estimates += is_estimate
     for usage in of.usages:
         counterparty = _find_counterparty(of, usage, opposite)
         each = found.setdefault(_group_key(usage, counterparty, zone), Sum())
+        each.charges += usage.part is None and usage.sequence not in sequences  # a free call
+        sequences.add(usage.sequence)
         each.used[usage.meter] = each.used.get(usage.meter, 0) + usage.quantity
     return found
 

@@ -7,6 +7,8 @@ import pytest
 from tests.client.cli.test_cli import Run, cluster, run
 from tests.client.cli.test_market_commands import at_once
 
+from tallystick.texts.address_book import load_book
+
 __all__ = ["at_once", "cluster", "run"]  # fixtures
 
 STORY = (
@@ -56,6 +58,35 @@ def test_bill_totals_charges_discounts_and_refunds_per_customer(run: Run, tmp_pa
         f"carl, {month}, UTC: 1.20 USD.",
     ]
     before = run("bill", "alice.usd", "--month", "2001-02", "-k", "bob")
-    assert before.out == "alice.usd, 2001-02, UTC: nothing.\n"
+    assert before.out.startswith("alice.usd, 2001-02, UTC: no charges by your accounts.")
     assert run("bill", "nobody", "-k", "bob").exit_code == 2
     assert run("bill", "--month", "May", "-k", "bob").exit_code == 2
+
+
+@pytest.mark.usefixtures("cluster", "at_once")
+def test_providers_share_meter_names_and_no_account_needs_a_name(run: Run, tmp_path: Path) -> None:
+    def ok(line: str):
+        ran = run(*line.split())
+        assert ran.exit_code == 0, f"{line}: {ran.err}"
+        return ran
+
+    for line in STORY[:5]:
+        ok(line)
+    for lab, price in (("bob", 1), ("carl", "free")):
+        (tmp_path / "prices.csv").write_text(f"model,input,output\nm,{price},{price}\n")
+        published = ok(f"card publish --from prices.csv --provider {lab} --in 0 -k {lab} --json")
+        terms = f"--card {published.json['cards'][0]['card']} --model m --tier standard"
+        hold = ok(f"reserve alice.usd {lab}.usd 5 USD {terms} --json").json["hold"]
+        ok(f"capture {hold} --usage input=1000000 --final")
+    assert ok("bill alice -k alice").out.splitlines()[:2] == [
+        "m\t1\t1,000,000 input\t1.00 USD\tbob.usd",
+        "m\t1\t1,000,000 input\t0.00 USD\tcarl.usd",  # a free call is a call
+    ]
+    ok("export --format invoice --principal alice -k alice --out out")
+    header = (tmp_path / "out/invoice.csv").read_text().splitlines()[0]
+    assert header.endswith("given_back_steps,input")
+    assert ok("bill bob.usd -k bob").out.endswith("UTC: 1.00 USD.\n")
+    book = load_book(tmp_path)
+    del book.accounts["bob.usd"]
+    book.path.write_text(book.encode())
+    assert ok("bill -k bob").out.endswith("UTC: 1.00 USD.\n")

@@ -22,20 +22,22 @@ from tallystick.cli.support.report_period import (
     RebuildOption,
     ZoneOption,
     iter_exports,
+    name_texts,
     open_projection,
     parse_period,
     resolve_accounts,
-    resolve_name_ids,
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices.meters import BY_LABEL
 from tallystick.statements.bills import Bill, bills_from, purchases_from
 from tallystick.statements.export_rows import Exported
+from tallystick.statements.invoice import Sum, by_name
 from tallystick.statements.posting import Side
 from tallystick.statements.projection_sync import compare
 from tallystick.statements.reports import Selection, invoice_sums
 from tallystick.statements.sqlite_projection import Projection
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.timestamps import in_zone, parse_zone
 from tallystick_ledger.ids import AccountId
 
@@ -64,8 +66,7 @@ def bill(
     """Show one customer's monthly bill, or the totals for all customers.
 
     With a seller's key (-k), shows that seller's charges. With a customer's own name and key, shows
-    that customer's charges from all sellers. Only the key's accounts in the address book are
-    included.
+    that customer's charges from all sellers.
     """
     atexit.register(gc.freeze)  # Python would scan all objects once more
     month = month or in_zone(time.time_ns(), parse_zone(zone)).strftime("%Y-%m")
@@ -90,13 +91,19 @@ def bill(
         meters = {
             meter for bill in found.values() for m in bill.models.values() for meter in m.used
         }
-        texts = resolve_name_ids(opened, models | meters)
+        texts = name_texts(opened, models | meters)
     if options.as_json:
         view, bills = "buyer" if is_buyer else "seller", _bills_json(found, names, texts)
-        options.report({"month": month, "time_zone": zone, "view": view, "bills": bills}, "")
+        data = {"month": month, "time_zone": zone, "view": view, "bills": bills}
+        options.report(data | {"providers": _providers_json(found, names, texts)}, "")
         return
     title = f"{customer or 'all customers'}, {month}, {zone}"
     summary = f"{title}: {_format_total(found, 'total') or 'nothing'}."
+    if customer and not (found or is_buyer):
+        summary = (
+            f"{title}: no charges by your accounts. This key cannot see what {customer} paid other "
+            "sellers, such as a hub's providers: use the console's invoice, or the customer's key."
+        )
     if estimates := sum(each.estimates for each in found.values()):
         amount = _format_total(found, "estimated")
         summary += f" Includes {counted(estimates, 'estimated charge')} ({amount})."
@@ -105,7 +112,7 @@ def bill(
             f" As a customer, you were charged {_format_total(purchases, 'total')}: "
             f"tallystick bill {own_name} --month {month}"
         )
-    table = _model_table(found, texts) if customer else _customer_table(found, names)
+    table = _model_table(found, names, texts) if customer else _customer_table(found, names)
     options.print(Report({}, summary, table=table))
 
 
@@ -133,13 +140,17 @@ def _read(
         payers.update(kept.sponsored(account).items())
     own = set().union(*(kept.given(each) for each in accounts))
     paying = [each for each in accounts if each not in own]
-    is_self = customer == opened.book.principal_name(opened.client.signer.principal)
+    signer = opened.client.signer
+    own_names = opened.book.principal_name(signer.principal), signer.principal.hex(), signer.name
+    is_self = bool(customer) and customer in own_names
     wanted = set(paying) if is_self else _customer_accounts(opened, customer)
     sources = {each for each in (*wanted, *payers) if payers.get(each, each) in wanted}
     found = bills_from(sums(accounts, Side.CREDIT, sources if customer else None), payers, own)
     named = [each for each in paying if each in wanted]
     is_buyer = bool(named) and (is_self or not found)
     purchases = purchases_from(sums(named or paying, Side.DEBIT)) if is_buyer or not found else {}
+    if is_buyer and not purchases and (sold := bills_from(sums(named, Side.CREDIT), payers, own)):
+        return sold, {}, False  # a seller named itself or its account
     return found, purchases, is_buyer
 
 
@@ -177,27 +188,47 @@ def _customer_table(bills: _Bills, names: Names) -> Table:
     return Table(("customer", "charges>", "charged>", "discount>", "given back>", "total>"), rows)
 
 
-def _model_table(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
-    rows = []
+def _model_table(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> Table:
+    """Has a column for each meter name. Piped rows have no headings, so they name the meters."""
+    models = [made for each in bills.values() for made in each.models.values()]
+    meters = _in_meter_order({texts[meter] for made in models for meter in made.used})
+    sellers = ["provider"] if any(each.purchases for each in bills.values()) else []
+    rows, piped = [], []
     for (_, unit), each in bills.items():
-        for model, made in each.models.items():
-            used = ", ".join(
-                f"{made.used[meter]:,} {text}" for meter, text in _used_meters(made.used, texts)
-            )
-            if made.estimates:
-                used = f"{used} ({counted(made.estimates, 'estimated charge')})".lstrip()
-            if made.charged or made.charges:
-                name = texts[model] if model else "other charges"
-                rows.append((name, f"{made.charges:,}", used, format_amount(made.charged, *unit)))
+        lines = [x for x in _lines(each, names) if x[2].charged or x[2].charges]
+        for provider, model, made in lines:
+            used, seller = _used(made, texts), [provider] * len(sellers)
+            name, amount = texts.get(model, "other charges"), format_amount(made.charged, *unit)
+            note = f" ({counted(made.estimates, 'estimated charge')})" if made.estimates else ""
+            counts = [f"{used[meter]:,}" if meter in used else "" for meter in meters]
+            rows.append((name + note, *seller, f"{made.charges:,}", *counts, amount))
+            words = ", ".join(f"{count:,} {meter}" for meter, count in used.items())
+            piped.append((name, f"{made.charges:,}", (words + note).lstrip(), amount, *seller))
         for what, steps in (("discount", each.discount), ("given back", each.given_back)):
             if steps:
-                rows.append((what, "", "", format_amount(-steps, *unit)))
-    return Table(("for", "charges>", "used", "amount>"), rows)
+                amount = format_amount(-steps, *unit)
+                rows.append((what, *[""] * (len(sellers) + 1 + len(meters)), amount))
+                piped.append((what, "", "", amount, *[""] * len(sellers)))
+    columns = "for", *sellers, "charges>", *(f"{meter}>" for meter in meters), "amount>"
+    return Table([for_terminal(column) for column in columns], rows, piped=piped)
 
 
-def _used_meters(used: Iterable[bytes], texts: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
-    named = [(meter, texts[meter]) for meter in used]
-    return sorted(named, key=lambda each: (BY_LABEL.get(each[1], _LAST), each[1]))
+def _lines(bill: Bill, names: Names) -> list[tuple[str, bytes, Sum]]:
+    """Returns each line's provider, which is "" on a seller's bill, its model and its sums."""
+    if not bill.purchases:
+        return [("", model, made) for model, made in bill.models.items()]
+    return [
+        (names.account(AccountId(x)), model, made) for (x, model), made in bill.purchases.items()
+    ]
+
+
+def _used(made: Sum, texts: Mapping[bytes, str]) -> dict[str, int]:
+    counts = by_name(made.used, texts)
+    return {meter: counts[meter] for meter in _in_meter_order(counts)}
+
+
+def _in_meter_order(meters: Iterable[str]) -> list[str]:
+    return sorted(meters, key=lambda each: (BY_LABEL.get(each, _LAST), each))
 
 
 def _bill_amounts(bill: Bill) -> tuple[int, int, int, int]:
@@ -211,8 +242,18 @@ def _format_total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
     return ", ".join(format_amount(steps, *unit) for unit, steps in sorted(sums.items()))
 
 
+def _providers_json(
+    bills: _Bills, names: Names, texts: Mapping[bytes, str]
+) -> list[dict[str, Any]]:
+    return [
+        {"provider": names.account(AccountId(provider)), "model": texts.get(model)}
+        | {"unit": unit[0], "charges": made.charges, "charged": str(made.charged)}
+        for (_, unit), each in bills.items()
+        for (provider, model), made in each.purchases.items()
+    ]
+
+
 def _bills_json(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[str, Any]]:
-    ordered = cache(lambda used: _used_meters(used, texts))
     return [
         {
             "customer": names.account(AccountId(customer)),
@@ -235,7 +276,7 @@ def _bills_json(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list
                     "charged": str(made.charged),
                     "estimated_charges": made.estimates,
                     "estimated_amount": str(made.estimated),
-                    "used": {text: str(made.used[meter]) for meter, text in ordered((*made.used,))},
+                    "used": {meter: str(count) for meter, count in _used(made, texts).items()},
                 }
                 for model, made in each.models.items()
             ],

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import tzinfo
 from functools import partial
@@ -12,13 +12,14 @@ import typer
 
 from tallystick.cli.support.session import Owns, Session
 from tallystick.cli.support.sponsored_grants import sponsored_grants
-from tallystick.errors import InvalidArgument
+from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
 from tallystick.resources.grants import GrantState
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.text_files import locked
 from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
+from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
 FILE_NAME: Final = "tallystick-statements.sqlite"
 
@@ -30,7 +31,7 @@ PrincipalOption: TypeAlias = Annotated[
     str,
     typer.Option(
         "--principal",
-        help="Include this principal's accounts in the address book, and the grants it sponsors.",
+        help="Include this principal's accounts, and the grants it sponsors.",
     ),
 ]
 FromOption: TypeAlias = Annotated[
@@ -100,27 +101,34 @@ def resolve_accounts(
     without one, of those that the ledger has not pruned.
 
     Raises:
-        InvalidArgument: No account was given, or the principal has none in the address book.
+        InvalidArgument: No account was given, or the key can read none of the principal's.
     """
     found = [opened.book.account(name) for name in accounts or ()]
     if principal:
         owner = opened.book.principal(principal)
-        noted = [entry.id for entry in opened.book.accounts.values()]
-        rows = opened.client.accounts.get_many(noted)
-        mine = [row.account for row in rows if row is not None and row.owner == owner]
+        mine = _accounts_of(opened, owner)
         mine += [
             grant_account(each.terms.grant) for each in _sponsored_grants(opened, owner, period)
         ]
         if not mine:
             raise InvalidArgument(
-                f"The address book has no account of {principal} that this key can read.",
-                advice="Add the account (tallystick account add), pass it with --account, or use "
-                "the owner's key (--key).",
+                f"{opened.book.principal_name(owner)} has no account that this key can read.",
+                advice="Pass a key of the accounts' owner: -k NAME.",
             )
         found += mine
     if not found:
         raise InvalidArgument("No account was specified.", advice="Add --account or --principal.")
     return list(dict.fromkeys(found))
+
+
+def _accounts_of(opened: Session, owner: PrincipalId) -> list[AccountId]:
+    """Returns a principal's accounts on the ledger, those in the address book first."""
+    noted = opened.client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
+    rows = [row for row in noted if row is not None and row.owner == owner]
+    with suppress(AccessDenied, ProtocolError):  # another's key, or a node of release 0.1.0
+        special = AccountFlags.ISSUANCE | AccountFlags.GRANT
+        rows += [row for row in opened.client.rows(AccountRow, owner) if not row.flags & special]
+    return [row.account for row in rows]
 
 
 def iter_exports(
@@ -180,14 +188,16 @@ def names_of_grants(
     return found
 
 
-def resolve_name_ids(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
-    """Maps name IDs to their text, appending the ID if the text is ambiguous.
-
-    An unregistered ID maps to its hex form.
-    """
+def name_texts(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+    """Maps name IDs to their text. An unregistered ID maps to its hex form."""
     ids = sorted({NameId(name) for name in names if name})
     found = opened.client.names.get(ids) if ids else {}
-    texts = {name: found[name].text if name in found else name.hex() for name in ids}
+    return {name: found[name].text if name in found else name.hex() for name in ids}
+
+
+def resolve_name_ids(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+    """Like `name_texts`, but appends the ID to a text that is ambiguous."""
+    texts = name_texts(opened, names)
     counts = Counter(texts.values())
     return {
         name: text if counts[text] == 1 else f"{text} {name.hex()}" for name, text in texts.items()
