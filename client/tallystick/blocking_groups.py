@@ -214,6 +214,7 @@ class BlockingProofs(Blocking[Proofs]):
     """`client.proofs` of a `Client`."""
 
     receipt = waits(Proofs.receipt)
+    labeled = waits(Proofs.labeled)
     checkpoint = waits(Proofs.checkpoint)
     restorations = waits(Proofs.restorations)
     members = waits(Proofs.members)

@@ -481,3 +481,6 @@ MAX_TURNED_AWAY: Final = 64
 MAX_CONCURRENT_CALLS: Final = 8_192
 # End a stream whose client takes longer than this to read a response.
 ANSWER_WRITE_TIMEOUT_S: Final = 20.0
+
+# How many holds before a capture are searched for the one that names its model.
+MAX_SEARCHED_HOLDS: Final = 50_000

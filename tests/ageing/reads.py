@@ -51,6 +51,7 @@ class LogReads:
             own = [each for each in records if each.data]  # an expiry has no record to prove
             for each in rng.sample(own, min(_SAMPLE_SIZE, len(own))):
                 remember("GetReceipt", self._receipt, account, each.sequence)
+                remember("GetLabels", self._labels, account, each.sequence)
             remember("ListRecords, Watch", self._record, account, rng.choice(records))
         # One envelope of each key, because any of them may be pruned.
         for each in {x.envelope.header.signer: x for x in rng.sample(new, len(new))}.values():
@@ -85,6 +86,12 @@ class LogReads:
         """Returns what a receipt proves. The checkpoint that proves it may change."""
         text = self._ledger.rpc("GetReceipt", account=account, sequence=sequence).receipt
         return proved(text.decode())
+
+    def _labels(self, account: bytes, sequence: int):
+        """Returns the signed text. Another node may sign it next time."""
+        note = self._ledger.rpc("GetLabels", account=account, sequence=sequence).note
+        assert note
+        return note.partition(b"\n\n")[0]
 
     def _envelope(self, logged: Logged):
         key = {"envelope_id": logged.envelope.header.envelope_id, "principal": logged.principal}

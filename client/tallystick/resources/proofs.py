@@ -26,6 +26,7 @@ from tallystick.resources.base import Resource
 from tallystick.transport.nodes import (
     GET_BLOCKS,
     GET_CHECKPOINT,
+    GET_LABELS,
     GET_MEMBERS,
     GET_RECEIPT,
     REPORT_BACKUP,
@@ -39,6 +40,7 @@ from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.labels import Bundle, Labels
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
@@ -106,6 +108,67 @@ class Proofs(Resource):
         within_s = self._connection.within_s(deadline_s)
         note = await self._collect_signatures(receipt.checkpoint, history, quorum, within_s)
         return receipt.with_checkpoint(note)
+
+    async def labeled(
+        self,
+        receipt: SignedReceipt,
+        account: AccountId | str,
+        *,
+        payee_name: str = "",
+        quorum: int | None = None,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> SignedReceipt:
+        """Returns a receipt with its unit, model and meter names, signed by the nodes.
+
+        Args:
+            receipt: A result of `receipt`.
+            account: The account that it was requested for.
+            payee_name: What to call the payee. `tallystick verify` marks it as not proved.
+            quorum: The number of node signatures required. Defaults to all members at that time.
+            signer: A key of the account's owner, or an AUDIT key.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            ConnectionFailed: Fewer than `quorum` nodes signed the same labels. Nodes of release
+                0.4.0 and earlier sign none. The receipt is valid without them.
+            ConfigurationError: The client was not given the genesis.
+        """
+        self._known_genesis()
+        connection, account = self._connection, self._ids.account(account)
+        history, within_s = connection.members.history, connection.within_s(deadline_s)
+        needed = quorum or history.check(receipt.checkpoint).node_count
+        request = ledger_pb2.GetLabelsRequest(account=account, sequence=receipt.sequence)
+        key, cause = connection.signers.key_to_read(signer), ""
+        notes: dict[str, dict[int, Note]] = {}  # by text and signer
+        asked = [
+            asyncio.create_task(
+                connection.reader.ask_node(each, GET_LABELS, request, within_s, key)
+            )
+            for each in connection.pool.addresses
+        ]
+        try:
+            for answered in asyncio.as_completed(asked):
+                try:
+                    note = Note.parse((await answered).note.decode())
+                    note = Note(note.text, note.signatures[:1])
+                    _, signers = Labels.verify(note, receipt, history)
+                except (TallystickError, ProofError, UnicodeDecodeError) as error:
+                    cause = f" {getattr(error, 'details', error)}"
+                    continue
+                agreeing = notes.setdefault(note.text, {})
+                agreeing.update(dict.fromkeys(signers, note))
+                if len(agreeing) >= needed:
+                    note = checkpoints.merged(agreeing.values())
+                    return Bundle(note, payee_name, connection.members.file.steps).attach(receipt)
+        finally:
+            for task in asked:
+                task.cancel()
+            await asyncio.gather(*asked, return_exceptions=True)
+        raise ConnectionFailed(
+            f"Fewer than {needed} nodes signed the receipt's unit and names.{cause}",
+            advice="Nodes of release 0.4.0 and earlier cannot. Upgrade them, or try again later.",
+        )
 
     async def checkpoint(
         self,

@@ -10,6 +10,7 @@ from starlette.responses import Response
 from tallystick import (
     AccessDenied,
     AccountId,
+    ConnectionFailed,
     CorrectionExceeds,
     CorrectionReason,
     CorrectionTooLate,
@@ -82,6 +83,11 @@ def receipt(console: ConsoleContext, visit: PageRequest) -> Response:
     found = console.ledger.proofs.receipt(reader.account, sequence, signer=reader.signer)
     if found is None:
         raise visit.not_found()
+    payee = console.providers()[AccountId(reader.charge.provider)].name
+    with suppress(ConnectionFailed):  # `verify` then says that the names are not proved
+        found = console.ledger.proofs.labeled(
+            found, reader.account, payee_name=payee, signer=reader.signer
+        )
     headers = {"content-disposition": f'attachment; filename="{sequence}.tlog-proof"'}
     return Response(found.encode(), headers=headers, media_type="text/plain")
 

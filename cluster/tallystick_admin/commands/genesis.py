@@ -15,6 +15,7 @@ from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.keys.keyfile import read_key_file
+from tallystick.texts.members_files import find_history
 from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_admin.genesis_parameters import (
     DEFAULT_LIFETIME_S,
@@ -24,7 +25,6 @@ from tallystick_admin.genesis_parameters import (
 from tallystick_admin.local_cluster import local_cluster
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.proofs import checkpoints
@@ -129,15 +129,29 @@ def policy(
     quorum: Annotated[
         int | None, typer.Option(min=1, help="Number of nodes that must cosign. Default: all.")
     ] = None,
+    members: Annotated[
+        Path | None,
+        typer.Option(
+            help="Members file from `tallystick members save`. Default: the one that is cached "
+            "beside the genesis file, if any."
+        ),
+    ] = None,
+    size: Annotated[
+        int | None,
+        typer.Option(min=0, help="Log size in the receipt's checkpoint. Default: the latest."),
+    ] = None,
 ) -> None:
     """Print the ledger's trust policy in C2SP tlog-policy format, for third-party receipt
     verifiers.
     """
     genesis = read_genesis(path)
-    count = len(Membership.from_genesis(genesis).members)
-    if quorum is not None and quorum > count:
-        raise InvalidArgument(f"--quorum is too large: the ledger has {count} nodes.")
-    typer.echo(checkpoints.policy(genesis, quorum), nl=False)
+    history = find_history(genesis, members, path.parent)
+    membership = history.newest if size is None else history.at(size)
+    if quorum is not None and quorum > len(membership.voters):
+        raise InvalidArgument(
+            f"--quorum is too large: the ledger has {len(membership.voters)} nodes."
+        )
+    typer.echo(checkpoints.policy(genesis, quorum, membership), nl=False)
 
 
 def _build_report(path: Path, genesis: Genesis) -> Report:

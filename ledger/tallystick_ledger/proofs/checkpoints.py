@@ -132,12 +132,14 @@ def cosigner_key(genesis: Genesis, node: GenesisNode) -> NoteKey:
     return NoteKey(name, KeyType.COSIGNATURE, node.cosigner_key)
 
 
-def policy(genesis: Genesis, quorum: int | None = None) -> str:
-    """Returns a C2SP tlog-policy for the genesis nodes, for third-party verifiers.
+def policy(genesis: Genesis, quorum: int | None = None, roster: Membership | None = None) -> str:
+    """Returns a C2SP tlog-policy for the voters of a membership, for third-party verifiers.
 
-    `quorum` is the number of nodes that must cosign, or None for all.
+    `quorum` is the number of nodes that must cosign, or None for all. `roster` defaults to the
+    genesis nodes.
     """
-    nodes = Membership.from_genesis(genesis).members.values()
+    roster = roster or Membership.from_genesis(genesis)
+    nodes = [roster.members[raft_id] for raft_id in sorted(roster.voters)]
     witnesses = [f"node-{node.raft_id}" for node in nodes]
     lines = [f"log {log_key(genesis, node).encode()}" for node in nodes]
     lines += [

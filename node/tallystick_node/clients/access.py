@@ -110,6 +110,7 @@ RULES: Final[dict[str, AccessRule]] = {
     _LEDGER + "GetCheckpoint": _ANYBODY,
     _LEDGER + "GetMembers": _ANYBODY,
     _LEDGER + "GetReceipt": AccessRule("the account's owner; AUDIT"),
+    _LEDGER + "GetLabels": AccessRule("the account's owner; AUDIT"),
     _LEDGER + "ListReads": AccessRule("OPERATE; AUDIT"),
     _LEDGER + "ListOperatorActs": AccessRule("OPERATE; AUDIT"),
     _LEDGER + "GetOrders": AccessRule("OPERATE; AUDIT"),

@@ -40,6 +40,7 @@ from tallystick_node.limits import (
     MAX_PAGE_CANDIDATES,
     MAX_PAGE_COMPARED,
     MAX_PAGE_S,
+    MAX_SEARCHED_HOLDS,
 )
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
@@ -191,6 +192,28 @@ class HistoryReads:
         queuing.
         """
         return await self._turns.run(party, lambda: self._read_page(listing, low, high, limit))
+
+    async def find_hold(
+        self, account: bytes, counterparty: bytes, hold: bytes, before: int, party: bytes
+    ) -> int:
+        """Returns the sequence number of a hold's RESERVE, even if the hold is pruned, or 0.
+
+        The search is bounded by a count instead of a time, so that all nodes give the same result.
+        """
+        kinds = frozenset({Kind.RESERVE})
+        listing = HistoryQuery(
+            account, newest_first=True, kinds=kinds, refused=False, counterparty=counterparty
+        )
+        position: int | None = before
+        searched = 0
+        while position is not None and searched < MAX_SEARCHED_HOLDS:
+            limit = min(searched + 1, 1_000, MAX_SEARCHED_HOLDS - searched)
+            page = await self.page(listing, 1, position, limit, party)
+            for sequence, *_, made in _ROW.iter_unpack(page.records):
+                if made == hold:
+                    return int(sequence)
+            position, searched = page.position, searched + len(page.records) // _ROW.size
+        return 0
 
     def _narrow_to_period(self, listing: HistoryQuery, low: int, high: int) -> tuple[int, int]:
         if listing.since_ns:

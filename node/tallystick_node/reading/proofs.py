@@ -33,6 +33,7 @@ from tallystick_ledger.limits import (
     RESULT_BYTES,
 )
 from tallystick_ledger.proofs import checkpoints, merkle, merkle_tiles
+from tallystick_ledger.proofs.labels import Labels
 from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.proofs.receipts import Path, ProvedEffect, SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
@@ -145,6 +146,14 @@ class Proofs:
         """
         return await self.run(party, lambda: self._build_receipt(found, sequence, account, size))
 
+    async def name_texts(self, names: list[bytes], party: Hashable) -> dict[bytes, str | None]:
+        return await self.run(party, lambda: {each: self._store.name_text(each) for each in names})
+
+    async def sign_labels(self, labels: Labels, receipt: SignedReceipt, party: Hashable) -> Note:
+        text, key = labels.text(receipt), checkpoints.cosigner_key(self._genesis, self._node)
+        time_s = receipt.timestamp_ns // 10**9
+        return Note(text, (await self.run(party, lambda: key.sign(text, self._keys[1], time_s)),))
+
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
         """Runs `work` on the proof thread, in the fair queue of `party`."""
         return await self._turns.run(party, work)
@@ -208,8 +217,6 @@ class Proofs:
     ) -> SignedReceipt:
         index = sequence - found.first_sequence
         records = found.envelope[ENVELOPE_PREFIX_BYTES:]
-        start = index * RECORD_BYTES
-        conts = int.from_bytes(records[start : start + RECORD_BYTES][_CONT_COUNT], "little")
         leaf, leaf_index = self._rebuild_leaf(found)
         note = self._sign(size) if size else self._recent_checkpoint(leaf_index)
         size = checkpoints.Checkpoint.parse(note.text).size
@@ -218,7 +225,7 @@ class Proofs:
             leaf_index=leaf_index,
             log_path=tuple(merkle_tiles.inclusion_proof(self._store.tree_hashes, leaf_index, size)),
             record_index=index,
-            record=records[start : start + RECORD_BYTES * (1 + conts)],
+            record=record_at(found, sequence),
             record_path=_inclusion_paths(records, RECORD_BYTES, [index])[0],
             result=found.results[index * RESULT_BYTES :][:RESULT_BYTES],
             result_path=_inclusion_paths(found.results, RESULT_BYTES, [index])[0],
@@ -252,6 +259,13 @@ class Proofs:
         if self._store.tree_hashes(0, index, 1) != leaf.leaf_hash():
             raise DamagedLogError(f"leaf {index} of the log tree does not match its envelope")
         return leaf, index
+
+
+def record_at(found: FoundEnvelope, sequence: int) -> bytes:
+    """Returns one record of an envelope, with its CONT records."""
+    start = ENVELOPE_PREFIX_BYTES + (sequence - found.first_sequence) * RECORD_BYTES
+    conts = int.from_bytes(found.envelope[start : start + RECORD_BYTES][_CONT_COUNT], "little")
+    return found.envelope[start : start + RECORD_BYTES * (1 + conts)]
 
 
 def _inclusion_paths(data: bytes, leaf_bytes: int, indices: list[int]) -> list[Path]:

@@ -88,6 +88,10 @@ class NameRows:
                 parts += [name, rest]
         return b"".join(parts)
 
+    def name_text(self, name: bytes) -> str | None:
+        entries = _parse_entries(self.names_by_id(name))
+        return next((text.decode() for _, _, text, _ in entries), None)
+
     def names_by_text(
         self, kind: int, prefix: bytes, after: bytes, limit: int
     ) -> tuple[bytes, bytes]:

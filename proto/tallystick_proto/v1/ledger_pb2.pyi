@@ -640,6 +640,22 @@ class GetReceiptResponse(_message.Message):
     receipt: bytes
     def __init__(self, receipt: _Optional[bytes] = ...) -> None: ...
 
+class GetLabelsRequest(_message.Message):
+    __slots__ = ("account", "sequence", "options")
+    ACCOUNT_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    account: bytes
+    sequence: int
+    options: ReadOptions
+    def __init__(self, account: _Optional[bytes] = ..., sequence: _Optional[int] = ..., options: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+
+class GetLabelsResponse(_message.Message):
+    __slots__ = ("note",)
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    note: bytes
+    def __init__(self, note: _Optional[bytes] = ...) -> None: ...
+
 class ListReadsRequest(_message.Message):
     __slots__ = ("about", "key", "since_ns", "until_ns", "oldest_first", "page_size", "behind")
     ABOUT_FIELD_NUMBER: _ClassVar[int]

@@ -159,6 +159,11 @@ class LedgerStub:
                 request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetReceiptRequest.SerializeToString,
                 response_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetReceiptResponse.FromString,
                 _registered_method=True)
+        self.GetLabels = channel.unary_unary(
+                '/tallystick.v1.Ledger/GetLabels',
+                request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetLabelsRequest.SerializeToString,
+                response_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetLabelsResponse.FromString,
+                _registered_method=True)
         self.ListReads = channel.unary_unary(
                 '/tallystick.v1.Ledger/ListReads',
                 request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.ListReadsRequest.SerializeToString,
@@ -364,6 +369,13 @@ class LedgerServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetLabels(self, request, context):
+        """Returns the unit and the names behind the ids in that receipt, signed by this node.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListReads(self, request, context):
         """Lists the audit log of reads made with AUDIT keys. Each node logs only the reads it served.
         """
@@ -533,6 +545,11 @@ def add_LedgerServicer_to_server(servicer, server):
                     servicer.GetReceipt,
                     request_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetReceiptRequest.FromString,
                     response_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetReceiptResponse.SerializeToString,
+            ),
+            'GetLabels': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetLabels,
+                    request_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetLabelsRequest.FromString,
+                    response_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetLabelsResponse.SerializeToString,
             ),
             'ListReads': grpc.unary_unary_rpc_method_handler(
                     servicer.ListReads,
@@ -1240,6 +1257,33 @@ class Ledger:
             '/tallystick.v1.Ledger/GetReceipt',
             tallystick__proto_dot_v1_dot_ledger__pb2.GetReceiptRequest.SerializeToString,
             tallystick__proto_dot_v1_dot_ledger__pb2.GetReceiptResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetLabels(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/tallystick.v1.Ledger/GetLabels',
+            tallystick__proto_dot_v1_dot_ledger__pb2.GetLabelsRequest.SerializeToString,
+            tallystick__proto_dot_v1_dot_ledger__pb2.GetLabelsResponse.FromString,
             options,
             channel_credentials,
             insecure,

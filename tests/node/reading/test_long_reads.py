@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 # These read the log or files on their own threads.
 ELSEWHERE: Final = {
-    *("GetEnvelope", "ListRecords", "Watch", "GetReceipt"),
+    *("GetEnvelope", "ListRecords", "Watch", "GetReceipt", "GetLabels"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
     *("GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),
 }

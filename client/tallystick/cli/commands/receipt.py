@@ -9,10 +9,16 @@ from typing import Annotated, Any
 import typer
 
 from tallystick.cli.support.membership_file_matching import files_for_ledger, origin_in_restored
-from tallystick.cli.support.model_name_cache import NamedUsage, cached_usage, look_up_usage
+from tallystick.cli.support.model_name_cache import (
+    NamedUsage,
+    cached_usage,
+    look_up_usage,
+    proved_usage,
+)
 from tallystick.cli.support.options import JsonOption, Options, ProfileOption
 from tallystick.cli.support.output import CommandFailed, Report, json_amounts, json_fields
 from tallystick.cli.support.posted_records import try_read
+from tallystick.cli.support.receipt_labels import ProvedLabels, proved_labels
 from tallystick.cli.support.record_descriptions import (
     Names,
     effect_phrase,
@@ -23,8 +29,8 @@ from tallystick.cli.support.record_descriptions import (
 )
 from tallystick.cli.support.record_fields import effect_json, record_json
 from tallystick.cli.support.trusted_ledgers import TrustedLedgers
-from tallystick.errors import InvalidArgument
-from tallystick.texts.escaping import for_shell
+from tallystick.errors import ConnectionFailed, InvalidArgument
+from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import read_text, write_text
@@ -37,8 +43,10 @@ from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.proofs.checkpoints import Checkpoint, Endorsement
 from tallystick_ledger.proofs.cross_ledger import Half, check_crossing
+from tallystick_ledger.proofs.labels import Bundle
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Destination, Kind, Raw, Record, decode
+from tallystick_ledger.results import Cause
 
 app = typer.Typer(help="Save a signed receipt that anyone can verify.")
 verify_app = typer.Typer(help="Verify a signed receipt offline.")
@@ -74,8 +82,12 @@ def receipt(
         names = Names.of(opened, have_ids=True)
         phrase = None if found is None else _describe_record(found, names)
         history = opened.client.node_history
-        usage = None
+        usage, warning = None, ""
         if found is not None:
+            try:
+                found = opened.client.proofs.labeled(found, account_id, quorum=quorum)
+            except ConnectionFailed as error:
+                warning = f"{error.details} {error.advice} The receipt is valid without them."
             origin = Checkpoint.parse(found.checkpoint.text).origin
             usage = try_read(partial(look_up_usage, opened, account_id, found, origin), None)
     if found is None or phrase is None:
@@ -89,6 +101,9 @@ def receipt(
     except OSError as error:
         raise CommandFailed(f"Failed to write {path}: {error.strerror}.") from error
     endorsement = history.verify(found)
+    if warning:
+        typer.echo(for_terminal(warning), err=True)
+    phrase += [] if usage is None else [("usage", usage.text)]
     options.print(
         _build_report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}, usage)
     )
@@ -128,9 +143,9 @@ def verify(
 ) -> None:
     """Verify a signed receipt offline, or both receipts of a cross-ledger payment.
 
-    Only the genesis file is needed. Account and unit names come from your address book, and model
-    and meter names from earlier runs of `tallystick receipt`. Exits with code 1 if a receipt is
-    invalid, or if two receipts do not form one payment.
+    Only the genesis file is needed. The nodes sign the unit and the names of the model and meters.
+    Account names come from your address book. Exits with code 1 if a receipt is invalid, or if two
+    receipts do not form one payment.
     """
     trusted = TrustedLedgers(genesis or (), profile)
     files = [file] if other is None else [file, other]
@@ -140,16 +155,16 @@ def verify(
     )
     among, checked = [*ledgers, *trusted.given], []
     for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
-        endorsement = _verify_signatures(
+        endorsement, proved = _verify_signatures(
             path, found, trusted.history(ledger, among, members), quorum
         )
         for decisions in files_for_ledger(ledger, among, restored, origin_in_restored):
             _require_not_discarded(found, decisions, ledger)
-        usage = cached_usage(trusted.directory, found, origin)
+        names, usage = trusted.names(ledger), cached_usage(trusted.directory, found, origin)
+        if proved is not None:
+            names, usage = names.with_labels(proved.labels), proved_usage(proved.labels, found)
         checked.append(
-            _VerifiedReceipt(
-                path, found, endorsement, trusted.name(ledger), trusted.names(ledger), usage
-            )
+            _VerifiedReceipt(path, found, endorsement, trusted.name(ledger), names, usage, proved)
         )
         if other is not None and (destination := checked[-1].destination):
             trusted.require_one(destination)
@@ -171,6 +186,7 @@ class _VerifiedReceipt:
     ledger_name: str
     names: Names
     usage: NamedUsage | None
+    proved: ProvedLabels | None
 
     @property
     def destination(self) -> Destination | None:
@@ -182,9 +198,12 @@ class _VerifiedReceipt:
 
     def report(self, summary: str, more: dict[str, Any]) -> Report:
         phrase = _describe_record(self.receipt, self.names)
-        return _build_report(
-            self.receipt, phrase, self.endorsement, summary, {"verified": True} | more, self.usage
-        )
+        if self.proved is not None:
+            phrase += self.proved.facts(self.receipt)
+        elif self.usage is not None:
+            phrase += [("usage", self.usage.text), ("", "the unit and names are not proved")]
+        more = {"verified": True, "labels": self.proved and self.proved.data} | more
+        return _build_report(self.receipt, phrase, self.endorsement, summary, more, self.usage)
 
     def facts(self, label: str, half: Half) -> list[tuple[str, str]]:
         names, sides = self.names, (half.debit_account, half.credit_account)
@@ -200,10 +219,13 @@ class _VerifiedReceipt:
 
 def _verify_signatures(
     file: Path, read: SignedReceipt, history: History, quorum: int | None
-) -> Endorsement:
+) -> tuple[Endorsement, ProvedLabels | None]:
     endorsement = None
     try:
-        endorsement = history.verify(read)
+        if bundle := Bundle.of(read):
+            history = bundle.history(history)
+        signed = history.verify(read)
+        proved, endorsement = proved_labels(read, history, quorum), signed
         endorsement.require(quorum)
     except UnknownNodesError as error:
         raise CommandFailed(f"Cannot verify {file}: {error}.", advice=GET_ONE) from error
@@ -218,7 +240,7 @@ def _verify_signatures(
         raise CommandFailed(
             f"{file} failed verification: {error}.", advice="Do not trust its contents."
         ) from error
-    return endorsement
+    return endorsement, proved
 
 
 def _single_receipt_report(checked: _VerifiedReceipt) -> Report:
@@ -323,7 +345,8 @@ def _describe_record(receipt: SignedReceipt, names: Names) -> list[tuple[str, st
     except LedgerError as error:
         return [("", f"unreadable: {error}")]
     accounts = zip(("from", "to"), record_accounts(record) or sides, strict=False)
-    phrase = record_phrase(record, names, *sides)
+    is_exchange = any(each.cause is Cause.EXCHANGE for each in effects)  # those have another unit
+    phrase = record_phrase(record, names, *([] if is_exchange else sides))
     code = receipt.outcome.code
     return [
         ("", str(phrase if code is Code.OK else mark_rejected(phrase, code))),
@@ -347,7 +370,6 @@ def _build_report(
     facts = [
         ("record", f"{receipt.sequence}  {kind}  {outcome.name}"),
         *phrase,
-        *([] if usage is None else [("usage", usage.text)]),
         ("time", f"{format_instant(receipt.timestamp_ns)} UTC (log time)"),
         ("signer", signer),
         ("ledger", tree.origin),

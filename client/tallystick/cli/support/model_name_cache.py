@@ -1,8 +1,7 @@
-"""Caches model and meter names so that receipts can be described offline.
+"""Names a receipt's model and meters, from its labels or else from a cache.
 
-A receipt proves quantities and meter ids. The names of meters, and the model of a hold, are in
-other records. `tallystick receipt` looks them up and caches them beside the profile, so that
-`tallystick verify` can show them offline. Like account names, they are not part of the proof.
+Nodes of earlier releases sign no labels. So `tallystick receipt` also looks the names up and caches
+them beside the profile, for `tallystick verify`. Cached names are not part of the proof.
 """
 
 import json
@@ -19,6 +18,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_ledger.ids import AccountId
+from tallystick_ledger.proofs.labels import Labels
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Meter, ServedUsage, decode
 
@@ -65,6 +65,15 @@ def cached_usage(directory: Path, receipt: SignedReceipt, origin: str) -> NamedU
     """Describes a receipt's usage offline, using IDs where no name is cached."""
     charge = _extract_charge(receipt)
     return None if charge is None else _attach_names(*charge, _read_cache(directory), origin)
+
+
+def proved_usage(labels: Labels, receipt: SignedReceipt) -> NamedUsage | None:
+    """Describes a receipt's usage with its verified labels alone."""
+    charge = _extract_charge(receipt)
+    if charge is None:
+        return None
+    texts = {**labels.meters, _model_key(charge[0]): labels.model}
+    return _attach_names(*charge, {f" {key.hex()}": x for key, x in texts.items() if x}, "")
 
 
 def _extract_charge(receipt: SignedReceipt) -> tuple[Capture | Meter, ServedUsage] | None:

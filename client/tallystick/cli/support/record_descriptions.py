@@ -11,11 +11,11 @@ and amounts are found by field name, which is consistent across record kinds.
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, Self
 
-from tallystick.cli.support.address_book import AddressBook
+from tallystick.cli.support.address_book import AddressBook, UnitEntry
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.session import Session
 from tallystick.cross_ledger.address_book import RemoteAddressBook
@@ -24,6 +24,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
+from tallystick_ledger.proofs.labels import Labels
 from tallystick_ledger.records import (
     RECORD_TYPES,
     Burn,
@@ -143,6 +144,13 @@ class Names:
         """
         is_short = sys.stdout.isatty() or have_ids
         return cls(opened.book, opened.unit_of, opened.format_amount, is_short, have_ids)
+
+    def with_labels(self, labels: Labels) -> "Names":
+        """Returns a copy in which a receipt's proved unit overrides the address book."""
+        book, entry = self.book.copy(), UnitEntry(labels.unit, labels.exponent)
+        others = {symbol: each for symbol, each in book.units.items() if each.id != labels.unit}
+        book.units = others | {labels.symbol: entry}
+        return replace(self, book=book, _units={labels.account: labels.unit})
 
     def account(self, account: AccountId) -> str:
         """Returns an account's display name, or its ID if it has none."""
