@@ -14,6 +14,9 @@ key's owner. It is absent until the key is registered, and for genesis operators
 are derived from the genesis. A file of just 64 hex digits is a bare seed, which `cluster up` writes
 for the operator.
 
+Instead of `seed`, a file can have `encrypted_seed` with its Argon2id parameters, or
+`signer = "ssh-agent"`: see `protected.py`. A file never names a command or a socket.
+
 Files that other users can access are rejected. Group access is allowed if the process is in the
 file's group, because container runtimes mount secrets that way (Kubernetes `fsGroup`).
 """
@@ -23,11 +26,14 @@ import re
 import stat
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError
+from tallystick.keys import protected
+from tallystick.keys.protected import AgentKey, Derivation, EncryptedKey
 from tallystick.texts.text_files import write_text
 from tallystick_ledger import limits
 from tallystick_ledger.config.text_files import decode_text
@@ -39,9 +45,15 @@ from tallystick_ledger.signing.keys import SigningKey
 FORMAT: Final = "tallystick-key/1"
 _BARE_SEED: Final = re.compile("[0-9a-fA-F]{64}")
 _KEY_FIELD: Final = re.compile(r"tallystick-key/|^\s*public_key\s*=", re.MULTILINE)
-_FIELDS: Final = ("format", "name", "public_key", "principal", "seed")
+_FIELDS: Final = ("format", "name", "public_key", "principal")
+# The fields of each way to hold the secret. The first one selects it.
+_SECRET_FIELDS: Final = (
+    ("seed",),
+    ("encrypted_seed", "salt", "argon2id_passes", "argon2id_memory_mib"),
+    ("signer",),
+)
 _MODE: Final = 0o600
-# A key file is about 300 bytes, so a much longer file is not one.
+# A key file is about 500 bytes, so a much longer file is not one.
 _MAX_BYTES: Final = 4096
 
 
@@ -79,18 +91,19 @@ class KeyFile:
     name: str = ""
 
     def encode(self) -> str:
-        """Returns the key file's text, including the secret seed."""
+        """Returns the key file's text, including the seed unless the key is protected."""
         import tomlkit  # noqa: PLC0415 - slow to import, and most programs only read keys
 
-        fields = {
+        fields: dict[str, object] = {
             "format": FORMAT,
             "name": _plain(self.name),
             "public_key": self.key.public_key.hex(),
             **({} if self.principal is None else {"principal": self.principal.hex()}),
-            "seed": self.key.seed.hex(),
         }
+        if isinstance(self.key, AgentKey | EncryptedKey):
+            return "# Tallystick signing key.\n" + tomlkit.dumps(fields | self.key.fields)
         warning = "# Tallystick signing key. Whoever reads this file can sign with it.\n"
-        return warning + tomlkit.dumps(fields)
+        return warning + tomlkit.dumps(fields | {"seed": self.key.seed.hex()})
 
     @classmethod
     def decode(cls, text: str, where: str = "the key file") -> "KeyFile":
@@ -110,16 +123,12 @@ class KeyFile:
             raise ConfigurationError(f"{where} is not a key file: {error}.") from error
         if fields.get("format") != FORMAT:
             raise ConfigurationError(f"{where} is not a Tallystick key file (format {FORMAT}).")
+        known = _FIELDS + next((x for x in _SECRET_FIELDS if x[0] in fields), _SECRET_FIELDS[0])
         for name in fields:
-            if name not in _FIELDS:
-                reason = f"is unknown{did_you_mean(name, _FIELDS)}"
+            if name not in known:
+                reason = f"is unknown{did_you_mean(name, known)}"
                 raise ConfigurationError(f"{where}: {toml_error(text, [name], reason)}.")
-        key = SigningKey(_read_hex_field(fields, "seed", limits.SEED_BYTES, where))
-        if _read_hex_field(fields, "public_key", limits.KEY_BYTES, where) != key.public_key:
-            raise ConfigurationError(
-                f"In {where}, public_key does not match seed.",
-                advice="The file is corrupt. Restore it from a backup.",
-            )
+        key = _read_key(fields, where)
         principal = None
         if "principal" in fields:
             principal = PrincipalId(_read_hex_field(fields, "principal", limits.ID_BYTES, where))
@@ -127,13 +136,14 @@ class KeyFile:
         return cls(key, principal, name if isinstance(name, str) else "")
 
     def signer(self, fallback: PrincipalId | None = None) -> Signer:
-        """Returns a `Signer` for this key.
+        """Returns a `Signer` for this key, and asks for its passphrase if it has one.
 
         Args:
             fallback: The principal to use if the file has none.
 
         Raises:
-            ConfigurationError: Neither the file nor `fallback` gives a principal.
+            ConfigurationError: Neither the file nor `fallback` gives a principal, or the
+                passphrase is missing or wrong.
         """
         principal = self.principal or fallback
         if principal is None:
@@ -142,6 +152,8 @@ class KeyFile:
                 advice='If the key is registered, add the line principal = "ID" to its file. If it '
                 "is not, run: tallystick principal new NAME --key-file FILE",
             )
+        if isinstance(self.key, EncryptedKey):
+            self.key.unlock()
         return Signer(self.key, principal, self.name)
 
 
@@ -235,6 +247,35 @@ def _check_permissions(path: Path, status: os.stat_result) -> None:
         f"{path} (mode {mode:04o}) is accessible to {who}.",
         advice=f"In Kubernetes, set fsGroup and defaultMode: 0440. Elsewhere run: chmod 600 {path}",
     )
+
+
+def _read_key(fields: dict[str, object], where: str) -> SigningKey:
+    read = partial(_read_hex_field, fields, where=where)
+    if "signer" in fields:
+        if fields["signer"] != "ssh-agent":
+            raise ConfigurationError(f'In {where}, signer must be "ssh-agent".')
+        return AgentKey(read("public_key", limits.KEY_BYTES))
+    if "encrypted_seed" in fields:
+        derivation = Derivation(
+            read("salt", protected.SALT_BYTES),
+            _read_cost(fields, "argon2id_passes", protected.MAX_PASSES, where),
+            _read_cost(fields, "argon2id_memory_mib", protected.MAX_MEMORY_MIB, where),
+        )
+        data = read("encrypted_seed", protected.ENCRYPTED_SEED_BYTES)
+        return EncryptedKey(read("public_key", limits.KEY_BYTES), derivation, data, where)
+    key = SigningKey(read("seed", limits.SEED_BYTES))
+    if read("public_key", limits.KEY_BYTES) != key.public_key:
+        raise ConfigurationError(
+            f"In {where}, public_key does not match seed.",
+            advice="The file is corrupt. Restore it from a backup.",
+        )
+    return key
+
+
+def _read_cost(fields: dict[str, object], name: str, most: int, where: str) -> int:
+    if type(value := fields.get(name)) is not int or not 1 <= value <= most:
+        raise ConfigurationError(f"In {where}, {name} must be a number from 1 to {most}.")
+    return value
 
 
 def _read_hex_field(fields: dict[str, object], name: str, length: int, where: str) -> bytes:

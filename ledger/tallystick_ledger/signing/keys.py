@@ -5,13 +5,15 @@ it is installed, and otherwise libsodium (PyNaCl). Both produce the same signatu
 faster. Source: format.md sections 2 and 6.
 """
 
+from collections.abc import Callable
 from functools import lru_cache
-from typing import Final, Self
+from typing import Any, Final
 
 from nacl import bindings
 from nacl.exceptions import BadSignatureError
 
 from tallystick_ledger import limits, native
+from tallystick_ledger.errors import FieldError
 from tallystick_ledger.ids import LedgerId, PrincipalId, PublicKey, Signature, require_length
 from tallystick_ledger.signing import ed25519_zip215
 
@@ -32,7 +34,22 @@ class SigningKey:
         self._public_key = PublicKey(public_key)
         self._sealer: native.core.Sealer | None = None
 
-    def __reduce__(self) -> "tuple[type[Self], tuple[bytes]]":
+    @staticmethod
+    def external(public_key: bytes, sign: Callable[[bytes], bytes]) -> "SigningKey":
+        """Returns a key whose secret stays elsewhere, such as in an HSM or a KMS.
+
+        Args:
+            public_key: The raw 32-byte Ed25519 public key.
+            sign: Returns the 64-byte Ed25519 signature of a message, without prehashing. It blocks
+                its caller, which may be an event loop. Each signature is verified.
+
+        Raises:
+            FieldError: `public_key` is not 32 bytes long. Also raised later, by an invalid
+                signature and by any use of `seed`.
+        """
+        return ExternalKey(public_key, sign)
+
+    def __reduce__(self) -> tuple[Any, ...]:
         """Pickles the key as its seed."""
         return type(self), (self.seed,)
 
@@ -61,6 +78,41 @@ class SigningKey:
     def __repr__(self) -> str:
         """Shows only the public key, never the secret."""
         return f"SigningKey(public_key={self._public_key.hex()})"
+
+
+class ExternalKey(SigningKey):
+    """See `SigningKey.external`."""
+
+    __slots__ = ("_sign",)
+
+    def __init__(self, public_key: bytes, sign: Callable[[bytes], bytes]) -> None:
+        require_length("public_key", public_key, limits.KEY_BYTES)
+        self._public_key, self._sign = PublicKey(bytes(public_key)), sign
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ExternalKey, (self._public_key, self._sign)
+
+    @property
+    def seed(self) -> bytes:
+        raise FieldError(
+            f"the key {self._public_key.hex()} is external, but this use needs its seed: "
+            "use a key that is created from a seed"
+        )
+
+    @property
+    def sealer(self) -> None:
+        return None
+
+    def sign(self, message: bytes) -> Signature:
+        signature: object = self._sign(message)
+        if not isinstance(signature, bytes | bytearray | memoryview) or not is_valid_signature(
+            self._public_key, message, bytes(signature)
+        ):
+            raise FieldError(
+                f"the external signer returned an invalid signature for {self._public_key.hex()}: "
+                "expected the 64 bytes of this key's Ed25519 signature, without prehashing"
+            )
+        return Signature(bytes(signature))
 
 
 def possession_bytes(ledger_id: LedgerId, principal: PrincipalId, key: PublicKey) -> bytes:

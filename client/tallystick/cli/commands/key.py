@@ -2,6 +2,7 @@
 
 import os
 import time
+from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
@@ -25,20 +26,24 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import (
     KeyFile,
     existing_or_new,
-    new_key_file,
     read_key_file,
     write_key_file,
 )
+from tallystick.keys.protected import AgentKey, EncryptedKey, new_passphrase
+from tallystick.keys.ssh_agent import parse_public_key
 from tallystick.profile import KEYS_DIRECTORY, find_key
+from tallystick.texts.text_files import read_text
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MIN_RECOVERY_NS, SEED_BYTES
 from tallystick_ledger.records import Scope
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
 app = typer.Typer(
     no_args_is_help=True, help="Create, add, revoke, delegate and recover signing keys."
 )
 
+_IN_AGENT = "signs through ssh-agent"
 _NS_PER_S = 1_000_000_000
 _NS_PER_DAY = 24 * 60 * 60 * _NS_PER_S
 
@@ -80,11 +85,47 @@ def new(
         str, typer.Option(help="Display name for the key. Default: the file name.")
     ] = "",
     as_json: JsonOption = False,
+    passphrase: Annotated[
+        bool, typer.Option("--passphrase", help="Encrypt the key with a passphrase.")
+    ] = False,
+    ssh_agent: Annotated[
+        Path | None,
+        typer.Option(help="The .pub file of an Ed25519 key in ssh-agent, to sign with that key."),
+    ] = None,
 ) -> None:
     """Generate a key pair and save it to a file that only you can read."""
-    key_file = new_key_file(os.urandom(SEED_BYTES), name or path.stem)
+    if ssh_agent and passphrase:
+        raise InvalidArgument("Pass either --passphrase or --ssh-agent.")
+    key, state = SigningKey(os.urandom(SEED_BYTES)), "is new; keep it secret and keep a copy"
+    if ssh_agent:
+        key, state = AgentKey(parse_public_key(read_text(ssh_agent), str(ssh_agent))), _IN_AGENT
+    elif passphrase:
+        key = EncryptedKey.of(key, new_passphrase())
+    key_file = KeyFile(key, name=name or path.stem)
     write_key_file(path, key_file)
-    _build_report(path, key_file, "is new; keep it secret and keep a copy").print(as_json=as_json)
+    _build_report(path, key_file, state).print(as_json=as_json)
+
+
+@app.command(name="passphrase")
+def set_passphrase(
+    path: Annotated[Path, typer.Argument(help="Path of a key file, or NAME for keys/NAME.key.")],
+    remove: Annotated[
+        bool, typer.Option("--remove", help="Store the key without a passphrase.")
+    ] = False,
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Add, change or remove a key file's passphrase.
+
+    Without a terminal, set TALLYSTICK_KEY_PASSPHRASE to the current one, and
+    TALLYSTICK_NEW_KEY_PASSPHRASE to the new one.
+    """
+    held = read_key_file(found := find_key(path, profile))
+    key = SigningKey(held.key.seed)
+    held = replace(held, key=key if remove else EncryptedKey.of(key, new_passphrase()))
+    write_key_file(found, held, replace=True)
+    state = "has no passphrase" if remove else "has a new passphrase; its copies are unchanged"
+    _build_report(found, held, state).print(as_json=as_json)
 
 
 @app.command()
@@ -94,8 +135,9 @@ def show(
     as_json: JsonOption = False,
 ) -> None:
     """Show a key file's public key and principal."""
-    found = find_key(path, profile)
-    _build_report(found, read_key_file(found), "is usable").print(as_json=as_json)
+    held = read_key_file(found := find_key(path, profile))
+    states = {EncryptedKey: "has a passphrase", AgentKey: _IN_AGENT}
+    _build_report(found, held, states.get(type(held.key), "is usable")).print(as_json=as_json)
 
 
 @app.command(name="list")

@@ -4,6 +4,7 @@ Nodes do not report a key's delegations, or the key that it was rotated from. Wh
 exist, the command asks for it, so that a renewal never lifts a spending limit unnoticed.
 """
 
+import os
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -16,11 +17,14 @@ from tallystick.cli.support import keyring
 from tallystick.cli.support.options import MAX_DAYS, Options, approval_message
 from tallystick.cli.support.session import Session
 from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument, KeyRefused
-from tallystick.keys.keyfile import existing_or_new, read_key_file, write_key_file
+from tallystick.keys.keyfile import KeyFile, existing_or_new, read_key_file, write_key_file
+from tallystick.keys.protected import AgentKey, EncryptedKey
 from tallystick.profile import find_key
 from tallystick.statements._expiries import DAY_NS
 from tallystick_ledger.ids import PublicKey, TimestampNs
+from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.records import Delegate, Limit, LimitWindow, Record, Scope
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
 _NONE: Final = "none"
@@ -50,6 +54,14 @@ def renew(
     # With these files, a rerun completes an interrupted renewal.
     former, pending = (path.with_name(f"{path.name}.{end}") for end in ("old", "new"))
     old = read_key_file(former if former.exists() else path)
+    if isinstance(old.key, AgentKey):
+        raise InvalidArgument(
+            f"{name} signs through ssh-agent, which cannot create a key.",
+            advice="Add another one with `tallystick key add --key-file`, and revoke this one.",
+        )
+    if isinstance(old.key, EncryptedKey) and not (former.exists() or pending.exists()):
+        key = old.key.protect(SigningKey(os.urandom(SEED_BYTES)))
+        write_key_file(pending, KeyFile(key, name=old.name))
     until_ns = TimestampNs(time.time_ns() + int(days * DAY_NS))
     with options.session(sends=True) as opened:
         client, public = opened.client, old.key.public_key

@@ -23,10 +23,12 @@ from tallystick.cli.support.session import Owns, Session, find_signer, owner_mat
 from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, RecordRefused
 from tallystick.keys.keyfile import Signer, read_key_file
+from tallystick.keys.protected import EncryptedKey
 from tallystick.profile import find_key, find_profile, load_profile
 from tallystick.results import Receipt
 from tallystick.texts.escaping import Exact, for_terminal
 from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId
+from tallystick_ledger.signing.keys import ExternalKey
 
 _REACHABLE_WITHIN_S = 10.0
 _NAMED_KEYS = 10
@@ -249,8 +251,32 @@ def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | 
         if not sends and opened.fetch_account(account) is not None:
             return None  # the profile's key can already read the account
         owner = owner_matcher(account)
-    signer = find_signer(opened, owner)
+    signer = _find_unlocked(opened, owner)
     return None if signer is None or _signs_for(opened.client, signer) else signer
+
+
+def _find_unlocked(opened: Session, owns: Owns) -> Signer | None:
+    """Like `find_signer`, but tries a protected key only if no plain one matches, and skips those
+    that cannot sign.
+    """
+    errors = []
+
+    def plain_key_owns(opened: Session, signer: Signer) -> bool:
+        return not isinstance(signer.key, ExternalKey) and owns(opened, signer)
+
+    def protected_key_owns(opened: Session, signer: Signer) -> bool:
+        try:
+            if isinstance(signer.key, EncryptedKey):
+                signer.key.unlock()  # before a request's deadline starts
+            return isinstance(signer.key, ExternalKey) and owns(opened, signer)
+        except ConfigurationError as error:
+            errors.append(error)
+            return False
+
+    found = find_signer(opened, plain_key_owns) or find_signer(opened, protected_key_owns)
+    if found is None and errors:
+        raise errors[0]
+    return found
 
 
 def _signs_for(client: Client, signer: Signer) -> bool:
@@ -270,7 +296,7 @@ def _signer_from_ledger(profile: Path | None, key: Path | None) -> Signer | None
     content = read_key_file(path)
     if content.principal is not None:
         return None
-    stranger = Signer(content.key, PrincipalId(NO_ID))
+    stranger = content.signer(PrincipalId(NO_ID))
     with Client.from_profile(profile, key=stranger) as client:
         principal = _look_up_principal(client)
     return None if principal is None else Signer(content.key, principal, path.stem)
