@@ -1,4 +1,4 @@
-"""A gateway of release 0.4.0 and a current one share a PostgreSQL database."""
+"""The current release takes over the PostgreSQL database of a gateway of release 0.4.0."""
 
 import asyncio
 import json
@@ -19,12 +19,14 @@ from tests.gateway.runtime.test_workers import (  # noqa: F401 - fixtures
     server,
     shop,
 )
+from tests.gateway.store.old_database import make_old
 from tests.released.programs import RELEASES, python_sources
 from x402 import x402Client
 
-from tallystick import Client, Signer, X402Scheme
+from tallystick import Client, ConfigurationError, Signer, X402Scheme
 from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.customers.administration import copy_key
+from tallystick_gateway.runtime.replicas import prepare
 from tallystick_gateway.store.database import SQLITE_FILE, URL_VARIABLE
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(600)]
@@ -49,7 +51,7 @@ def query(url, text):
         return connection.execute(text).fetchall()
 
 
-async def test_a_replica_of_0_4_0_keeps_working_during_and_after_the_migration(
+async def test_the_first_gateway_upgrades_the_database_of_0_4_0(
     shop,  # noqa: F811
     database,  # noqa: F811
     old_program,
@@ -59,6 +61,7 @@ async def test_a_replica_of_0_4_0_keeps_working_during_and_after_the_migration(
         patch.delenv(URL_VARIABLE)
         await shop.create()
         limited = copy_key(ApiKeys(shop.directory), "limited", "acme", Restrictions(rate_limit=3))
+        make_old(ApiKeys(shop.directory).database)
     shop.edit("unit =", "x402 = true\nunit =")
     shop.edit("[routes", "[console]\n[routes")
     await command(old_program, shop.directory, "restore", shop.directory / SQLITE_FILE)
@@ -66,48 +69,30 @@ async def test_a_replica_of_0_4_0_keeps_working_during_and_after_the_migration(
         replica(shop.directory, 1, old_program) as old,
         aiohttp.ClientSession(f"{old.url}/") as to_old,
     ):
-        holds = [await serve_uncharged(shop, to_old, database)]
-        assert query(database, "SELECT to_regclass('x402_claims')") == [(None,)]
-        is_done = asyncio.Event()
-        traffic = asyncio.create_task(call_until(shop, to_old, is_done))
-        async with (
-            replica(shop.directory.with_name("second"), 1) as new,
-            aiohttp.ClientSession(f"{new.url}/") as to_new,
-        ):
-            is_done.set()
-            assert await traffic > 1
-            await check_x402(shop, old.url, [to_old, to_new])
-            calls = [shop.post(x, Authorization=f"Bearer {limited}") for x in [to_old, to_new] * 3]
-            statuses = sorted(each.status for each in await asyncio.gather(*calls))
-            assert statuses == [200] * 3 + [429] * 3
-        holds.insert(0, await serve_uncharged(shop, to_old, database))
-    listed = await command([TALLYSTICK], shop.directory, "uncharged")
-    assert [(x["hold"], x["amount"]) for x in listed["calls"]] == [(x, str(cost(5))) for x in holds]
-
+        hold = await serve_uncharged(shop, to_old, database)
+        with pytest.raises(ConfigurationError, match="earlier release is running"):
+            ApiKeys(shop.directory)
+    await command(old_program, shop.directory, "backup", shop.directory / "old.db")
+    second = shop.directory.with_name("second")
+    with pytest.raises(ConfigurationError, match="start the first gateway"):
+        prepare(second)
     async with (
-        replica(shop.directory, 2, old_program) as restarted,
-        aiohttp.ClientSession(f"{restarted.url}/") as session,
+        replica(shop.directory, 1) as first,
+        aiohttp.ClientSession(f"{first.url}/") as to_first,
+        replica(second, 1) as new,
+        aiohttp.ClientSession(f"{new.url}/") as to_new,
     ):
-        assert (await shop.post(session)).status == 200
-        assert (await session.get("/console/login")).status == 200
-    for operation in (["rotate-secret"], ["backup", shop.directory / "old.db"]):
-        await command(old_program, shop.directory, *operation)
+        await check_x402(shop, first.url, [to_first, to_new])
+        calls = [shop.post(x, Authorization=f"Bearer {limited}") for x in [to_first, to_new] * 3]
+        statuses = sorted(each.status for each in await asyncio.gather(*calls))
+        assert statuses == [200] * 3 + [429] * 3
+    listed = await command([TALLYSTICK], shop.directory, "uncharged")
+    assert [(x["hold"], x["amount"]) for x in listed["calls"]] == [(hold, str(cost(5)))]
+
     monkeypatch.delenv(URL_VARIABLE)
     restored = shop.directory.with_name("restored")
     await command([TALLYSTICK], restored, "restore", shop.directory / "old.db")
     assert ApiKeys(restored).payer(limited)[0] == "limited"
-
-
-async def call_until(shop, session, is_done):  # noqa: F811
-    """Makes calls that must all succeed at once, and returns their number."""
-    headers = {"Authorization": f"Bearer {shop.api_key}"}
-    number = 0
-    while not is_done.is_set():
-        number += 1
-        async with session.post("chat/completions", json=CALL, headers=headers) as response:
-            assert response.status == 200, await response.text()
-        await asyncio.sleep(0.02)
-    return number
 
 
 async def serve_uncharged(shop, session, url):  # noqa: F811

@@ -158,7 +158,7 @@ def run(
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise ConfigurationError(f"Failed to create {directory}: {error.strerror}.") from error
-        logins = Logins(Database(directory, file=directory / "logins.db"))
+        logins = Logins(Database(directory, file=directory / "logins.db", has_own_secret=True))
         site = Site("Tallystick", zone, url, logins, _identify, PAGES)
         auditor = AuditData(opened, AuditSync(opened, directory / "totals.json", zone))
         threading.Thread(target=supervise_blocking, args=[auditor.follow], daemon=True).start()

@@ -1,5 +1,6 @@
 """The commands for a gateway's database."""
 
+import os
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
@@ -10,8 +11,9 @@ from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
+from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store import maintenance, uncharged_calls
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import URL_VARIABLE, Database
 
 app = typer.Typer()
 
@@ -57,6 +59,17 @@ def restore(
     maintenance.restore(Database(directory), file)
     headline = f"Restored {file}. Revoke or rotate again the keys that you changed since."
     Report({"file": str(file)}, headline).print(as_json=as_json)
+
+
+@app.command()
+def upgrade_database(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+    """Upgrade the database of an earlier release, and trust all rows in it. Stop that release's
+    gateways first. Only needed where the first gateway's directory is not available.
+    """
+    if not os.environ.get(URL_VARIABLE) and not (directory / FILE_NAME).is_file():
+        keys_in(directory)  # reports the missing gateway
+    Database(directory, trusts_unbound=True, is_visitor=True).close()
+    Report({"upgraded": True}, "The database is up to date.").print(as_json=as_json)
 
 
 @app.command()

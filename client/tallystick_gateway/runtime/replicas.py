@@ -20,15 +20,12 @@ from tallystick.texts.text_files import atomic_replace
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
 from tallystick_gateway.store.database import URL_VARIABLE, Database
+from tallystick_gateway.store.directory import REPLICA_MARKER
+from tallystick_gateway.store.directory import is_replica as is_replica  # noqa: PLC0414
 
 _DOCUMENT: Final = "settings"
-_MARKER: Final = "replica"
 _FLOAT_KEY: Final = "float.key"
 _KEY_FILES: Final = {"key": "meter.key", "price_key": "price.key", "register_key": "register.key"}
-
-
-def is_replica(directory: Path) -> bool:
-    return (directory / _MARKER).exists()
 
 
 def prepare(directory: Path) -> None:
@@ -83,7 +80,7 @@ def fetch(database: Database) -> None:
             advice="Start the gateway that `tallystick gateway init` created first.",
         )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    (directory / _MARKER).touch()
+    (directory / REPLICA_MARKER).touch()
     for name, content in files.items():
         path, data = directory / Path(name).name, b64decode(content)
         # The client keeps its own members file up to date.

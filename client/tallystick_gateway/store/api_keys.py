@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from pydantic import Field, field_validator
-from sqlalchemy import ColumnElement, bindparam, select
+from sqlalchemy import ColumnElement
 
 from tallystick import (
     AccountId,
@@ -45,8 +45,8 @@ from tallystick_gateway.settings import FILE_NAME, Name
 from tallystick_gateway.store.database import (
     URL_VARIABLE,
     Database,
+    Row,
     WriteTransaction,
-    select_sealed,
 )
 from tallystick_gateway.store.directory import is_in_use
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
@@ -59,9 +59,6 @@ _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as 
 _PRICE: Final = re.compile(r" *(input|output) *= *([0-9]{1,39}(?:\.[0-9]{1,39})?) *")
 _SECRET_BYTES: Final = 32
 _TAG_BYTES: Final = 16
-_UNREVOKED: Final = select_sealed(API_KEYS).where(API_KEYS.c.revoked_at == 0)
-# Built once, because building it costs as much as running it.
-_BY_HASH: Final = _UNREVOKED.where(API_KEYS.c.hash == bindparam("hash"))
 
 
 class Restrictions(Section):
@@ -81,7 +78,7 @@ class Restrictions(Section):
             parts = [f"{name}={_plain(price)}" for name, price in given.items()]
         else:
             parts = [] if given == "" else str(given).split(",")
-        prices = dict(found.groups() for x in parts if (found := _PRICE.fullmatch(x)))
+        prices = {found[1]: found[2] for x in parts if (found := _PRICE.fullmatch(x))}
         if len(prices) != len(parts):
             raise ValueError("must be prices per million tokens, such as input=2,output=8")
         return ",".join(f"{name}={price}" for name, price in sorted(prices.items()))
@@ -159,7 +156,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: The database's settings or an old key file are invalid.
         """
-        self.database = database or Database(Path(directory))
+        self.database = database or Database(Path(directory), is_visitor=True)
         path = Path(directory) / _OLD_FILE
         if self.database.is_remote or path.exists():
             self._check_directory(path.parent)
@@ -195,10 +192,7 @@ class ApiKeys:
             **dict(restrictions or Restrictions()),
         )
         with self.database.change() as change:
-            same_name = API_KEYS.c.name == name
-            change.connection.execute(API_KEYS.delete().where(same_name, API_KEYS.c.revoked_at > 0))
-            if change.connection.execute(select(API_KEYS.c.name).where(same_name)).first():
-                raise _name_taken_error(name)
+            self.require_free(name)
             self._insert(change, [(key, payer.signer)])
         return secret
 
@@ -230,7 +224,7 @@ class ApiKeys:
 
     def children(self, parent: ApiKey) -> list[ApiKey]:
         """Returns a key's children, including revoked ones, in order of creation."""
-        return self._select(API_KEYS.c.parent == parent.tag)
+        return self._select(parent=parent.tag)
 
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.
@@ -239,7 +233,7 @@ class ApiKeys:
             InvalidArgument: It is invalid.
             ConfigurationError: A key has it. The name of a revoked key can be used again.
         """
-        if self._select(API_KEYS.c.name == require_name(name), API_KEYS.c.revoked_at == 0):
+        if self._select(name=require_name(name), revoked_at=0):
             raise _name_taken_error(name)
 
     def rotate(self, name: str) -> str:
@@ -259,27 +253,27 @@ class ApiKeys:
                 )
             key = replace(key, hash=hash_of(secret))
             sealed = self.database.cipher(change).encrypt(seed, asdict(key))
-            _update(change, name, hash=key.hash, sealed=sealed)
-            _update_children(change, key, revoked_at=self.database.now_s())
+            self._update(change, name, hash=key.hash, sealed=sealed)
+            self._update_children(change, key, revoked_at=self.database.now_s())
         return secret
 
     def replace_payer(self, payer: Payer, renew: Callable[[Payer], Payer]) -> None:
         """Changes the mandates or the SPEND key of a payer's API key, and of its parent and that
         key's children. Their secrets, logins and calls stay.
         """
-        columns, of_account = API_KEYS.c, API_KEYS.c.account == payer.account.hex()
+        account = payer.account.hex()
         with self.database.change() as change:
-            family = [x.family for x in self._select(of_account, columns.tag == payer.tag.hex())]
-            for key, old in self.find(
-                of_account, columns.tag.in_(family) | columns.parent.in_(family)
-            ):
+            families = {x.family for x in self._select(account=account, tag=payer.tag.hex())}
+            for key, old in self.find(account=account):
+                if key.family not in families:
+                    continue
                 new = renew(old)
                 seed, public = (
                     (new.signer.key.seed, new.signer.public_key) if new.signer else (b"", b"")
                 )
                 values = _mandates_of(new) | {"spend_key": public.hex()}
                 sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
-                _update(change, key.name, sealed=sealed, **values)
+                self._update(change, key.name, sealed=sealed, **values)
 
     def revoke(self, name: str) -> ApiKey:
         """Revokes an API key and its children. Running calls are allowed to finish.
@@ -311,7 +305,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        found = self._select(API_KEYS.c.name == name) if name.isprintable() else []
+        found = self._select(name=name) if name.isprintable() else []
         if not found:
             raise NotFound(f"API key {name} not found.")
         return found[0]
@@ -322,13 +316,12 @@ class ApiKeys:
 
     def page(self, after: str, size: int) -> list[ApiKey]:
         """Returns the API keys whose names follow `after`."""
-        query = select(API_KEYS).where(API_KEYS.c.name > after).order_by(API_KEYS.c.name)
-        with self.database.connect() as connection:
-            return [_key_of(row) for row in connection.execute(query.limit(size)).mappings()]
+        name = API_KEYS.c.name
+        return [*map(_key_of, self.database.rows(API_KEYS, name > after, order=[name], limit=size))]
 
     def is_spend_key_used(self, key: ApiKey) -> bool:
         """Whether an API key that is not revoked has the same SPEND key."""
-        return bool(self._select(API_KEYS.c.spend_key == key.spend_key, API_KEYS.c.revoked_at == 0))
+        return bool(self._select(spend_key=key.spend_key, revoked_at=0))
 
     def signer(self, key: ApiKey) -> Signer | None:
         """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
@@ -355,21 +348,34 @@ class ApiKeys:
 
     def find_by_hash(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
-        return next(map(_with_payer, self.database.decrypted(_BY_HASH, hash=hashed)), None)
+        return next(iter(self.find(hash=hashed)), None)
 
-    def find(self, *conditions: ColumnElement[bool]) -> list[tuple[ApiKey, Payer]]:
+    def find(
+        self,
+        *conditions: ColumnElement[bool],
+        **equal: Any,  # noqa: ANN401 - values of columns
+    ) -> list[tuple[ApiKey, Payer]]:
         """Returns the matching keys that are not revoked, each with its payer."""
-        return [*map(_with_payer, self.database.decrypted(_UNREVOKED.where(*conditions)))]
+        rows = self.database.rows(API_KEYS, *conditions, revoked_at=0, **equal)
+        return [*map(_with_payer, self.database.decrypted(API_KEYS, rows))]
 
-    def _select(self, *conditions: ColumnElement[bool]) -> list[ApiKey]:
-        query = select(API_KEYS).where(*conditions).order_by(API_KEYS.c.position)
-        with self.database.connect() as connection:
-            return [_key_of(row) for row in connection.execute(query).mappings()]
+    def _select(self, **equal: Any) -> list[ApiKey]:  # noqa: ANN401
+        rows = self.database.rows(API_KEYS, **equal)
+        return [_key_of(row) for row in sorted(rows, key=lambda each: each["position"])]
 
     def _load_key_and_seed(self, name: str) -> tuple[ApiKey, bytes]:
-        query = select_sealed(API_KEYS).where(API_KEYS.c.name == self.get(name).name)
-        ((row, seed),) = self.database.decrypted(query)
-        return _key_of(row), seed
+        rows = self.database.rows(API_KEYS, name=name) if name.isprintable() else []
+        for row, seed in self.database.decrypted(API_KEYS, rows):
+            return _key_of(row), seed
+        raise NotFound(f"API key {name} not found.")
+
+    def _update(self, change: WriteTransaction, name: str, /, **values: object) -> None:
+        rows = self.database.rows(API_KEYS, name=name)
+        self.database.put(change, API_KEYS, rows, revision=change.revision, **values)
+
+    def _update_children(self, change: WriteTransaction, key: ApiKey, /, **values: object) -> None:
+        rows = self.database.rows(API_KEYS, parent=key.tag, revoked_at=0)
+        self.database.put(change, API_KEYS, rows, revision=change.revision, **values)
 
     def _update_row(self, name: str, **values: object) -> ApiKey:
         with self.database.change() as change:
@@ -379,8 +385,8 @@ class ApiKeys:
                     f"{name} is a child key, which has its parent's restrictions and discount.",
                     advice="Change the parent.",
                 )
-            _update(change, name, **values)
-            _update_children(change, key, **values)
+            self._update(change, name, **values)
+            self._update_children(change, key, **values)
         return self.get(name)
 
     def _insert(
@@ -395,11 +401,10 @@ class ApiKeys:
                 "revision": change.revision,
             }
             rows.append(row | {"sealed": cipher.encrypt(signer.key.seed if signer else b"", row)})
-        if rows:
-            change.connection.execute(API_KEYS.insert(), rows)
-            customers = [{x.name: row[x.name] for x in CUSTOMERS.columns} for row in rows]
-            add = self.database.insert(CUSTOMERS).on_conflict_do_nothing()
-            change.connection.execute(add, customers)
+        self.database.put(change, API_KEYS, rows)
+        first = {row["account"]: row for row in reversed(rows)}  # its name becomes the customer's
+        new = [x for id_, x in first.items() if not self.database.rows(CUSTOMERS, account=id_)]
+        self.database.put(change, CUSTOMERS, new)
 
     def _check_directory(self, directory: Path) -> None:
         """Prevents moving or adding keys to another gateway's database, and taking the key files
@@ -431,7 +436,7 @@ class ApiKeys:
             raise ConfigurationError(f"{path} is not a valid API key file.") from error
         folder, moved, left = path.with_name(_OLD_DIRECTORY), [], []
         with self.database.change(is_bulk=True) as change:
-            known = dict(change.connection.execute(select(API_KEYS.c.name, API_KEYS.c.hash)).all())
+            known = {each.name: each.hash for each in self.all()}
             hashes = {*known.values()}
             for entry, key in entries:
                 if key.hash in hashes:
@@ -482,16 +487,6 @@ def _name_taken_error(name: str) -> NameTaken:
     )
 
 
-def _update(change: WriteTransaction, name: str, /, **values: object) -> None:
-    update = API_KEYS.update().where(API_KEYS.c.name == name)
-    change.connection.execute(update.values(revision=change.revision, **values))
-
-
-def _update_children(change: WriteTransaction, parent: ApiKey, /, **values: object) -> None:
-    update = API_KEYS.update().where(API_KEYS.c.parent == parent.tag, API_KEYS.c.revoked_at == 0)
-    change.connection.execute(update.values(revision=change.revision, **values))
-
-
 def _check_new_child(children: list[ApiKey], label: str) -> None:
     labels = [each.label for each in children if not each.revoked_at]
     if label in labels:
@@ -508,7 +503,7 @@ def _check_new_child(children: list[ApiKey], label: str) -> None:
         )
 
 
-def _key_of(row: Any) -> ApiKey:  # noqa: ANN401 - a mapping of columns
+def _key_of(row: Row) -> ApiKey:
     values = {each.name: row[each.name] for each in fields(ApiKey)}
     values["mandates"] = [*map(tuple, values["mandates"])]
     lists = {name: tuple(value) for name, value in values.items() if type(value) is list}

@@ -1,10 +1,11 @@
 """What has changed in the database since a revision. It blocks."""
 
-from sqlalchemy import func, select
+from sqlalchemy import select
 
 from tallystick_gateway import limits
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.schema import API_KEYS, PROVIDERS, STATE
+from tallystick_gateway.store.providers import ProviderStore
+from tallystick_gateway.store.schema import API_KEYS, STATE
 
 
 def changes_since(database: Database, known: int) -> tuple[int, int | None, set[str]]:
@@ -15,8 +16,7 @@ def changes_since(database: Database, known: int) -> tuple[int, int | None, set[
         revision = connection.execute(select(STATE.c.revision)).scalar_one()
         if revision == known:
             return revision, None, set()
-        providers = connection.execute(select(func.max(PROVIDERS.c.revision))).scalar() or 0
         since = known if known >= 0 else revision
         changed = select(API_KEYS.c.name).where(API_KEYS.c.revision > since)
-        names = connection.execute(changed.limit(limits.MAX_CACHE_ENTRIES)).scalars()
-        return revision, providers, {*names}
+        names = connection.execute(changed.limit(limits.MAX_CACHE_ENTRIES)).scalars().all()
+    return revision, ProviderStore(database).revision(), {*names}

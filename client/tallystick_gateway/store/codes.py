@@ -15,7 +15,7 @@ from tallystick import InvalidArgument
 from tallystick.environment import MACHINE
 from tallystick_gateway.errors import CodeExpired, CodeNotFound, NameTaken, NotFound
 from tallystick_gateway.store.api_keys import hash_of
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import Database, Row
 from tallystick_gateway.store.payments import NS_PER_S, require_amount, require_id, require_note
 from tallystick_gateway.store.schema import CODE_BATCHES, CODES, CREDITS
 
@@ -59,49 +59,48 @@ class RedemptionCodes:
             raise InvalidArgument("Invalid expiry. Expected a time in the future.")
         codes = [_new_code() for _ in range(count)]
         batch = {"id": batch_id, "note": note, "amount": str(amount), "size": count}
-        insert = self._database.insert(CODE_BATCHES).values(
-            **batch, created_at_ns=self._database.now_ns(), expires_at=expires_at, is_revoked=False
-        )
-        with self._database.connect() as connection:
-            if not connection.execute(insert.on_conflict_do_nothing()).rowcount:
+        times = {"created_at_ns": self._database.now_ns(), "expires_at": expires_at}
+        with self._database.change(is_quiet=True) as change:
+            if self._database.rows(CODE_BATCHES, id=batch_id):
                 raise NameTaken(
                     f"The batch {batch_id} already exists.",
                     advice="Its codes cannot be shown again. If they are lost, revoke it.",
                 )
-            rows = [{"hash": _hash(code), "batch": batch_id} for code in codes]
-            connection.execute(CODES.insert(), rows)
+            self._database.put(change, CODE_BATCHES, [batch | times], is_revoked=False)
+            self._database.put(change, CODES, ({"hash": _hash(x)} for x in codes), batch=batch_id)
         return codes
 
     def look_up(self, code: str) -> tuple[str, int, str]:
         """Returns a code's payment id, amount and note. A redeemed code does not expire."""
-        query = (
-            select(CODE_BATCHES, CODES.c.hash, CREDITS.c.account)
-            .join_from(CODES, CODE_BATCHES, CODES.c.batch == CODE_BATCHES.c.id)
-            .outerjoin(CREDITS, _REDEEMS)
-            .where(CODES.c.hash == _hash(code))
-        )
-        with self._database.connect() as connection:
-            row = connection.execute(query).first()
-        if row is None:
+        payment_id = _hash(code)
+        if (batch := self._batch_of(payment_id)) is None:
             raise CodeNotFound("Code not found.")
-        if row.account is None and (row.is_revoked or 0 < row.expires_at <= self._database.now_s()):
-            raise CodeExpired(f"This code {'was revoked' if row.is_revoked else 'has expired'}.")
-        return row.hash, int(row.amount), row.note
+        if (
+            batch["is_revoked"] or 0 < batch["expires_at"] <= self._database.now_s()
+        ) and not self._database.rows(
+            CREDITS, source=CODE_SOURCE, payment_id=payment_id, failure=""
+        ):
+            raise CodeExpired(
+                f"This code {'was revoked' if batch['is_revoked'] else 'has expired'}."
+            )
+        return payment_id, int(batch["amount"]), batch["note"]
+
+    def _batch_of(self, payment_id: str) -> Row | None:
+        for code in self._database.rows(CODES, hash=payment_id):
+            return next(iter(self._database.rows(CODE_BATCHES, id=code["batch"])), None)
+        return None
 
     def batches(self, limit: int) -> list[CodeBatch]:
-        redeemed = (
-            select(func.count())
-            .select_from(CODES.join(CREDITS, _REDEEMS))
-            .where(CODES.c.batch == CODE_BATCHES.c.id)
-        )
-        query = select(CODE_BATCHES, redeemed.scalar_subquery().label("redeemed"))
+        newest = CODE_BATCHES.c.created_at_ns.desc()
+        rows = self._database.rows(CODE_BATCHES, order=[newest], limit=limit)
+        query = select(CODES.c.batch, func.count()).join(CREDITS, _REDEEMS).group_by(CODES.c.batch)
         with self._database.connect() as connection:
-            newest = query.order_by(CODE_BATCHES.c.created_at_ns.desc()).limit(limit)
-            rows = connection.execute(newest).all()
+            listed = query.where(CODES.c.batch.in_([x["id"] for x in rows]))
+            redeemed = {batch: count for batch, count in connection.execute(listed)}  # noqa: C416
         return [
             CodeBatch(
-                *(x.id, x.note, int(x.amount), x.size, x.redeemed),
-                *(x.created_at_ns // NS_PER_S, x.expires_at, x.is_revoked),
+                *(x["id"], x["note"], int(x["amount"]), x["size"], redeemed.get(x["id"], 0)),
+                *(x["created_at_ns"] // NS_PER_S, x["expires_at"], x["is_revoked"]),
             )
             for x in rows
         ]
@@ -111,18 +110,15 @@ class RedemptionCodes:
         self._database.write_document(f"credited {payment_id}", {})
 
     def is_revoked(self, payment_id: str) -> bool:
-        query = select(CODE_BATCHES.c.is_revoked).where(
-            CODES.c.hash == payment_id, CODES.c.batch == CODE_BATCHES.c.id
-        )
-        with self._database.connect() as connection:
-            is_revoked = bool(connection.scalar(query))
+        batch = self._batch_of(payment_id)
+        is_revoked = bool(batch and batch["is_revoked"])
         return is_revoked and self._database.read_document(f"credited {payment_id}") is None
 
     def revoke(self, batch_id: str) -> None:
         require_id("batch id", batch_id)
-        update = CODE_BATCHES.update().where(CODE_BATCHES.c.id == batch_id)
-        with self._database.connect() as connection:
-            if not connection.execute(update.values(is_revoked=True)).rowcount:
+        with self._database.change(is_quiet=True) as change:
+            rows = self._database.rows(CODE_BATCHES, id=batch_id)
+            if not self._database.put(change, CODE_BATCHES, rows, is_revoked=True):
                 raise NotFound(f"Batch {batch_id} not found.")
 
 

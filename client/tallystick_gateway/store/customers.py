@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from sqlalchemy import or_, select
+from sqlalchemy import or_
 
 from tallystick import AccountId, InvalidArgument
 from tallystick_gateway.billing.payer import Payer
@@ -21,9 +21,9 @@ def page(
     keys: ApiKeys, after: str, size: int | None
 ) -> tuple[list[dict[str, str]], dict[str, Payer]]:
     """Returns the customers whose accounts follow `after`, and by account their SPEND keys."""
-    query = select(CUSTOMERS).where(CUSTOMERS.c.account > after).order_by(CUSTOMERS.c.account)
-    with keys.database.connect() as connection:
-        rows = [dict(row) for row in connection.execute(query.limit(size)).mappings()]
+    account = CUSTOMERS.c.account
+    found = keys.database.rows(CUSTOMERS, account > after, order=[account], limit=size)
+    rows = [{name: row[name] for name in ("account", "principal", "name")} for row in found]
     in_page = API_KEYS.c.account.between(after, rows[-1]["account"] if rows else after)
     return rows, {key.account: payer for key, payer in keys.find(in_page, _HAS_SPEND_KEY)}
 
@@ -31,26 +31,21 @@ def page(
 def search(database: Database, text: str, start: int, size: int) -> list[bytes]:
     """Returns the accounts whose id or customer's name contains a text, ordered by name."""
     name, account = CUSTOMERS.c.name, CUSTOMERS.c.account
-    query = select(account).order_by(name, account).offset(start).limit(size)
-    if text:
-        query = query.where(or_(*(x.icontains(text, autoescape=True) for x in (name, account))))
-    with database.connect() as connection:
-        return [bytes.fromhex(each) for each in connection.scalars(query)]
+    where = [or_(*(x.icontains(text, autoescape=True) for x in (name, account)))] if text else []
+    rows = database.rows(CUSTOMERS, *where, order=[name, account], offset=start, limit=size)
+    return [bytes.fromhex(row["account"]) for row in rows]
 
 
 def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
     ids, found = (each.hex() for each in accounts), dict[bytes, str]()
-    with database.connect() as connection:
-        while part := [*islice(ids, _IDS_PER_QUERY)]:
-            rows = connection.execute(select(CUSTOMERS).where(CUSTOMERS.c.account.in_(part)))
-            found |= {bytes.fromhex(row.account): row.name for row in rows}
+    while part := [*islice(ids, _IDS_PER_QUERY)]:
+        rows = database.rows(CUSTOMERS, CUSTOMERS.c.account.in_(part))
+        found |= {bytes.fromhex(row["account"]): row["name"] for row in rows}
     return found
 
 
 def accounts_named(database: Database, name: str) -> list[AccountId]:
-    query = select(CUSTOMERS.c.account).where(CUSTOMERS.c.name == name)
-    with database.connect() as connection:
-        return [AccountId(bytes.fromhex(each)) for each in connection.scalars(query)]
+    return [AccountId(bytes.fromhex(x["account"])) for x in database.rows(CUSTOMERS, name=name)]
 
 
 def account_of(database: Database, customer: str) -> AccountId | None:

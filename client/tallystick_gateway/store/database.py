@@ -4,34 +4,55 @@ Everything here blocks. A running gateway calls it from threads: see `shared_sta
 """
 
 import json
+import logging
 import os
 import re
 import sqlite3
+import threading
 import weakref
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from sqlalchemy import URL, Connection, Engine, Insert, Select, Table, create_engine, select
+from sqlalchemy import (
+    URL,
+    ColumnElement,
+    Connection,
+    Engine,
+    Insert,
+    Integer,
+    Select,
+    Table,
+    bindparam,
+    create_engine,
+    event,
+    select,
+)
 from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
 from tallystick.environment import MACHINE
-from tallystick.texts.text_files import locked, read_text, read_toml
+from tallystick.texts.text_files import locked, read_text, read_toml, write_text
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME
-from tallystick_gateway.store import encryption, leases, schema
+from tallystick_gateway.store import encryption, schema
+from tallystick_gateway.store.directory import is_in_use, is_replica
 from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher
-from tallystick_gateway.store.schema import DOCUMENTS, STATE, UNCHARGED_CALLS
+from tallystick_gateway.store.schema import API_KEYS, DOCUMENTS, PROVIDERS, STATE
 
 if TYPE_CHECKING:
     from sqlalchemy.dialects import postgresql, sqlite
 
 URL_VARIABLE: Final = "TALLYSTICK_GATEWAY_DATABASE"
 SQLITE_FILE: Final = "gateway.db"
+BOUND_SUFFIX: Final = ".bound"  # of the file which records that the database's rows are bound
+Row = Mapping[Any, Any]
+_LOG: Final = logging.getLogger("tallystick.gateway")
+_MAX_LOGGED_ROWS: Final = 10_000
 _MIN_SQLITE: Final = (3, 24)  # for ON CONFLICT. RETURNING needs 3.35, which RHEL 9 does not have.
 _MIGRATION_LOCK: Final = 0x74616C6C79  # any number that other programs are unlikely to use
 # Errors of PostgreSQL and SQLite that waiting does not fix.
@@ -59,32 +80,43 @@ class Database:
         *,
         file: Path | None = None,
         now_ns: Callable[[], int] = MACHINE.now_ns,
+        trusts_unbound: bool = False,
+        is_visitor: bool = False,
+        has_own_secret: bool = False,
     ) -> None:
         """Connects, and migrates the schema if necessary.
 
         The URL comes from the environment, else from `url`, else from `gateway.toml`. `file` opens
-        that SQLite file instead.
+        that SQLite file instead. `trusts_unbound` binds the rows of an earlier release even where
+        that is not known to be safe. `is_visitor` if the caller is not the directory's gateway.
+        `has_own_secret` makes a new database use the file `secret`, not the environment's.
 
         Raises:
             ConfigurationError: The URL or the file is invalid, or the schema is newer than this
-                release.
+                release, or may have been lowered.
             DatabaseUnavailable: It does not answer.
         """
         url = None if file else os.environ.get(URL_VARIABLE) or url or _configured_url(directory)
         self.directory = directory
         self.now_ns = now_ns
         self.is_remote = bool(url)
+        self._has_own_secret = has_own_secret
         self._ciphers: dict[bytes, Cipher] = {}
         path = file or directory / SQLITE_FILE
         self._set_deadlines: Callable[[Connection, float], None] | None
         self._engine, self._set_deadlines = _postgresql(url) if url else (_sqlite(path), None)
         self._finalizer = weakref.finalize(self, self._engine.dispose)
         self._is_open = False
-        self._migrate(path)
-        self._copy_uncharged_leases()
+        self._thread = threading.local()  # has the `connection` of the thread's running change
+        self._logged: set[str] = set()
+        self._migrate(path, trusts_unbound=trusts_unbound, is_visitor=is_visitor)
+        with suppress(OSError):
+            if not (marker := path.with_suffix(BOUND_SUFFIX)).exists():
+                marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                write_text(marker, "The database's rows are bound to its secret. Keep this file.\n")
         self._is_open = True
 
-    def _migrate(self, path: Path) -> None:
+    def _migrate(self, path: Path, *, trusts_unbound: bool, is_visitor: bool) -> None:
         with self.connect() as connection:
             if (version := schema.version_of(connection)) == len(schema.MIGRATIONS):
                 return
@@ -95,16 +127,51 @@ class Database:
                 with locked(path):  # SQLite does not wait for its own lock here
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
                 connection.exec_driver_sql("BEGIN IMMEDIATE")
+            is_unbound = 0 < schema.version_of(connection) < schema.FIRST_BOUND_VERSION
+            if is_unbound:
+                if not trusts_unbound:
+                    self._require_first_upgrade(path)
+                if is_visitor and is_in_use(self.directory):  # its writes would count as forged
+                    raise ConfigurationError(
+                        f"A gateway of an earlier release is running in {self.directory}.",
+                        advice="Stop it and its replicas first.",
+                    )
+                self._upgrade_check(connection)
             schema.migrate(connection)
+            for table in schema.BOUND if is_unbound else ():
+                rows = connection.execute(select(table)).mappings().all()
+                self.put(WriteTransaction(connection, 0), table, rows)
 
-    def _copy_uncharged_leases(self) -> None:
-        with self.connect() as connection:
-            if rows := leases.new_uncharged_calls(connection):
-                connection.execute(self.insert(UNCHARGED_CALLS).on_conflict_do_nothing(), rows)
+    def _require_first_upgrade(self, path: Path) -> None:
+        """A writer of the database can make it look old, so only files can vouch that it is."""
+        folder = path.parent
+        is_first = not self.is_remote or ((folder / FILE_NAME).exists() and not is_replica(folder))
+        if path.with_suffix(BOUND_SUFFIX).exists():
+            raise _lowered_error()
+        if not (is_first and os.access(folder, os.W_OK)):
+            raise ConfigurationError(
+                "The gateway's database has the schema of an earlier release.",
+                advice="Stop all gateways of that release, and start the first gateway before its "
+                "replicas, or run `tallystick gateway upgrade-database`. If the database was "
+                "already upgraded, somebody has tampered with it: restore a backup instead.",
+            )
+
+    def _upgrade_check(self, connection: Connection) -> None:
+        """Replaces `secret_check` with one that no earlier release can have written."""
+        check = connection.execute(select(STATE.c.secret_check)).scalar_one()
+        if check is None:
+            sealed = (select(x.c.name).limit(1) for x in (API_KEYS, PROVIDERS, DOCUMENTS))
+            if any(connection.execute(each).first() for each in sealed):
+                raise _lowered_error()
+            return
+        new = {x.unbound_check: x.check for x in encryption.ciphers(self.directory)}.get(check)
+        if new is None:
+            self.cipher_for(check)  # raises unless the check is already the new one
+            raise _lowered_error()
+        connection.execute(STATE.update().values(secret_check=new))
 
     def prune(self) -> None:
-        """Deletes expired rows, after it has saved the uncharged calls among them."""
-        self._copy_uncharged_leases()
+        """Deletes expired rows."""
         for table in schema.EXPIRING:
             with self.connect() as connection:  # one table at a time, so that it cannot deadlock
                 connection.execute(table.delete().where(table.c.expires_at < self.now_s()))
@@ -136,13 +203,84 @@ class Database:
             raise kind(f"Cannot use the gateway's database: {reason}.") from None
 
     @contextmanager
-    def change(self, *, is_bulk: bool = False) -> Iterator[WriteTransaction]:
-        """Like `connect`, for changes that running gateways must notice."""
+    def change(
+        self, *, is_bulk: bool = False, is_quiet: bool = False
+    ) -> Iterator[WriteTransaction]:
+        """Like `connect`, but excludes all other changes, including a rotation of the secret.
+        Running gateways notice it unless it `is_quiet`.
+        """
+        outer = getattr(self._thread, "connection", None)
         with self.connect(is_bulk=is_bulk) as connection:
-            connection.execute(STATE.update().values(revision=STATE.c.revision + 1))
-            yield WriteTransaction(
-                connection, connection.execute(select(STATE.c.revision)).scalar_one()
-            )
+            connection.execute(STATE.update().values(revision=STATE.c.revision + int(not is_quiet)))
+            revision = connection.execute(select(STATE.c.revision)).scalar_one()
+            self._thread.connection = connection
+            try:
+                yield WriteTransaction(connection, revision)
+            finally:
+                self._thread.connection = outer
+
+    def rows(
+        self,
+        table: Table,
+        /,
+        *where: ColumnElement[bool],
+        order: Sequence[ColumnElement[Any]] = (),
+        limit: int | None = None,
+        offset: int = 0,
+        **equal: object,
+    ) -> list[Row]:
+        """Returns a bound table's genuine rows, and logs the forged ones. Within a `change`, it
+        reads in that transaction.
+
+        A writer of the database can also redefine its comparisons. So a condition that grants
+        something belongs in `equal`, which is checked again here, and not in `where`.
+        """
+        query, size = _select_bound(table, *equal), limit
+        if where or order or offset:
+            query = query.where(*where).order_by(*order).offset(offset or None)
+        own = getattr(self._thread, "connection", None)
+        with nullcontext(own) if own else self.connect() as connection:
+            while True:
+                result = connection.execute(query if size is None else query.limit(size), equal)
+                fetched = result.mappings().all()
+                found: list[Row] = [
+                    row
+                    for row in fetched
+                    if self.is_genuine(table, row, row["secret_check"])
+                    and all(row[name] == value for name, value in equal.items())
+                ]
+                if not (limit and size and len(found) < limit and len(fetched) == size):
+                    return found[:limit]
+                size *= 4  # forged rows must not crowd out the others
+
+    def is_genuine(self, table: Table, row: Row, check: bytes | None) -> bool:
+        """Verifies a row's MAC, and logs a failure once."""
+        if check is None:  # nothing was written yet, or somebody has cleared it
+            check = next((each.check for each in encryption.ciphers(self.directory)), None)
+        if check is not None and self.cipher_for(check).is_genuine(table, row):
+            return True
+        self._log_forgery(table, row)
+        return False
+
+    def _log_forgery(self, table: Table, row: Row) -> None:
+        name = f"{table.name} " + " ".join(f"{row[x.name]!a:.80}" for x in table.primary_key)
+        if name not in self._logged and len(self._logged) < _MAX_LOGGED_ROWS:
+            self._logged.add(name)
+            _LOG.error("Ignoring a forged or altered row in the gateway's database: %s", name)
+
+    def put(
+        self, change: WriteTransaction, table: Table, rows: Iterable[Row], /, **values: object
+    ) -> int:
+        """Inserts or replaces rows of a bound table, each with `values`, and returns their number.
+        The rows must be new, or come from `rows` in the same change.
+        """
+        new = [{**encryption.defaults_of(table), **row, **values, "mac": None} for row in rows]
+        if new:
+            cipher = self.cipher(change)
+            new = [{x.name: _as_stored(x, row[x.name]) for x in table.columns} for row in new]
+            signed = [row | {"mac": cipher.mac(table, row)} for row in new]
+            change.connection.execute(self.upsert(table), signed)
+        return len(new)
 
     def insert(self, table: Table) -> "postgresql.Insert | sqlite.Insert":
         """Returns an INSERT that supports ON CONFLICT and `rowcount`."""
@@ -177,7 +315,7 @@ class Database:
                     f"A gateway with PostgreSQL needs {SECRET_VARIABLE}, which is not set.",
                     advice="Create it with `openssl rand -hex 32`, and set it on every machine.",
                 )
-            available = encryption.ciphers(self.directory)
+            available = [] if self._has_own_secret else encryption.ciphers(self.directory)
             check = (available or [encryption.create_secret_file(self.directory)])[0].check
             change.connection.execute(STATE.update().values(secret_check=check))
         return self.cipher_for(check)
@@ -198,13 +336,16 @@ class Database:
             )
         return self._ciphers[check]
 
-    def decrypted(self, query: Select[Any], **values: object) -> list[tuple[Any, bytes]]:
-        """Runs a query from `select_sealed`. Returns its rows as mappings, each with its decrypted
-        `sealed` column.
-        """
-        with self.connect() as connection:
-            rows = connection.execute(query, values).mappings().all()
-        return [(row, self.cipher_for(row["secret_check"]).decrypt(row)) for row in rows]
+    def decrypted(self, table: Table, rows: Iterable[Row]) -> list[tuple[Row, bytes]]:
+        """Pairs the results of `rows` with their decrypted `sealed` columns."""
+        found = []
+        for row in rows:
+            check = row["secret_check"] or encryption.ciphers(self.directory)[0].check
+            if (content := self.cipher_for(check).decrypt(row)) is None:
+                self._log_forgery(table, row)  # altered before it was bound
+            else:
+                found.append((row, content))
+        return found
 
     def bind(self, account: str) -> None:
         """Checks that the database belongs to the gateway with this account, and that this process
@@ -228,7 +369,7 @@ class Database:
 
     def read_document(self, name: str) -> Any:  # noqa: ANN401 - any JSON
         """Returns a decrypted JSON document, or None if it does not exist."""
-        found = self.decrypted(select_sealed(DOCUMENTS).where(DOCUMENTS.c.name == name))
+        found = self.decrypted(DOCUMENTS, self.rows(DOCUMENTS, name=name))
         return json.loads(found[0][1]) if found else None
 
     def write_document(self, name: str, content: object) -> None:
@@ -238,20 +379,44 @@ class Database:
     def update_document(self, name: str, update: Callable[[Any], object], default: object) -> None:
         """Replaces a document, or else `default`, with what `update` makes of it, atomically."""
         with self.change() as change:
-            query = select(DOCUMENTS).where(DOCUMENTS.c.name == name)
-            row = change.connection.execute(query).mappings().first()
-            old = default if row is None else json.loads(self.cipher(change).decrypt(row))
+            found = self.decrypted(DOCUMENTS, self.rows(DOCUMENTS, name=name))
+            old = json.loads(found[0][1]) if found else default
             self._write_document(change, name, update(old))
 
     def _write_document(self, change: WriteTransaction, name: str, content: object) -> None:
         sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
-        change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
-        change.connection.execute(DOCUMENTS.insert().values(name=name, sealed=sealed))
+        self.put(change, DOCUMENTS, [{"name": name, "sealed": sealed}])
 
 
-def select_sealed(table: Table) -> Select[Any]:
+@cache  # building a query costs as much as running it
+def _select_bound(table: Table, *equal: str) -> Select[Any]:
     """Selects a table's rows with the secret's check, so that no rotation can come between them."""
-    return select(table, select(STATE.c.secret_check).scalar_subquery().label("secret_check"))
+    check = select(STATE.c.secret_check).scalar_subquery().label("secret_check")
+    return select(table, check).where(*(table.c[name] == bindparam(name) for name in equal))
+
+
+def _as_stored(column: ColumnElement[Any], value: object) -> object:
+    return (
+        int(value)
+        if isinstance(column.type, Integer) and isinstance(value, float | bool)
+        else value
+    )
+
+
+def _lowered_error() -> ConfigurationError:
+    return ConfigurationError(
+        "The gateway's database was upgraded, but now has the schema of an earlier release. "
+        "Somebody has put back an old copy, or has tampered with it.",
+        advice="Restore a backup that you trust into an empty database, with `tallystick gateway "
+        "restore`.",
+    )
+
+
+def _load_json(content: str | bytes) -> object:
+    """Returns None for invalid JSON, so that one forged row cannot fail a whole query."""
+    with suppress(ValueError, TypeError, RecursionError):
+        return json.loads(content)
+    return None
 
 
 def _configured_url(directory: Path) -> str | None:
@@ -275,12 +440,16 @@ def _sqlite(path: Path) -> Engine:
             os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
     except OSError as error:
         raise ConfigurationError(f"Cannot create {path}: {error.strerror}.") from error
-    return create_engine(
+    engine = create_engine(
         URL.create("sqlite", database=str(path.absolute())),
         hide_parameters=True,
         pool_timeout=limits.DATABASE_TIMEOUT_S,
         connect_args={"timeout": limits.DATABASE_LOCK_S},
+        json_deserializer=_load_json,
     )
+    lenient = partial(str, encoding="utf-8", errors="replace")  # likewise for invalid text
+    event.listen(engine, "connect", lambda new, _: setattr(new, "text_factory", lenient))
+    return engine
 
 
 def _postgresql(url: str) -> tuple[Engine, Callable[[Connection, float], None]]:
@@ -293,7 +462,7 @@ def _postgresql(url: str) -> tuple[Engine, Callable[[Connection, float], None]]:
                 advice="Run: pip install 'psycopg[binary]'",
             ) from error
         with suppress(ArgumentError, ValueError):
-            return driver.open_engine(url), driver.set_deadlines
+            return driver.open_engine(url, _load_json), driver.set_deadlines
     raise ConfigurationError(  # without the value, which can contain a password
         f"Invalid `database` or {URL_VARIABLE}. Expected postgresql://USER@HOST/NAME.",
         advice=f"Leave it unset to use SQLite, in the file {SQLITE_FILE}.",

@@ -9,6 +9,11 @@ from tallystick_gateway.errors import ConfigurationError
 
 _JOURNAL: Final = "journal"
 _LOCK: Final = "lock"
+REPLICA_MARKER: Final = "replica"
+
+
+def is_replica(directory: Path) -> bool:
+    return (directory / REPLICA_MARKER).exists()
 
 
 def journal_path(directory: Path, worker: int) -> Path:

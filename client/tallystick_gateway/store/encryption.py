@@ -1,4 +1,5 @@
-"""Encrypts the private keys in the database, so that a copy of it cannot spend or charge.
+"""Encrypts the private keys in the database, so that a copy of it cannot spend or charge, and
+binds rows to the same secret, so that write access to it cannot create or alter them.
 
 The secret comes from the environment. Without one, a gateway with SQLite creates the file `secret`
 in its directory. During a rotation there are several secrets, and the database's `secret_check`
@@ -6,14 +7,17 @@ says which one is in use.
 """
 
 import hmac
+import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
 from nacl.exceptions import CryptoError
 from nacl.secret import Aead
+from sqlalchemy import DefaultClause, Table
 
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import read_text, write_text
@@ -25,31 +29,54 @@ SECRET_FILE: Final = "secret"  # noqa: S105 - its name
 _MIN_CHARACTERS: Final = 32
 # The columns that a ciphertext is bound to, so that it cannot be moved to another row.
 _BOUND: Final = ("name", "hash", "account", "principal", "mandate", "mandates")
+_CANONICAL: Final = json.JSONEncoder(sort_keys=True, default=lambda x: [bytes.hex(x)]).encode
 
 
 class Cipher:
-    """XChaCha20-Poly1305 under one secret. `check` identifies the secret without revealing it."""
+    """XChaCha20-Poly1305 and HMAC-SHA-256 under one secret.
+
+    Attributes:
+        check: Identifies the secret without revealing it.
+        unbound_check: The same in a database from before rows were bound.
+    """
 
     def __init__(self, secret: str) -> None:
         key = secret.encode("utf-8", "surrogateescape")
-        self.check = hmac.digest(key, b"tallystick/gateway/check", "sha256")
+        self.check = hmac.digest(key, b"tallystick/gateway/check/bound", "sha256")
+        self.unbound_check = hmac.digest(key, b"tallystick/gateway/check", "sha256")
+        self._mac_key = hmac.digest(key, b"tallystick/gateway/binding", "sha256")
         self._box = Aead(hmac.digest(key, b"tallystick/gateway/encryption", "sha256"))
 
     def encrypt(self, data: bytes, row: Mapping[Any, Any]) -> bytes:
         return bytes(self._box.encrypt(data, _context(row)))
 
-    def decrypt(self, row: Mapping[Any, Any]) -> bytes:
-        """Returns the content of a row's `sealed` column.
-
-        Raises:
-            ConfigurationError: The row was altered, or encrypted with another secret.
-        """
+    def decrypt(self, row: Mapping[Any, Any]) -> bytes | None:
+        """Returns the content of a row's `sealed` column, or None if the row was altered."""
         try:
             return self._box.decrypt(bytes(row["sealed"]), _context(row))
-        except CryptoError as error:
-            raise ConfigurationError(
-                f"Cannot decrypt {row['name']!r} in the gateway's database: its row was altered."
-            ) from error
+        except CryptoError:
+            return None
+
+    def mac(self, table: Table, row: Mapping[Any, Any]) -> bytes:
+        """Returns a row's MAC. It omits default values, so that a migration can add columns."""
+        values = {x.name: row[x.name] for x in table.columns if x.name != "mac"}
+        for name, default in defaults_of(table).items():
+            if values[name] == default:
+                del values[name]
+        return hmac.digest(self._mac_key, _CANONICAL([table.name, values]).encode(), "sha256")
+
+    def is_genuine(self, table: Table, row: Mapping[Any, Any]) -> bool:
+        try:
+            return hmac.compare_digest(row["mac"], self.mac(table, row))
+        except (TypeError, RecursionError):  # a forged row can hold any type
+            return False
+
+
+@cache
+def defaults_of(table: Table) -> dict[str, object]:
+    """Returns the default values of a table's text and integer columns."""
+    given = ((x, x.server_default) for x in table.columns)
+    return {x.name: x.type.python_type(d.arg) for x, d in given if isinstance(d, DefaultClause)}
 
 
 def from_environment(variable: str) -> str:

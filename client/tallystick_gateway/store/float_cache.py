@@ -1,12 +1,10 @@
 """A cache of the transfers that a float has made, and how far it is complete. All methods block."""
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields
 from typing import Final
 
-from sqlalchemy import Connection, select
-
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import Database, WriteTransaction
 from tallystick_gateway.store.payments import Credit, Payments
 from tallystick_gateway.store.schema import FLOAT_PROGRESS, FLOAT_TRANSFERS
 
@@ -50,12 +48,10 @@ class FloatCache:
         self._account = float_account
 
     def progress(self) -> FloatCursor:
-        query = select(FLOAT_PROGRESS).where(FLOAT_PROGRESS.c.float_account == self._account)
-        with self._database.connect() as connection:
-            x = connection.execute(query).first()
-        if x is None:
-            return FloatCursor()
-        return FloatCursor(x.epoch, x.sequence, x.timestamp_ns, int(x.debits), x.is_verified)
+        for x in self._database.rows(FLOAT_PROGRESS, float_account=self._account):
+            position = x["epoch"], x["sequence"], x["timestamp_ns"]
+            return FloatCursor(*position, int(x["debits"]), x["is_verified"])
+        return FloatCursor()
 
     def advance(
         self,
@@ -69,38 +65,26 @@ class FloatCache:
         """Stores the transfers between two positions and reopens the lost payments, unless another
         process has changed the progress. Returns whether it did.
         """
-        with self._database.connect() as connection:
-            if not self._compare_and_swap(connection, old, new):
+        with self._database.change(is_quiet=True) as change:
+            if self.progress() != old:
                 return False
-            self._replace(connection, old.sequence, _NEVER if is_last else new.sequence, transfers)
+            row = asdict(new) | {"float_account": self._account, "debits": str(new.debits)}
+            self._database.put(change, FLOAT_PROGRESS, [row])
+            self._replace(change, old.sequence, _NEVER if is_last else new.sequence, transfers)
             for credit in lost:
-                Payments(self._database).reopen(connection, credit)
+                Payments(self._database).reopen(change, credit)
         return True
 
-    def _compare_and_swap(self, connection: Connection, old: FloatCursor, new: FloatCursor) -> bool:
-        seen, row = (
-            asdict(x) | {"float_account": self._account, "debits": str(x.debits)}
-            for x in (old, new)
-        )
-        update = FLOAT_PROGRESS.update().filter_by(**seen).values(row)
-        insert = self._database.insert(FLOAT_PROGRESS).values(row).on_conflict_do_nothing()
-        return bool(
-            connection.execute(update).rowcount
-            or (old == FloatCursor() and connection.execute(insert).rowcount)
-        )
-
     def _replace(
-        self, connection: Connection, after: int, last: int, new: Sequence[CachedTransfer]
+        self, change: WriteTransaction, after: int, last: int, new: Sequence[CachedTransfer]
     ) -> None:
         """Replaces the transfers in a range of sequence numbers."""
         columns, delete = FLOAT_TRANSFERS.c, FLOAT_TRANSFERS.delete()
         in_range = columns.sequence.between(after + 1, last)
-        connection.execute(delete.where(columns.float_account == self._account, in_range))
-        if rows := {each.reference: asdict(each) for each in new}:
-            connection.execute(self._database.upsert(FLOAT_TRANSFERS), [*rows.values()])
+        change.connection.execute(delete.where(columns.float_account == self._account, in_range))
+        self._database.put(change, FLOAT_TRANSFERS, {x.reference: asdict(x) for x in new}.values())
 
     def find(self, reference: str) -> CachedTransfer | None:
-        query = select(FLOAT_TRANSFERS).where(FLOAT_TRANSFERS.c.reference == reference)
-        with self._database.connect() as connection:
-            row = connection.execute(query).first()
-        return None if row is None else CachedTransfer(*row)
+        for row in self._database.rows(FLOAT_TRANSFERS, reference=reference):
+            return CachedTransfer(*(row[each.name] for each in fields(CachedTransfer)))
+        return None

@@ -1,9 +1,5 @@
 """The queries with which the gateway watches what pays for its API keys. All of them block."""
 
-import json
-
-from sqlalchemy import Text, cast, func, select
-
 from tallystick import InvalidArgument, MandateId, MandateRow
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.store.database import Database
@@ -14,24 +10,22 @@ def parent_names(database: Database, after: str, size: int) -> list[str]:
     """Returns the next names of API keys that are neither revoked nor child keys."""
     keys = API_KEYS.c
     # Not `parent == ""`, whose index would be preferred, and sorted for every page.
-    query = select(keys.name).where(keys.name > after, keys.revoked_at == 0, keys.label == "")
-    with database.connect() as connection:
-        return [*connection.scalars(query.order_by(keys.name).limit(size))]
+    rows = database.rows(
+        API_KEYS, keys.name > after, order=[keys.name], limit=size, revoked_at=0, label=""
+    )
+    return [row["name"] for row in rows]
 
 
 def mandate_uses(database: Database, payer: Payer, payee: Payee) -> dict[MandateId, bool]:
     """Returns the mandates to a provider that an account's API keys have, and whether any
     unrevoked key has each.
     """
-    keys, found = API_KEYS.c, {}
-    mandates, revoked_at = (keys.mandate, cast(keys.mandates, Text)), func.min(keys.revoked_at)
-    query = select(*mandates, revoked_at).group_by(*mandates)
-    query = query.where(keys.account == payer.account.hex()).order_by(revoked_at.desc())
-    with database.connect() as connection:
-        for own, others, revoked in connection.execute(query):
-            other = dict(json.loads(others)).get(payee.signer.principal.hex())
-            if mandate := own if payee.is_own and own else other:
-                found[MandateId(bytes.fromhex(mandate))] = not revoked
+    found: dict[MandateId, bool] = {}
+    rows = database.rows(API_KEYS, account=payer.account.hex())
+    for row in sorted(rows, key=lambda each: -each["revoked_at"]):
+        own, other = row["mandate"], dict(row["mandates"]).get(payee.signer.principal.hex())
+        if mandate := own if payee.is_own and own else other:
+            found[MandateId(bytes.fromhex(mandate))] = not row["revoked_at"]
     return found
 
 
@@ -53,9 +47,7 @@ class KnownMandates:
     def unknown(self, rows: list[MandateRow]) -> list[MandateRow]:
         """Returns those that no API key is known to have had."""
         names = {f"mandate {each.mandate.hex()}": each for each in rows}
-        query = select(DOCUMENTS.c.name).where(DOCUMENTS.c.name.in_(names))
-        with self._database.connect() as connection:
-            known = {*connection.scalars(query)}
+        known = {x["name"] for x in self._database.rows(DOCUMENTS, DOCUMENTS.c.name.in_(names))}
         return [row for name, row in names.items() if name not in known]
 
     def latest(self, mandate: MandateId) -> MandateId:

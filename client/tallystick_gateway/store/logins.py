@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from sqlalchemy import select
+from sqlalchemy import ColumnElement
 
 from tallystick.environment import MACHINE
 from tallystick_gateway.store.api_keys import hash_of
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import Database, Row
 from tallystick_gateway.store.schema import LOGINS
 
 CONSOLE_PATH: Final = "/console"
@@ -51,56 +51,51 @@ class Logins:
 
     def redeem_link(self, secret: str) -> Login | None:
         """Deletes a link and returns its login; None if it is unknown, used or expired."""
-        now, same = self._database.now_s(), LOGINS.c.hash == hash_of(secret)
-        query = select(LOGINS).where(same, LOGINS.c.is_link, LOGINS.c.expires_at > now)
-        with self._database.connect() as connection:
-            row = connection.execute(query).first()
-        if row is None:
+        if (row := self._find(secret, is_link=True)) is None:
             return None
-        with self._database.connect() as connection:
-            is_first = connection.execute(LOGINS.delete().where(same)).rowcount == 1
-        return Login(Role(row.role), row.subject) if is_first else None
+        is_first = self._delete(LOGINS.c.hash == row["hash"]) == 1
+        return Login(Role(row["role"]), row["subject"]) if is_first else None
 
     def start(self, login: Login) -> str:
         """Starts a session, and returns the secret for its cookie."""
-        own = LOGINS.c.role == login.role, LOGINS.c.subject == login.subject, ~LOGINS.c.is_link
-        newest = select(LOGINS.c.hash).where(*own).order_by(LOGINS.c.expires_at.desc())
-        with self._database.connect() as connection:
-            connection.execute(LOGINS.delete().where(LOGINS.c.expires_at < self._database.now_s()))
-            oldest = newest.offset(MAX_SESSIONS_EACH - 1)
-            connection.execute(LOGINS.delete().where(LOGINS.c.hash.in_(oldest)))
+        own = self._database.rows(
+            LOGINS, role=login.role.value, subject=login.subject, is_link=False
+        )
+        own.sort(key=lambda row: -row["expires_at"])
+        is_surplus = LOGINS.c.hash.in_([row["hash"] for row in own[MAX_SESSIONS_EACH - 1 :]])
+        self._delete(is_surplus | (LOGINS.c.expires_at < self._database.now_s()))
         return self._insert(login, IDLE_LIFE_S, is_link=False)
 
     def resume(self, secret: str) -> Login | None:
         """Returns a session's login and extends its idle timeout; None if it has ended."""
-        now, same = self._database.now_s(), LOGINS.c.hash == hash_of(secret)
-        query = select(LOGINS).where(same, ~LOGINS.c.is_link, LOGINS.c.expires_at > now)
-        with self._database.connect() as connection:
-            row = connection.execute(query).first()
-        if row is None:
+        if (row := self._find(secret, is_link=False)) is None:
             return None
-        until = min(now + IDLE_LIFE_S, row.created_at + SESSION_LIFE_S)
-        if until >= row.expires_at + _RENEW_EVERY_S:
-            with self._database.connect() as connection:
-                connection.execute(LOGINS.update().where(same).values(expires_at=until))
-        return Login(Role(row.role), row.subject)
+        until = min(self._database.now_s() + IDLE_LIFE_S, row["created_at"] + SESSION_LIFE_S)
+        if until >= row["expires_at"] + _RENEW_EVERY_S:
+            with self._database.change(is_quiet=True) as change:
+                unless_ended = self._database.rows(LOGINS, hash=row["hash"])
+                self._database.put(change, LOGINS, unless_ended, expires_at=until)
+        return Login(Role(row["role"]), row["subject"])
 
     def end(self, secret: str) -> None:
-        with self._database.connect() as connection:
-            connection.execute(LOGINS.delete().where(LOGINS.c.hash == hash_of(secret)))
+        self._delete(LOGINS.c.hash == hash_of(secret))
 
     def end_all(self, login: Login) -> int:
         """Deletes all sessions and unused links of a login, and returns their number."""
-        delete = LOGINS.delete().where(
-            LOGINS.c.role == login.role, LOGINS.c.subject == login.subject
-        )
-        with self._database.connect() as connection:
-            return connection.execute(delete).rowcount
+        return self._delete(LOGINS.c.role == login.role, LOGINS.c.subject == login.subject)
+
+    def _delete(self, *where: ColumnElement[bool]) -> int:
+        with self._database.change(is_quiet=True) as change:  # or a renewal could undo it
+            return change.connection.execute(LOGINS.delete().where(*where)).rowcount
+
+    def _find(self, secret: str, *, is_link: bool) -> Row | None:
+        rows = self._database.rows(LOGINS, hash=hash_of(secret), is_link=is_link)
+        return next((row for row in rows if row["expires_at"] > self._database.now_s()), None)
 
     def _insert(self, login: Login, life_s: int, *, is_link: bool) -> str:
         secret, now = MACHINE.random_bytes(32).hex(), self._database.now_s()
         row = {"hash": hash_of(secret), "role": login.role.value, "subject": login.subject}
-        insert = LOGINS.insert().values(is_link=is_link, created_at=now, expires_at=now + life_s)
-        with self._database.connect() as connection:
-            connection.execute(insert.values(row))
+        times = {"created_at": now, "expires_at": now + life_s}
+        with self._database.change(is_quiet=True) as change:
+            self._database.put(change, LOGINS, [row], is_link=is_link, **times)
         return secret

@@ -44,7 +44,7 @@ def read_lost_calls(database: Database) -> Iterator[LostCall]:
         names = sorted(connection.scalars(query), reverse=True)
     seen = set()
     for name in names:
-        for call in map(LostCall._make, database.read_document(name)):
+        for call in map(LostCall._make, database.read_document(name) or ()):
             if call.timestamp_ns not in seen:
                 seen.add(call.timestamp_ns)
                 yield call

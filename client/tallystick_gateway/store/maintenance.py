@@ -6,26 +6,28 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from sqlalchemy import Connection, bindparam, select
+from sqlalchemy import Connection, select
 
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store import encryption
-from tallystick_gateway.store.database import SQLITE_FILE, Database
+from tallystick_gateway.store.database import BOUND_SUFFIX, SQLITE_FILE, Database
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE, Cipher
 from tallystick_gateway.store.schema import (
     API_KEYS,
+    BOUND,
     CODE_BATCHES,
     CODES,
     CREDITS,
-    CUSTOMERS,
-    DOCUMENTS,
+    FLOAT_PROGRESS,
+    FLOAT_TRANSFERS,
+    LOGINS,
     PROVIDERS,
     STATE,
     UNCHARGED_CALLS,
     refuse_foreign_tables,
 )
 
-_ENCRYPTED: Final = (API_KEYS, PROVIDERS, DOCUMENTS)
+_NOT_BACKED_UP: Final = (LOGINS, FLOAT_TRANSFERS, FLOAT_PROGRESS)
 _TOP_UPS: Final = (CREDITS, CODE_BATCHES, CODES)
 _BATCH: Final = 5_000
 
@@ -53,12 +55,13 @@ def back_up(database: Database, path: Path) -> None:
                 source.exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
             else:
                 source.exec_driver_sql("BEGIN")
-            _copy(source, target)
+            _copy(database, source, target)
         partial.rename(path)
 
 
 def restore(database: Database, path: Path) -> None:
-    """Copies a backup, or a `gateway.db`, into an empty database.
+    """Copies a backup, or a `gateway.db`, into an empty database. The rows of an earlier
+    release are bound as they are, which needs the secret.
 
     Raises:
         ConfigurationError: The file is missing or empty, or the database is in use.
@@ -69,6 +72,8 @@ def restore(database: Database, path: Path) -> None:
         for suffix in ("", "-wal"):
             if (part := Path(f"{path}{suffix}")).exists():
                 shutil.copyfile(part, Path(folder, SQLITE_FILE + suffix))
+        if (marker := path.with_suffix(BOUND_SUFFIX)).exists():
+            shutil.copyfile(marker, Path(folder, SQLITE_FILE).with_suffix(BOUND_SUFFIX))
         with closing(Database(database.directory, file=Path(folder, SQLITE_FILE))) as copy:
             _restore(database, copy)
 
@@ -84,14 +89,15 @@ def _restore(database: Database, copy: Database) -> None:
                 "uncharged calls.",
                 advice=f"Restore into a new database, or move {SQLITE_FILE} away first.",
             )
-        _copy(source, target)
+        _copy(copy, source, target)
         # Past both revisions, so that running gateways notice.
         target.execute(STATE.update().values(revision=STATE.c.revision + change.revision))
 
 
 def rotate_secret(database: Database) -> int:
-    """Encrypts all private keys with the environment's secret, in one transaction, and renames the
-    secret file to `secret.old`, which earlier backups need. Returns the number of rows.
+    """Encrypts all private keys with the environment's secret and binds all genuine rows to it, in
+    one transaction. Renames the secret file to `secret.old`, which earlier backups need. Returns
+    the number of encrypted rows.
 
     Raises:
         ConfigurationError: The new secret or the old one is missing.
@@ -101,25 +107,31 @@ def rotate_secret(database: Database) -> int:
         raise ConfigurationError(f"Set {SECRET_VARIABLE} to the new secret.")
     new, count = Cipher(secret), 0
     with database.change(is_bulk=True) as change:
-        old, connection = database.cipher(change), change.connection
-        for table in _ENCRYPTED:
-            (key,) = table.primary_key
-            rows = [
-                {"key": row[key.name], "sealed": new.encrypt(old.decrypt(row), row)}
-                for row in connection.execute(select(table)).mappings()
-            ]
-            if rows:
-                connection.execute(table.update().where(key == bindparam("key")), rows)
+        database.cipher(change)  # raises without the old secret
+        genuine = {table: database.rows(table) for table in BOUND}
+        for table in (each for each in BOUND if "sealed" in each.columns):
+            rows = database.decrypted(table, genuine[table])
+            genuine[table] = [{**row, "sealed": new.encrypt(data, row)} for row, data in rows]
             count += len(rows)
-        connection.execute(STATE.update().values(secret_check=new.check))
+        change.connection.execute(STATE.update().values(secret_check=new.check))
+        for table, renewed in genuine.items():
+            database.put(change, table, renewed)
     if (file := database.directory / SECRET_FILE).exists():
         file.rename(file.with_suffix(".old"))
     return count
 
 
-def _copy(source: Connection, target: Connection) -> None:
-    target.execute(STATE.update().values(dict(source.execute(select(STATE)).mappings().one())))
-    for table in (CUSTOMERS, *_ENCRYPTED, *_TOP_UPS, UNCHARGED_CALLS):
+def _copy(database: Database, source: Connection, target: Connection) -> None:
+    """Copies rows with their MACs. If the secret is available, it leaves out the forged ones."""
+    state = dict(source.execute(select(STATE)).mappings().one())
+    target.execute(STATE.update().values(state))
+    check = state["secret_check"]
+    has_secret = any(each.check == check for each in encryption.ciphers(database.directory))
+    for table in (*(x for x in BOUND if x not in _NOT_BACKED_UP), UNCHARGED_CALLS):
         target.execute(table.delete())
-        for rows in source.execute(select(table)).mappings().partitions(_BATCH):
-            target.execute(table.insert(), [dict(row) for row in rows])
+        verifies = has_secret and table in BOUND
+        for part in source.execute(select(table)).mappings().partitions(_BATCH):
+            if rows := [
+                dict(x) for x in part if not verifies or database.is_genuine(table, x, check)
+            ]:
+                target.execute(table.insert(), rows)

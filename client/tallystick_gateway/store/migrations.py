@@ -2,9 +2,12 @@
 DDL and uses nothing from `schema.py`.
 """
 
+import json
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from sqlalchemy import Connection
+from sqlalchemy import Connection, text
 
 _VERSION_1: Final = """
 CREATE TABLE gateway_state (
@@ -96,12 +99,42 @@ CREATE TABLE uncharged_calls (
 CREATE INDEX ix_uncharged_calls_time ON uncharged_calls (time)
 """
 _VERSION_4: Final = """
-ALTER TABLE api_keys ADD max_price TEXT NOT NULL DEFAULT ''
+ALTER TABLE api_keys ADD max_price TEXT NOT NULL DEFAULT '';
+ALTER TABLE api_keys ADD mac {bytes};
+ALTER TABLE customers ADD mac {bytes};
+ALTER TABLE providers ADD mac {bytes};
+ALTER TABLE documents ADD mac {bytes};
+ALTER TABLE logins ADD mac {bytes};
+ALTER TABLE credits ADD mac {bytes};
+ALTER TABLE float_transfers ADD mac {bytes};
+ALTER TABLE float_progress ADD mac {bytes};
+ALTER TABLE code_batches ADD mac {bytes};
+ALTER TABLE codes ADD mac {bytes};
+INSERT INTO x402_claims SELECT substr(name, 9), count, expires_at FROM leases
+    WHERE substr(name, 1, 8) = 'payment ' ON CONFLICT DO NOTHING;
+DROP TABLE leases
 """
-SCRIPTS: Final = (_VERSION_1, _VERSION_2, _VERSION_3, _VERSION_4)
 
 
-def run(script: str, connection: Connection) -> None:
+def _run(script: str, connection: Connection) -> None:
     binary = "BLOB" if connection.dialect.name == "sqlite" else "BYTEA"
     for statement in script.format(bytes=binary).split(";"):
         connection.exec_driver_sql(statement.strip())
+
+
+def _version_4(connection: Connection) -> None:
+    """Also saves the uncharged calls, which release 0.4.0 kept in `leases`."""
+    names = "time", "hold", "account", "amount", "model", "reason"
+    insert = "INSERT INTO uncharged_calls VALUES (:hold, :time, :account, :amount, :model, :reason)"
+    query = text("SELECT value FROM leases WHERE name LIKE 'status uncharged %'")
+    for value in connection.scalars(query).all():
+        row = dict(zip(names, json.loads(value), strict=True))
+        row["amount"] = None if row["amount"] is None else str(row["amount"])
+        connection.execute(text(f"{insert} ON CONFLICT DO NOTHING"), row)
+    _run(_VERSION_4, connection)
+
+
+STEPS: Final[list[Callable[[Connection], None]]] = [
+    *(partial(_run, x) for x in (_VERSION_1, _VERSION_2, _VERSION_3)),
+    _version_4,
+]

@@ -1,19 +1,20 @@
 """The permanent record of outside payments. All methods block.
 
 A row is written before its transfer, and is never deleted. It holds the payment's latest signed
-envelope. Rows change only by compare-and-swap, so that processes need no lock.
+envelope. Rows change only by compare-and-swap.
 """
 
 import re
+from collections import Counter
 from dataclasses import dataclass
-from typing import Final, Self
+from typing import Any, Final, Self
 
-from sqlalchemy import ColumnElement, Connection, RowMapping, func, select
+from sqlalchemy import ColumnElement
 
 from tallystick import AccountId, InvalidArgument
 from tallystick.building.references import reference_number
 from tallystick_gateway.errors import NotFound
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import CREDITS
 
 NO_ACCOUNT: Final = AccountId(bytes(16))
@@ -54,7 +55,7 @@ class Credit:
     is_new: bool = False
 
     @classmethod
-    def of(cls, row: RowMapping) -> Self:
+    def of(cls, row: Row) -> Self:
         return cls(
             row["source"],
             row["payment_id"],
@@ -94,12 +95,10 @@ class PaymentBacklog:
 
 
 def backlog(database: Database) -> PaymentBacklog:
-    query = select(CREDITS.c.failure, func.count(), func.min(CREDITS.c.created_at_ns))
-    with database.connect() as connection:
-        rows = connection.execute(query.where(*_IS_OPEN).group_by(CREDITS.c.failure)).all()
-    counts = {failure: count for failure, count, _ in rows}
+    unpaid = Payments(database).open()
+    counts = Counter(each.failure for each in unpaid)
     pending, held = counts.pop("", 0), counts.pop(HELD, 0)
-    ages_ns = [database.now_ns() - oldest_ns for failure, _, oldest_ns in rows if not failure]
+    ages_ns = [database.now_ns() - each.created_at_ns for each in unpaid if not each.failure]
     return PaymentBacklog(pending, sum(counts.values()), held, max([0, *ages_ns]) // NS_PER_S)
 
 
@@ -130,67 +129,56 @@ class Payments:
         require_id("payment id", payment_id)
         require_note(note)
         values = {"account": account.hex(), "amount": str(amount), "failure": failure}
-        row = {"source": source, "payment_id": payment_id, "note": note, "envelope": b""}
-        insert = self._database.insert(CREDITS).values(
-            **values, **row, created_at_ns=self._database.now_ns(), sequence=0
-        )
-        if failure or not replaces:
-            insert = insert.on_conflict_do_nothing()
-        else:
-            insert = insert.on_conflict_do_update(
-                index_elements=list(CREDITS.primary_key),
-                set_=values | ({"note": note} if note else {}),
-                where=CREDITS.c.failure.not_in(("", CANCELLED)),
-            )
-        with self._database.connect() as connection:
-            return bool(connection.execute(insert).rowcount)
+        with self._database.change(is_quiet=True) as change:
+            known = self._database.rows(CREDITS, source=source, payment_id=payment_id)
+            if known and (failure or not replaces or known[0]["failure"] in {"", CANCELLED}):
+                return False
+            new = {"source": source, "payment_id": payment_id, "note": "", "envelope": b""}
+            rows = known or [new | {"created_at_ns": self._database.now_ns(), "sequence": 0}]
+            self._database.put(change, CREDITS, rows, **values, note=note or rows[0]["note"])
+        return True
 
     def get(self, source: str, payment_id: str) -> tuple[Credit, bytes]:
         """Returns a payment, and its latest envelope or b"". Raises NotFound."""
         require_id("source", source)
         require_id("payment id", payment_id)
-        for row in self._rows(CREDITS.c.source == source, CREDITS.c.payment_id == payment_id):
+        for row in self._database.rows(CREDITS, source=source, payment_id=payment_id):
             return Credit.of(row), row["envelope"]
         raise NotFound(f"Payment {payment_id} from {source} not found.")
 
     def swap(self, seen: Credit, seen_envelope: bytes, **values: object) -> bool:
         """Updates an unpaid payment unless it has changed. Returns whether it did."""
-        update = CREDITS.update().where(
-            *_same_id(seen),
-            *_IS_OPEN,
-            CREDITS.c.failure == seen.failure,
-            CREDITS.c.account == seen.account.hex(),
-            CREDITS.c.amount == str(seen.amount),
-            CREDITS.c.envelope == seen_envelope,
-        )
-        with self._database.connect() as connection:
-            return bool(connection.execute(update.values(values)).rowcount)
+        same = {"failure": seen.failure, "account": seen.account.hex(), "amount": str(seen.amount)}
+        with self._database.change(is_quiet=True) as change:
+            rows = self._row_of(seen, sequence=0, envelope=seen_envelope, **same)
+            is_open = seen.failure != CANCELLED
+            return is_open and bool(self._database.put(change, CREDITS, rows, **values))
 
     def complete(self, transferred: Credit) -> None:
         """Records what the ledger has committed."""
-        update = CREDITS.update().values(
-            account=transferred.account.hex(),
-            amount=str(transferred.amount),
-            sequence=transferred.sequence,
-            failure="",
-            float_account=transferred.float_account,
-        )
-        with self._database.connect() as connection:
-            connection.execute(update.where(*_same_id(transferred), CREDITS.c.sequence == 0))
+        with self._database.change(is_quiet=True) as change:
+            self._database.put(
+                change,
+                CREDITS,
+                self._row_of(transferred, sequence=0),
+                account=transferred.account.hex(),
+                amount=str(transferred.amount),
+                sequence=transferred.sequence,
+                failure="",
+                float_account=transferred.float_account,
+            )
 
     def paid_by(
         self, float_account: str, after: int, last: int = 2**63 - 1, limit: int | None = None
     ) -> list[Credit]:
         """Returns a float's credited payments in a range of sequence numbers."""
-        own = CREDITS.c.float_account == float_account
-        query = select(CREDITS).where(own, CREDITS.c.sequence.between(after + 1, last))
-        with self._database.connect() as connection:
-            return [*map(Credit.of, connection.execute(query.limit(limit)).mappings())]
+        in_range = CREDITS.c.sequence.between(after + 1, last)
+        rows = self._database.rows(CREDITS, in_range, limit=limit, float_account=float_account)
+        return [Credit.of(row) for row in rows if after < row["sequence"] <= last]
 
-    def reopen(self, connection: Connection, lost: Credit) -> None:
+    def reopen(self, change: WriteTransaction, lost: Credit) -> None:
         """Makes a credited payment pending. It keeps its envelope, which may still be valid."""
-        update = CREDITS.update().where(*_same_id(lost), CREDITS.c.sequence == lost.sequence)
-        connection.execute(update.values(sequence=0))
+        self._database.put(change, CREDITS, self._row_of(lost, sequence=lost.sequence), sequence=0)
 
     def with_note_ending(self, text: str) -> list[Credit]:
         return [*map(Credit.of, self._rows(CREDITS.c.note.endswith(text, autoescape=True)))]
@@ -207,14 +195,13 @@ class Payments:
         """Returns the pending and the failed payments, oldest first."""
         return [*map(Credit.of, reversed(self._rows(*_IS_OPEN)))]
 
-    def _rows(self, *where: ColumnElement[bool], limit: int | None = None) -> list[RowMapping]:
-        query = select(CREDITS).where(*where).order_by(CREDITS.c.created_at_ns.desc())
-        with self._database.connect() as connection:
-            return [*connection.execute(query.limit(limit)).mappings()]
+    def _rows(self, *where: ColumnElement[bool], limit: int | None = None) -> list[Row]:
+        newest = CREDITS.c.created_at_ns.desc()
+        return self._database.rows(CREDITS, *where, order=[newest], limit=limit)
 
-
-def _same_id(credit: Credit) -> tuple[ColumnElement[bool], ...]:
-    return CREDITS.c.source == credit.source, CREDITS.c.payment_id == credit.payment_id
+    def _row_of(self, credit: Credit, **equal: Any) -> list[Row]:  # noqa: ANN401
+        source, payment_id = credit.source, credit.payment_id
+        return self._database.rows(CREDITS, source=source, payment_id=payment_id, **equal)
 
 
 def require_amount(amount: int) -> None:

@@ -8,7 +8,7 @@ Nothing is set or prepared for a session, because a pooler shares sessions.
 import os
 import re
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -52,7 +52,7 @@ def set_deadlines(connection: Connection, timeout_s: float) -> None:
     own.timeout_s = timeout_s
 
 
-def open_engine(text: str) -> Engine:
+def open_engine(text: str, load_json: Callable[[str | bytes], object]) -> Engine:
     """Raises ValueError or SQLAlchemy's ArgumentError if the URL is invalid."""
     url, seconds = parse_url(text), int(limits.DATABASE_TIMEOUT_S)
     defaults: dict[str, object] = {
@@ -69,7 +69,9 @@ def open_engine(text: str) -> Engine:
     }:
         # libpq accepts a missing client certificate, but gives up TLS if it may not look for one.
         defaults["sslcert"] = f"{os.devnull}/none"
-    engine = create_engine(url, hide_parameters=True, pool_timeout=seconds)
+    engine = create_engine(
+        url, hide_parameters=True, pool_timeout=seconds, json_deserializer=load_json
+    )
 
     def connect(_: object, __: object, args: list[str], given: dict[str, Any]) -> _TimedConnection:
         options: dict[str, Any] = defaults | given | {"prepare_threshold": None}

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import Field, field_validator, model_validator
-from sqlalchemy import func, select
 
 from tallystick import AccountId, CardId, PrincipalId, Signer, SigningKey
 from tallystick.statements.commission import Totals
@@ -21,7 +20,7 @@ from tallystick.texts.text_files import read_json
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Name, Route
-from tallystick_gateway.store.database import Database, select_sealed
+from tallystick_gateway.store.database import Database, Row
 from tallystick_gateway.store.schema import LOGINS, PROVIDERS
 
 Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
@@ -151,15 +150,14 @@ class ProviderStore:
 
     def all(self) -> list[JoinedProvider]:
         """Returns the providers in the order in which they joined."""
-        rows = sorted(
-            self._database.decrypted(select_sealed(PROVIDERS)), key=lambda each: each[0]["position"]
-        )
+        stored = self._database.rows(PROVIDERS, order=[PROVIDERS.c.position])
+        rows = self._database.decrypted(PROVIDERS, stored)
         return [_decode_provider(row, content) for row, content in rows]
 
     def revision(self) -> int:
         """Returns the revision of the latest change to any provider."""
-        with self._database.connect() as connection:
-            return connection.scalar(select(func.max(PROVIDERS.c.revision))) or 0
+        latest = self._database.rows(PROVIDERS, order=[PROVIDERS.c.revision.desc()], limit=1)
+        return int(latest[0]["revision"]) if latest else 0
 
     def add(self, file: ProviderFile, terms: Any = None) -> None:  # noqa: ANN401 - any JSON
         """Adds a provider, or replaces the file of the one with the same account. Without `terms`,
@@ -182,22 +180,15 @@ class ProviderStore:
                         "card (the rate card for the hub's commission).",
                         advice="Join again, which opens a new account.",
                     )
-            others = select(PROVIDERS.c.name).where(
-                PROVIDERS.c.name == file.name,
-                PROVIDERS.c.account != file.account,
-                ~PROVIDERS.c.is_removed,
-            )
-            if change.connection.execute(others).first():
+            namesakes = self._database.rows(PROVIDERS, name=file.name, is_removed=False)
+            if any(each["account"] != file.account for each in namesakes):
                 raise NameTaken(f"Provider {file.name} already exists.", advice="Remove it first.")
             row: dict[str, Any] = {"account": file.account, "name": file.name}
             content = _encode(file, stored if terms is None else terms)
             sealed = self._database.cipher(change).encrypt(content, row)
             row |= {"sealed": sealed, "is_removed": False, "revision": change.revision}
-            new = row | {"is_suspended": False, "totals": {}, "position": change.revision}
-            insert = self._database.insert(PROVIDERS).values(new)
-            change.connection.execute(
-                insert.on_conflict_do_update(index_elements=["account"], set_=row)
-            )
+            new = {"is_suspended": False, "totals": {}, "position": change.revision}
+            self._database.put(change, PROVIDERS, self._rows(file.account) or [new], **row)
 
     def update_terms(self, account: str, update: Callable[[Any], Any]) -> None:
         """Replaces a provider's terms with what `update` makes of them, atomically.
@@ -212,8 +203,8 @@ class ProviderStore:
             content = _encode(known.file, update(known.terms))
             row = {"account": account, "name": known.file.name}
             sealed = self._database.cipher(change).encrypt(content, row)
-            own = PROVIDERS.update().where(PROVIDERS.c.account == account)
-            change.connection.execute(own.values(sealed=sealed, revision=change.revision))
+            rows = self._rows(account)
+            self._database.put(change, PROVIDERS, rows, sealed=sealed, revision=change.revision)
 
     def remove(self, name: str, only: ProviderFile | None = None) -> None:
         """Stops routing to a provider, unless `only` is given and is not its file any more. Its
@@ -224,22 +215,27 @@ class ProviderStore:
                 x.file == only and not x.is_removed for x in self.all()
             ):
                 raise NotFound(f"Provider {name} not found.")
-            update = PROVIDERS.update().where(PROVIDERS.c.name == name, ~PROVIDERS.c.is_removed)
-            update = update.values(is_removed=True, revision=change.revision)
-            if not (name.isprintable() and change.connection.execute(update).rowcount):
+            rows = name.isprintable() and self._database.rows(
+                PROVIDERS, name=name, is_removed=False
+            )
+            if not rows:
                 raise NotFound(f"Provider {name} not found.")
-            removed = select(PROVIDERS.c.account).where(PROVIDERS.c.is_removed)
+            self._database.put(change, PROVIDERS, rows, is_removed=True, revision=change.revision)
+            removed = [each["account"] for each in rows]
             change.connection.execute(LOGINS.delete().where(LOGINS.c.subject.in_(removed)))
 
     def record(self, account: str, totals: Totals, arrears: int, *, is_suspended: bool) -> None:
         """Stores the result of a collection of the commission."""
         amounts = asdict(totals) | {"arrears": arrears}
-        update = PROVIDERS.update().where(PROVIDERS.c.account == account)
+        values: dict[str, object] = {"totals": {name: str(x) for name, x in amounts.items()}}
         with self._database.change() as change:
-            execute = change.connection.execute
-            execute(update.values(totals={name: str(value) for name, value in amounts.items()}))
-            changed = update.where(PROVIDERS.c.is_suspended != is_suspended)
-            execute(changed.values(is_suspended=is_suspended, revision=change.revision))
+            for row in self._rows(account):
+                if row["is_suspended"] != is_suspended:
+                    values |= {"is_suspended": is_suspended, "revision": change.revision}
+                self._database.put(change, PROVIDERS, [row], **values)
+
+    def _rows(self, account: str) -> list[Row]:
+        return self._database.rows(PROVIDERS, account=account)
 
 
 def _encode(file: ProviderFile, terms: object) -> bytes:
@@ -247,7 +243,7 @@ def _encode(file: ProviderFile, terms: object) -> bytes:
     return f"{file.encode()}\0{json.dumps(terms)}".encode()
 
 
-def _decode_provider(row: Any, content: bytes) -> JoinedProvider:  # noqa: ANN401 - a row
+def _decode_provider(row: Row, content: bytes) -> JoinedProvider:
     amounts = {name: int(value) for name, value in row["totals"].items()}
     text, _, terms = content.partition(b"\0")
     arrears, file = amounts.pop("arrears", 0), ProviderFile.model_validate_json(text)

@@ -3,10 +3,13 @@
 The database holds credentials, records of outside payments and derived data, never balances. Ids
 are in hexadecimal, and times in seconds since 1970 unless their name ends in `_ns`.
 Each `sealed` column is encrypted: see `encryption.py`.
+
+A table whose rows grant access or money is defined with `_define_bound_table`. Read it with
+`Database.rows` and write it with `Database.put`. A column that is added to it later needs a
+`server_default`, which keeps the existing MACs valid.
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final
 
 from sqlalchemy import (
@@ -29,6 +32,14 @@ from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store import migrations
 
 METADATA: Final = MetaData()
+BOUND: Final[list[Table]] = []
+
+
+def _define_bound_table(name: str, *columns: Column[Any]) -> Table:
+    """Defines a table with `mac`, which binds all other columns to the gateway's secret."""
+    BOUND.append(Table(name, METADATA, *columns, Column("mac", LargeBinary)))
+    return BOUND[-1]
+
 
 # One row. Each change increments `revision` and stamps its rows with it, so that workers find what
 # changed. The increment locks the row, so changes commit in the order of their revisions.
@@ -40,9 +51,8 @@ STATE: Final = Table(
     Column("account", Text),
     Column("secret_check", LargeBinary),
 )
-API_KEYS: Final = Table(
+API_KEYS: Final = _define_bound_table(
     "api_keys",
-    METADATA,
     Column("name", Text, primary_key=True),
     Column("hash", Text, nullable=False, unique=True),
     Column("account", Text, nullable=False, index=True),
@@ -66,17 +76,15 @@ API_KEYS: Final = Table(
     Column("label", Text, nullable=False, server_default=""),
     Column("max_price", Text, nullable=False, server_default=""),
 )
-CUSTOMERS: Final = Table(
+CUSTOMERS: Final = _define_bound_table(
     "customers",
-    METADATA,
     Column("account", Text, primary_key=True),
     Column("principal", Text, nullable=False),
     Column("name", Text, nullable=False, index=True),
 )
 # `totals` caches the running totals of the commission, which can be derived from the ledger.
-PROVIDERS: Final = Table(
+PROVIDERS: Final = _define_bound_table(
     "providers",
-    METADATA,
     Column("account", Text, primary_key=True),
     Column("name", Text, nullable=False),
     Column("sealed", LargeBinary, nullable=False),
@@ -86,25 +94,14 @@ PROVIDERS: Final = Table(
     Column("position", BigInteger, nullable=False),
     Column("revision", BigInteger, nullable=False),
 )
-DOCUMENTS: Final = Table(
+DOCUMENTS: Final = _define_bound_table(
     "documents",
-    METADATA,
     Column("name", Text, primary_key=True),
     Column("sealed", LargeBinary, nullable=False),
 )
-# Release 0.4.0 keeps all its short-lived rows here: see `leases.py`.
-LEASES: Final = Table(
-    "leases",
-    METADATA,
-    Column("name", Text, primary_key=True),
-    Column("value", Text, nullable=False),
-    Column("count", BigInteger, nullable=False),
-    Column("expires_at", BigInteger, nullable=False, index=True),
-)
 # The console's login links and sessions, by the SHA-256 of their secrets: see `logins.py`.
-LOGINS: Final = Table(
+LOGINS: Final = _define_bound_table(
     "logins",
-    METADATA,
     Column("hash", Text, primary_key=True),
     Column("is_link", Boolean, nullable=False),
     Column("role", Text, nullable=False),
@@ -114,9 +111,8 @@ LOGINS: Final = Table(
 )
 # Outside payments, which are never deleted: see `payments.py`. Amounts have 128 bits, so
 # they are text. `sequence` is 0 until the transfer is known to be committed.
-CREDITS: Final = Table(
+CREDITS: Final = _define_bound_table(
     "credits",
-    METADATA,
     Column("source", Text, primary_key=True),
     Column("payment_id", Text, primary_key=True),
     Column("account", Text, nullable=False, index=True),
@@ -129,9 +125,8 @@ CREDITS: Final = Table(
     Column("float_account", Text, nullable=False, server_default=""),
 )
 # A cache of the float's history on the ledger, by idempotency key.
-FLOAT_TRANSFERS: Final = Table(
+FLOAT_TRANSFERS: Final = _define_bound_table(
     "float_transfers",
-    METADATA,
     Column("reference", Text, primary_key=True),
     Column("float_account", Text, nullable=False),
     Column("account", Text, nullable=False),
@@ -139,9 +134,8 @@ FLOAT_TRANSFERS: Final = Table(
     Column("sequence", BigInteger, nullable=False),
     Column("timestamp_ns", BigInteger, nullable=False, index=True),
 )
-CODE_BATCHES: Final = Table(
+CODE_BATCHES: Final = _define_bound_table(
     "code_batches",
-    METADATA,
     Column("id", Text, primary_key=True),
     Column("note", Text, nullable=False),
     Column("amount", Text, nullable=False),
@@ -151,9 +145,8 @@ CODE_BATCHES: Final = Table(
     Column("is_revoked", Boolean, nullable=False),
 )
 # A code is redeemed if `credits` has a row whose `payment_id` is its hash.
-CODES: Final = Table(
+CODES: Final = _define_bound_table(
     "codes",
-    METADATA,
     Column("hash", Text, primary_key=True),
     Column("batch", Text, nullable=False, index=True),
 )
@@ -168,16 +161,15 @@ UNCHARGED_CALLS: Final = Table(
     Column("reason", Text, nullable=False),
 )
 # How far `float_transfers` is complete: see `float_cache.FloatCursor`.
-FLOAT_PROGRESS: Final = Table(
+FLOAT_PROGRESS: Final = _define_bound_table(
     "float_progress",
-    METADATA,
     Column("float_account", Text, primary_key=True),
     *(Column(x, BigInteger, nullable=False) for x in ("epoch", "sequence", "timestamp_ns")),
     Column("debits", Text, nullable=False),
     Column("is_verified", Boolean, nullable=False),
 )
 # The tables whose rows are deleted once they have expired. They are not in backups.
-EXPIRING: Final = [LEASES]
+EXPIRING: Final[list[Table]] = []
 
 
 def _define_expiring_table(
@@ -230,11 +222,8 @@ REMOVALS: Final = _define_expiring_table("provider_removals", provider=Text, rea
 
 
 # A database of version N has had the first N of these.
-MIGRATIONS: Final[list[Callable[[Connection], None]]] = [
-    partial(migrations.run, script) for script in migrations.SCRIPTS
-]
-# Version 3 only adds tables. It is recorded as 2, because release 0.4.0 refuses a higher number.
-_VERSION_OF_0_4: Final = 2
+MIGRATIONS: Final[list[Callable[[Connection], None]]] = [*migrations.STEPS]
+FIRST_BOUND_VERSION: Final = 4
 
 
 def version_of(connection: Connection) -> int:
@@ -246,8 +235,8 @@ def version_of(connection: Connection) -> int:
     if not inspect(connection).has_table(STATE.name):
         return 0
     version: int = connection.execute(select(STATE.c.schema_version)).scalar_one()
-    if version == _VERSION_OF_0_4 and inspect(connection).has_table(UNCHARGED_CALLS.name):
-        return version + 1
+    if version == 2 and inspect(connection).has_table(UNCHARGED_CALLS.name):
+        return 3  # it was recorded as 2
     if version > len(MIGRATIONS):
         raise ConfigurationError(
             f"The gateway's database has schema version {version}, but this release supports only "
@@ -277,5 +266,4 @@ def migrate(connection: Connection) -> None:
         refuse_foreign_tables(connection, is_new=True)
     for step in MIGRATIONS[version:]:
         step(connection)
-    recorded = _VERSION_OF_0_4 if len(MIGRATIONS) == _VERSION_OF_0_4 + 1 else len(MIGRATIONS)
-    connection.execute(STATE.update().values(schema_version=recorded))
+    connection.execute(STATE.update().values(schema_version=len(MIGRATIONS)))

@@ -80,7 +80,7 @@ async def test_a_locked_counter_fails_only_its_own_api_key(state, url, caplog):
     rates = KeyRateLimits(state)
     await rates.count_call(locked)
     with psycopg.connect(url) as session:
-        session.execute("SELECT * FROM leases FOR UPDATE")
+        session.execute("SELECT * FROM rate_counters FOR UPDATE")
         for _ in range(2):
             with pytest.raises(DatabaseUnavailable):
                 await rates.count_call(locked)

@@ -335,11 +335,12 @@ async def test_verify_repays_only_credits_lost_in_a_restore(shop: Shop, monkeypa
     payments.record("bank", "lost", ann, USD, "")
     lost = replace(kept, payment_id="lost")
     payments.complete(lost)
-    with shop.database.connect() as connection:
-        cached = dict(connection.execute(select(FLOAT_TRANSFERS)).mappings().one())
-        connection.execute(FLOAT_TRANSFERS.insert(), cached | {"reference": f"{lost.key:x}"})
-        update = CREDITS.update().where(CREDITS.c.payment_id == "moved")
-        connection.execute(update.values(sequence=1, envelope=b""))
+    database = shop.database
+    with database.change() as change:
+        cached = database.rows(FLOAT_TRANSFERS)
+        assert database.put(change, FLOAT_TRANSFERS, cached, reference=f"{lost.key:x}") == 1
+        rows = database.rows(CREDITS, payment_id="moved")
+        database.put(change, CREDITS, rows, sequence=1, envelope=b"")
     assert (await top_ups.verify(), await top_ups.retry_pending()) == (2, 2)
     assert (await top_ups.verify(), await shop.balance(ann)) == (0, 3 * USD)
     assert payments.get("bank", "moved")[0].sequence == moved.sequence

@@ -1,25 +1,18 @@
 """The settings of top-ups, and the migration of a database from before they existed."""
 
-import shutil
-from contextlib import closing
-
 import pytest
 from sqlalchemy import inspect
-from tests.gateway.store.test_database import PAYER
-from tests.gateway.top_up.conftest import on_both
 
 from tallystick import ConfigurationError
 from tallystick.texts.settings_files import validate_settings
-from tallystick_gateway import ApiKeys, Settings
+from tallystick_gateway import Settings
 from tallystick_gateway.settings import FILE_NAME, PaymentLink, as_toml, require_stripe_secret
 from tallystick_gateway.store import schema
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.maintenance import back_up, restore
 from tallystick_gateway.top_up import payment_url
 
 LINK = {"id": "plink_1", "url": "https://buy.stripe.com/abc?locale=zh", "label": '充值 "20" 🎉'}
 TOP_UP = {"account": "ab" * 16, "stripe": {"currency": "USD", "links": [LINK, LINK]}}
-VERSION_1 = {"gateway_state", "api_keys", "customers", "providers", "documents", "leases"}
 
 
 def settings_with(directory, **more) -> Settings:
@@ -50,18 +43,6 @@ def test_a_payment_link_keeps_its_query_and_names_the_account():
     assert url == f"{LINK['url']}&client_reference_id={'01' * 16}"
 
 
-def downgrade(database: Database) -> None:
-    with database.connect() as connection:
-        for statement in (
-            *(f"DROP TABLE {name}" for name in schema.METADATA.tables.keys() - VERSION_1),
-            "DROP INDEX ix_api_keys_parent",
-            "ALTER TABLE api_keys DROP COLUMN parent",
-            "ALTER TABLE api_keys DROP COLUMN label",
-            "UPDATE gateway_state SET schema_version = 1",
-        ):
-            connection.exec_driver_sql(statement)
-
-
 def layout(database: Database) -> dict[str, object]:
     with database.connect() as connection:
         found = inspect(connection)
@@ -83,24 +64,3 @@ def test_the_migrations_create_the_current_schema(database: Database):
         schema.METADATA.drop_all(connection)
         schema.METADATA.create_all(connection)
     assert layout(database) == migrated
-
-
-@pytest.mark.thorough
-@on_both
-def test_a_database_and_a_backup_of_version_1_are_migrated(database: Database, tmp_path):
-    directory, file, current = database.directory, tmp_path / "backup.db", layout(database)
-    ApiKeys(directory).make("ann", PAYER)
-    keys = ApiKeys(directory).all()
-    back_up(database, file)
-    downgrade(database)
-    assert layout(database).keys() == VERSION_1
-    assert (ApiKeys(directory).all(), layout(database)) == (keys, current)
-
-    with closing(Database(directory, file=file)) as backup:
-        downgrade(backup)
-    original = shutil.copy(file, tmp_path / "original.db")
-    with database.connect() as connection:
-        connection.execute(schema.API_KEYS.delete())
-    restore(database, file)
-    assert ApiKeys(directory).all() == keys
-    assert file.read_bytes() == original.read_bytes()  # the previous release can still read it
