@@ -7,6 +7,7 @@ numbers in `usage`. Other paths are refused, because they could run the model wi
 
 import json
 import logging
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -37,6 +38,8 @@ _HOP_BY_HOP: Final = frozenset(
 )
 _MAX_BODY_BYTES: Final = 1 << 28  # above any that a gateway sends or accepts
 _MAX_TEXT: Final = 256  # the longest name on the ledger
+_LAST_EVENT: Final = re.compile(rb'^\[DONE]|"type": ?"(message_stop|response\.(in)?completed?)"')
+_OUTPUT: Final = ("completion_tokens", "output_tokens", "total_tokens")
 _DISCONNECTED: Final = 499  # as in nginx
 
 
@@ -49,6 +52,7 @@ class _Call:
     choices: int = 1
     status: int = _DISCONNECTED
     events: int = 0
+    counted_events: int = 0
     usage: Json = field(default_factory=dict)
     reports: list[Json] = field(default_factory=list)
 
@@ -64,6 +68,7 @@ class _Call:
         if usage := _numbers(found):
             # Anthropic's last event leaves out the prompt, or has zeros for it.
             self.usage |= {name: x for name, x in usage.items() if x or name not in self.usage}
+            self.counted_events = self.events
             if len(self.reports) <= self.choices:
                 self.reports.append(usage)
 
@@ -76,7 +81,10 @@ class _Call:
         if not any(usage.get(name) for name in ("prompt_tokens", "input_tokens", "total_tokens")):
             return usage if usage.get("cache_read_input_tokens") else None
         # What the server does not report, the hub cannot know either.
-        return {"cached_tokens": 0, "reasoning_tokens": 0} | usage
+        usage = {"cached_tokens": 0, "reasoning_tokens": 0} | usage
+        if self.status == _DISCONNECTED and self.counted_events < self.events:  # outdated counts
+            return {name: count for name, count in usage.items() if name not in _OUTPUT}
+        return usage if "output_tokens" in usage else {"completion_tokens": 0} | usage
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +162,7 @@ async def _relay_stream(
         for event in parser.feed(data):
             call.events += 1
             call.read(event)
-            if event == b"[DONE]" and call.status == _DISCONNECTED:  # clients may leave here
+            if call.status == _DISCONNECTED and _LAST_EVENT.search(event):  # clients leave here
                 call.status = source.status
         await response.write(data)
 

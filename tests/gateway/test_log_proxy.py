@@ -7,10 +7,11 @@ from contextlib import asynccontextmanager
 import aiohttp
 import pytest
 from tests.gateway import fake_model
+from tests.gateway.conftest import INPUT, OUTPUT
 
 from tallystick.prices.meters import Group
 from tallystick.statements._request_log import read_request_log, tokens
-from tallystick_gateway import log_proxy
+from tallystick_gateway import Gateway, log_proxy
 
 HOLD, SECRET = "ab" * 16, "secret words"
 CHAT = {"messages": [{"role": "user", "content": SECRET}], "max_tokens": 50}
@@ -55,6 +56,7 @@ async def test_every_api_is_logged_with_its_counts_and_without_text(tmp_path, mo
     assert [counts(each) for each in requests[:4]] == [(9, 2 + END_TOKENS[mode])] * 4
     assert [counts(each)[0] > 0 for each in requests[4:]] == [True, True]
     assert {(x.hold.hex(), x.model, x.is_owed) for x in requests} == {(HOLD, "m", True)}
+    assert all(each.has_output_count for each in requests)
     assert "secret" not in log.read_text()
 
 
@@ -66,16 +68,18 @@ async def test_choices_are_added_up(tmp_path, mode):
     assert counts(*read_request_log(tmp_path / "log"))[1] == 3 * (5 + END_TOKENS[mode])
 
 
-async def test_a_disconnect_cancels_the_call_which_is_still_owed(tmp_path):
+@pytest.mark.parametrize("path", ["chat/completions", "messages"])
+async def test_a_disconnect_cancels_the_call_which_is_still_owed(tmp_path, path):
     async with fake_model.running("llama.cpp") as model:
         model.tokens, model.pause_s = 50, 0.05
         async with proxied(model.url, tmp_path / "log") as session:
-            response = await session.post("/v1/chat/completions", json=CHAT | {"stream": True})
-            await response.content.readline()
+            response = await session.post(f"/v1/{path}", json=CHAT | {"stream": True})
+            for _ in range(12):
+                await response.content.readline()
             response.close()
             await asyncio.wait_for(model.asked[0].is_over.wait(), 10)
     (request,) = read_request_log(tmp_path / "log")
-    assert (request.is_owed, request.usage, model.sent < 50) == (True, None, True)
+    assert (request.is_owed, request.has_output_count, model.sent < 50) == (True, False, True)
 
 
 async def test_failures_are_free_and_unknown_paths_are_refused(tmp_path):
@@ -93,3 +97,15 @@ async def test_failures_are_free_and_unknown_paths_are_refused(tmp_path):
         assert (await session.post("/v1/chat/completions", json=CHAT)).status == 502
     assert [json.loads(x)["status"] for x in log.read_text().splitlines()] == [429, 502, 502]
     assert not any(each.is_owed for each in read_request_log(log))
+
+
+async def test_a_gateway_behind_the_proxy_charges_what_is_logged(place, tmp_path):
+    async with log_proxy.running(place.model.url, "127.0.0.1", 0, tmp_path / "log") as port:
+        settings = place.settings({"upstream": f"http://127.0.0.1:{port}/v1"})
+        async with Gateway(settings) as gateway, place.client(gateway) as client:
+            await client.chat.completions.create(model="m-small", **CHAT)
+            stream = await client.chat.completions.create(model="m-small", stream=True, **CHAT)
+            assert [chunk async for chunk in stream]
+    requests = read_request_log(tmp_path / "log")
+    assert len({each.hold for each in requests} - {b""}) == 2
+    assert place.earned == sum(INPUT * x + OUTPUT * y for x, y in map(counts, requests)) > 0

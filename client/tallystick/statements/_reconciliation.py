@@ -276,6 +276,8 @@ def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
     is_stated = any(Group.INPUT_TOKENS in request.detailed for request in counted)
     if call.logged[Meter.CACHE_READ] and not is_stated:
         call.doubt = call.doubt or "the log does not state cached tokens"
+    if Meter.OUTPUT in meters and not all(request.has_output_count for request in counted):
+        call.doubt = call.doubt or "the log does not state output tokens"
     if call.capture and call.logged == call.captured and model == hold.model:
         call.expected = call.capture.amount
     elif lines:

@@ -5,8 +5,9 @@ import io
 import json
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, tzinfo
+from datetime import UTC, datetime, tzinfo
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -52,12 +53,18 @@ _FREE: Final = re.compile(
 )
 _TOTAL: Final = re.compile(r"(?:(?:grand )?totals?|sum|summe|gesamt|合计|总计):?", re.IGNORECASE)
 _BETWEEN_ITEMS: Final = re.compile(r"[\s,]*")
+# nginx's, and those of spreadsheets in which the order of day and month is certain.
+_TIME_FORMATS: Final = (
+    "%d/%b/%Y:%H:%M:%S %z",
+    *(f"{day} %H:%M{s}" for day in ("%Y/%m/%d", "%d.%m.%Y", "%d %b %Y") for s in (":%S", "")),
+)
 _MAX_TITLE_LINES: Final = 20
 _MAX_PROBE_EVENTS: Final = 16  # the Responses API sends about ten events for one token
 _DETAILS: Final = {
     Group.INPUT_TOKENS: re.compile(r"cache\w*': \d"),
     Group.OUTPUT_TOKENS: re.compile(r"(?:reasoning|thinking)\w*': \d"),
 }
+_STATES_OUTPUT: Final = re.compile(r"'(?:completion|output)_tokens': 0")
 _MAX_SHOWN: Final = 80
 
 
@@ -90,6 +97,7 @@ class Request:
         detailed: The meter groups for which the line states cached or reasoning tokens, even 0.
         model: The requested model, or empty.
         events: How many events of a stream the hub received, or 0 if unknown.
+        has_output_count: Whether the line states its output tokens, even 0.
     """
 
     line: int
@@ -102,6 +110,7 @@ class Request:
     detailed: frozenset[Group]
     model: str = ""
     events: int = 0
+    has_output_count: bool = True
 
 
 def tokens(usage: Usage, group: Group) -> int:
@@ -235,12 +244,23 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
         bytes.fromhex(found[1]) if found else b"",
         is_probe,
         not (is_probe or has_failed or is_free),
-        parse_instant(time[:_MAX_SHOWN], zone) if time else None,
+        _parse_time(time[:_MAX_SHOWN], zone) if time else None,
         usage,
         frozenset(group for group, detail in _DETAILS.items() if detail.search(stated)),
         _first_present(fields, ("model",)),
         events,
+        bool(output or _STATES_OUTPUT.search(stated)),
     )
+
+
+def _parse_time(text: str, zone: tzinfo) -> int:
+    try:
+        return parse_instant(text, zone)
+    except InvalidArgument:
+        for form in _TIME_FORMATS:
+            with suppress(ValueError):
+                return parse_instant(datetime.strptime(text, form).isoformat(), zone)  # noqa: DTZ007
+        raise
 
 
 def _count(fields: Mapping[str, object], *names: str) -> int | None:
@@ -274,12 +294,12 @@ def _flat_counts(fields: Mapping[str, object]) -> dict[str, object]:
         return {}
     cache = {name: found for name in _ANTHROPIC if (found := count(name)) is not None}
     if cache and "prompt_tokens" not in fields:
-        return {"input_tokens": prompt, "output_tokens": output or 0, **cache}
+        return {"input_tokens": prompt, "output_tokens": output, **cache}
     if prompt is not None and (cached := count("cached_tokens") or 0) > prompt:
         raise InvalidArgument(f"cached_tokens is {cached}, but the prompt has only {prompt} tokens")
     return {
         "prompt_tokens": prompt,
-        "completion_tokens": output or 0,
+        "completion_tokens": output,
         "prompt_tokens_details": {"cached_tokens": count("cached_tokens")},
         "completion_tokens_details": {"reasoning_tokens": count("reasoning_tokens")},
     }

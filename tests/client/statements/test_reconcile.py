@@ -212,6 +212,7 @@ def test_what_the_log_cannot_show_is_not_checked_and_fails_only_if_strict(hub, r
         "": "the log is empty",
         "id,path\n-,/v1/models": "none of the paid calls",
         f"id,in,out\n{hold.hex()},5000,10": "1 call: the log has no token counts",
+        f"id,tokens_in,cached_tokens,out\n{hold.hex()},100,80,999": "does not state output tokens",
         f"id,tokens_in,tokens_out\n{hold.hex()},100,10": "does not state cached tokens",
     }.items():
         hub.log.write_text(log)

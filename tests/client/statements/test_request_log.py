@@ -89,6 +89,13 @@ def test_a_request_id_cannot_pass_for_a_total(tmp_path, rows):
     assert len(read(tmp_path, f"id,prompt_tokens,time\n{rows}")) == 2
 
 
+@pytest.mark.parametrize(
+    "time", ["01/Dec/2026:11:00:00 +0100", "2026/12/1 10:00", "1.12.2026 10:00:00"]
+)
+def test_times_of_nginx_and_spreadsheets_are_read(tmp_path, time):
+    assert read(tmp_path, f"id,time\na,{time}")[0].time_ns == 1_796_119_200 * 10**9
+
+
 def test_only_probes_and_failures_without_output_are_free(tmp_path):
     rows = ["HOLD-probe,200,1", "HOLD,429,0", "HOLD,error,0", "HOLD-probe,200,2", "HOLD,499,3"]
     text = "id,status,output_tokens,input_tokens\n" + "".join(f"{row},5\n" for row in rows)
