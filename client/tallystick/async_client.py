@@ -13,6 +13,7 @@ tasks, so that concurrent calls are batched.
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import suppress
 from types import TracebackType
 from typing import ClassVar, Self
 
@@ -22,7 +23,7 @@ from tallystick.base.connection import Connection
 from tallystick.base.method_groups import Group, replaced_methods
 from tallystick.building.envelopes import Stored
 from tallystick.cross_ledger.bridges import Bridges
-from tallystick.errors import OutcomeUnknown, TallystickError
+from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.old_names import AsyncOldNames
 from tallystick.reading.node_health import NodeHealth, decode_health
@@ -116,7 +117,20 @@ class AsyncClient(AsyncOldNames):
         return self
 
     async def __aenter__(self) -> Self:
-        """Returns the client. Connections are opened on demand."""
+        """Returns the client, after checking its address book's units if the ledger responds.
+
+        Raises:
+            ConfigurationError: The address book contradicts the ledger.
+        """
+        ids = self._connection.ids
+        if ids.directory is not None:
+            try:
+                with suppress(ConnectionFailed):
+                    with_own = not ids.book.units
+                    await self.units.load(with_own=with_own, deadline_s=bounds.UNIT_CHECK_S)
+            except BaseException:
+                await self.close()
+                raise
         return self
 
     async def __aexit__(

@@ -50,6 +50,7 @@ class BlockingPrincipals(Blocking[Principals]):
     """`client.principals` of a `Client`."""
 
     register = waits(Principals.register)
+    take_over = waits(Principals.take_over)
     onboard = waits(Principals.onboard)
 
 
@@ -84,6 +85,8 @@ class BlockingUnits(Blocking[Units]):
     issue = waits(Units.issue)
     burn = waits(Units.burn)
     set_credit_limit = waits(Units.set_credit_limit)
+    get = waits(Units.get)
+    load = waits(Units.load)
     registered = waits(Units.registered)
 
 

@@ -9,15 +9,20 @@ A `Client` is thread-safe, and envelopes from concurrent threads are batched. Ea
 matching `AsyncClient` method on a background event loop.
 """
 
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from tallystick import limits
 from tallystick.async_client import AsyncClient
 from tallystick.base.blocking_calls import Blocking, as_coroutine, run, start, waits
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
+from tallystick.errors import ConnectionFailed
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.transport.bulk_submit_stream import MessageOutcome, SubmitStream
+from tallystick.transport.fork_safety import running_loop
+from tallystick_ledger.ids import UnitId
 
 if TYPE_CHECKING:
     import asyncio
@@ -37,6 +42,34 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
     get_envelope = waits(AsyncClient.get_envelope)
     status = waits(AsyncClient.status)
     health = waits(AsyncClient.health)
+
+    _has_units = False
+
+    def read_amount(self, text: str) -> int:
+        """Parses an amount such as `1.50 USD` and returns it in minor units.
+
+        Raises:
+            InvalidArgument: The text is malformed, or its unit is unknown.
+            ConfigurationError: The address book contradicts the ledger.
+        """
+        self._load_units()
+        return super().read_amount(text)
+
+    def write_amount(self, amount: int, unit: UnitId | str) -> str:
+        """Formats an amount in minor units as text, such as `1.50 USD`.
+
+        Raises:
+            InvalidArgument: The unit is unknown.
+            ConfigurationError: The address book contradicts the ledger.
+        """
+        self._load_units()
+        return super().write_amount(amount, unit)
+
+    def _load_units(self) -> None:
+        if not (self._has_units or self._connection.ids.directory is None or running_loop()):
+            with suppress(ConnectionFailed):
+                self.units.load(with_own=True, deadline_s=limits.UNIT_CHECK_S)
+            self._has_units = True
 
     def stream(self) -> "BlockingStream":
         """Returns a context manager for bulk submission. See `AsyncClient.stream`."""

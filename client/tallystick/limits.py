@@ -160,3 +160,10 @@ DEFAULT_PATIENCE_S: Final = 600.0
 DEFAULT_MOST_HELD_S: Final = 7 * 86_400.0
 # The maximum size of a request log or an evidence file, which `reconcile` reads into memory.
 MAX_RECONCILED_BYTES: Final = 1 << 30
+
+# How long to wait for a check of the address book's units, which must not stall offline work.
+UNIT_CHECK_S: Final = 2.0
+# An honest inviter adds no key. Revoked keys count against a principal's cap under rules 1 and 2.
+MAX_INVITER_KEYS: Final = 16
+# How often to revoke an inviter's keys, which may be adding others meanwhile.
+TAKE_OVER_ROUNDS: Final = 4

@@ -263,11 +263,13 @@ def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
 
 
 def key_path(directory: Path, key: Path | str) -> Path:
-    """Resolves a key name to a file in `directory/keys`, or returns a path as is."""
+    """Resolves a key name to a file in `directory/keys` or `directory`. A path stays as it is."""
     path = Path(key).expanduser()
     if path.parent != Path() or is_key_file(path):
         return path
     named = directory / KEYS_DIRECTORY / f"{path.name}.key"
+    if not named.exists() and is_key_file(beside := directory / named.name):
+        return beside
     return path if path.is_file() and not named.exists() else named
 
 

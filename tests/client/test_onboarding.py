@@ -47,7 +47,7 @@ async def test_onboarding_adds_the_customer_to_the_address_book(
 ) -> None:
     monkeypatch.setattr(type(market.cluster.clock), "__call__", lambda _: time.time_ns())
     book = AddressBook(tmp_path / FILE_NAME)
-    book.units["TOKEN"] = UnitEntry(market.unit, 0)
+    book.units["TOKEN"] = UnitEntry(market.unit, 3)
     book.save()
     write_key_file(tmp_path / "operator.key", KeyFile(OPERATOR))
     cluster = market.cluster

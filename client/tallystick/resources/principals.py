@@ -6,17 +6,24 @@ customer = await client.principals.onboard("customers/4711", "usd", daily_limit=
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from tallystick import limits
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.errors import ConfigurationError, RecordRefused, TooLate
+from tallystick.errors import AccessDenied, ConfigurationError, RecordRefused, TooLate, UnknownKey
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, read_key_file, write_key_file
+from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import agreed
+from tallystick.resources.keys import Keys
 from tallystick.results import Created
 from tallystick.texts.address_book import require_name
 from tallystick.texts.text_files import locked, read_json, sync_directory, write_text
+from tallystick.transport.nodes import GET_KEYS, GET_ROWS, LIST_CARDS, ReadMethod
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -39,6 +46,8 @@ from tallystick_ledger.records import (
     Scope,
 )
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
+from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
+from tallystick_proto.v1 import ledger_pb2
 
 OWNER_FILE: Final = "owner.key"
 SPEND_FILE: Final = "spend.key"
@@ -48,6 +57,14 @@ _PRINCIPAL, _ACCOUNT, _REGISTER, _OPEN = "principal", "account", "register", "op
 
 _SECRET_DIRECTORY: Final = 0o700
 _SECRET_FILE: Final = 0o600
+# What outlives the key that created it. Holds, channels, debts and given grants need an account.
+_LASTING: Final = {
+    Table.MANDATE: "mandates",
+    Table.ACCOUNT: "accounts, which can have holds and debts",
+    Table.LIMIT: "spending limits",
+    Table.LIST: "lists",
+    Table.RELATION: "relations",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +142,78 @@ class Principals(Resource):
             return principal
 
         return Created(*await self._connection.make(fill, signer, deadline_s))
+
+    async def take_over(
+        self, throwaway: Signer, key: SigningKey, *, deadline_s: float | None = None
+    ) -> Signer:
+        """Makes `key` the only key of an empty principal that somebody else has registered.
+
+        Emptiness is checked only after all other keys are revoked, so nobody can change it later.
+        Two nodes must agree on each read. Save `key` first: the call can then be repeated.
+
+        Args:
+            throwaway: The OWNER key that the principal was registered with.
+            key: Your own new key.
+            deadline_s: Timeout in seconds for each request.
+
+        Raises:
+            ConfigurationError: Somebody else has used the principal. Do not use it.
+        """
+        owner = Signer(key, throwaway.principal, throwaway.name)
+        with suppress(RecordRefused, UnknownKey):  # an earlier call may have done it
+            await Keys(self._connection).add(
+                key, Scope.OWNER, signer=throwaway, deadline_s=deadline_s
+            )
+        try:
+            found = await self._revoke_others(owner, deadline_s)
+            found += await self._leftovers(owner, deadline_s)
+        except (AccessDenied, UnknownKey):
+            found = ["another owner, or does not exist"]
+        if found:
+            raise ConfigurationError(
+                f"The invitation's principal cannot be trusted: it has {'; '.join(found)}.",
+                advice="Tell the inviter, and ask for a new invitation.",
+            )
+        return owner
+
+    async def _revoke_others(self, owner: Signer, deadline_s: float | None) -> list[str]:
+        """Revokes the principal's other keys, and returns what is still wrong with its keys."""
+
+        def revoke(others: list[KeyRow], draft: Draft) -> None:
+            for row in others:
+                draft.add(build(Key, KeyOperation.REVOKE, row.key, owner.principal))
+
+        request = ledger_pb2.GetKeysRequest(principal=owner.principal)
+        for _ in range(limits.TAKE_OVER_ROUNDS):
+            data = await agreed(
+                self._connection, GET_KEYS, request, lambda x: x.rows, owner, deadline_s
+            )
+            rows = decode_present_rows(KeyRow, data)
+            active = {x.key: x for x in rows if x.status is KeyStatus.ACTIVE}
+            own = active.pop(owner.public_key, None)
+            if own is None or own.scope is not Scope.OWNER or own.until_ns:
+                return ["your key with another scope or an expiry"]
+            if len(rows) > limits.MAX_INVITER_KEYS:
+                return [f"{len(rows)} keys"]
+            if not active:
+                return []
+            with suppress(RecordRefused):  # the next round shows what is left
+                await self._connection.make(partial(revoke, [*active.values()]), owner, deadline_s)
+        return ["keys that could not be revoked"]
+
+    async def _leftovers(self, owner: Signer, deadline_s: float | None) -> list[str]:
+        rows, whose = ledger_pb2.GetRowsRequest, owner.principal
+        reads: dict[str, tuple[ReadMethod[Any], Any]] = {
+            "a pending key recovery": (GET_ROWS, rows(table=Table.RECOVERY, keys=whose)),
+            "rate cards": (LIST_CARDS, ledger_pb2.ListCardsRequest(owner=whose)),
+        }
+        for table, what in _LASTING.items():
+            reads[what] = GET_ROWS, rows(table=table, of=Table.PRINCIPAL, id=whose)
+        return [
+            what
+            for what, read in reads.items()
+            if await agreed(self._connection, *read, lambda x: any(x.rows), owner, deadline_s)
+        ]
 
     async def onboard(
         self,

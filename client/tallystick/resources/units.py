@@ -6,15 +6,20 @@ await client.units.issue(usd, account, 10_000)
 
 from tallystick.building.draft import build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
+from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import Confirmed
+from tallystick.resources.rows import Rows, decode_rows
 from tallystick.results import Created, Receipt
+from tallystick.texts.address_book import AddressBook, UnitEntry
 from tallystick.texts.id_resolution import Party
-from tallystick.transport.nodes import LIST_RECORDS
+from tallystick.transport.nodes import GET_ROWS, LIST_RECORDS
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
 from tallystick_ledger.records import Burn, CreditLimit, Issue, Kind, Unit, decode
 from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.state_rows import AccountRow, Table, UnitRow
 from tallystick_proto.v1 import ledger_pb2
 
 
@@ -169,6 +174,82 @@ class Units(Resource):
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(limit))
         return await self._connection.send(record, signer, deadline_s)
 
+    async def get(
+        self,
+        unit: UnitId | str,
+        *,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> UnitRow | None:
+        """Returns a unit's symbol, decimals and issuer, or None if it does not exist.
+
+        Any active key can read them. Two nodes must agree, unless the client knows only one.
+        """
+        ids, confirmed = [self._ids.unit(unit)], Confirmed(self._connection)
+        return (await confirmed.rows(UnitRow, ids, signer=signer, deadline_s=deadline_s))[0]
+
+    async def load(
+        self,
+        *units: UnitId,
+        with_own: bool = False,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> dict[str, UnitEntry] | None:
+        """Checks the address book's units against the ledger, and lets the client use others.
+
+        A client with a profile does this by itself: `AsyncClient` in `async with`, and `Client`
+        when it first reads or writes an amount. The file is not changed.
+
+        Args:
+            units: Further units to load.
+            with_own: Whether to load the units of the signer's first 1,000 accounts.
+            signer: Signs the requests.
+            deadline_s: Timeout in seconds for each request.
+
+        Returns:
+            All known units by symbol, or None if the key cannot read the ledger.
+
+        Raises:
+            ConfigurationError: The address book contradicts the ledger.
+            ConnectionFailed: The read failed.
+        """
+        book, connection = self._ids.book, self._connection
+        try:
+            wanted = {*units, *(each.id for each in book.units.values())}
+            wanted |= await self._own_units(signer, deadline_s) if with_own else set()
+            # Units never change, so one node is enough to confirm an entry.
+            rows = await Rows(connection).get(
+                UnitRow, [*wanted], stale=True, signer=signer, deadline_s=deadline_s
+            )
+            same = {x.unit for x in rows if x and _is_noted(book, x) and not _conflict(book, x)}
+            rows = await Confirmed(connection).rows(
+                UnitRow, [*(wanted - same)], signer=signer, deadline_s=deadline_s
+            )
+        except (AccessDenied, ConfigurationError, ProtocolError):
+            return None
+        for row in filter(None, rows):
+            if symbol := _conflict(book, row):
+                entry = book.units[symbol]
+                raise ConfigurationError(
+                    f"{book.path} has {symbol} as {entry.id.hex()} with {entry.exponent} decimals, "
+                    f"but the ledger has {row.symbol} as {row.unit.hex()} with {row.exponent} "
+                    "decimals.",
+                    advice=f"Run `tallystick unit add {symbol} {row.unit.hex()} --replace`."
+                    if symbol == row.symbol
+                    else f"Remove {symbol} from that file.",
+                )
+        self._ids.learn_units({x.symbol: UnitEntry(x.unit, x.exponent) for x in rows if x})
+        return dict(self._ids.book.units)
+
+    async def _own_units(self, signer: Signer | None, deadline_s: float | None) -> set[UnitId]:
+        try:
+            owner = self._connection.signers.principal_to_read(signer)
+            request = ledger_pb2.GetRowsRequest(table=Table.ACCOUNT, of=Table.PRINCIPAL, id=owner)
+            answer = await self._connection.ask(GET_ROWS, request, signer, deadline_s)
+        except (AccessDenied, ConfigurationError):  # this key cannot read accounts
+            return set()
+        return {row.unit for row in decode_rows(AccountRow, answer) if row}
+
     async def registered(
         self, unit: UnitId | str, *, signer: Signer | SigningKey | None = None
     ) -> Unit | None:
@@ -197,3 +278,16 @@ class Units(Resource):
         data = await self._connection.confirmer.agreed_result(LIST_RECORDS, request, key, first)
         record = None if not data else decode(data)
         return record if isinstance(record, Unit) else None
+
+
+def _is_noted(book: AddressBook, row: UnitRow) -> bool:
+    return book.units.get(row.symbol) == UnitEntry(row.unit, row.exponent)
+
+
+def _conflict(book: AddressBook, row: UnitRow) -> str:
+    """Returns the symbol of an entry that contradicts a unit's row, or ""."""
+    if row.symbol in book.units and not _is_noted(book, row):
+        return row.symbol
+    return next(
+        (x for x, each in book.units.items() if each.id == row.unit and x != row.symbol), ""
+    )

@@ -3,7 +3,8 @@
 `tallystick-book.json`, next to the profile, stores what local commands have registered or added
 (`unit add`, `account add`): units with their decimals, accounts with their unit, and principals. It
 contains no secrets, and the ledger never relies on it. Commands and clients accept these names
-wherever they accept IDs.
+wherever they accept IDs. In a command, a `Source` checks the units against the ledger, and supplies
+the signer's own names.
 
 Commands can run concurrently. Each changes its own copy, and `AddressBook.save` merges only those
 changes into the current file. A name is reassigned only on explicit request, because that would
@@ -15,7 +16,7 @@ import re
 from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.hexadecimal import digits_of, id_advice
@@ -49,6 +50,19 @@ class AccountEntry:
 _Entry = TypeVar("_Entry", UnitEntry, AccountEntry, PrincipalId)
 
 
+class Source(Protocol):
+    """Completes an address book with what the ledger knows."""
+
+    def load_units(self, *units: UnitId, with_own: bool = False) -> None:
+        """Checks the known units, and adds these and optionally those of the signer's accounts."""
+
+    def own_account(self, name: str) -> AccountId | None:
+        """Returns the signer's account for a name such as `alice.USD`."""
+
+    def own_names(self) -> Mapping[str, PrincipalId]:
+        """Returns the signer's principal, under the name of its key."""
+
+
 @dataclass(slots=True)
 class AddressBook:
     """A local file of names for a ledger's units, accounts and principals.
@@ -61,21 +75,30 @@ class AddressBook:
     accounts: dict[str, AccountEntry] = field(default_factory=dict)
     principals: dict[str, PrincipalId] = field(default_factory=dict)
     before: "AddressBook | None" = field(default=None, repr=False, compare=False)
+    source: Source | None = field(default=None, repr=False, compare=False)
 
     @property
     def exponents(self) -> Mapping[str, int]:
+        if self.source:
+            self.source.load_units(with_own=not self.units)
         return {symbol: unit.exponent for symbol, unit in self.units.items()}
 
     def unit(self, text: str) -> UnitId:
+        if self.source and not _HEX_ID.fullmatch(digits_of(text)):
+            self.source.load_units(with_own=text not in self.units)
         entry = self.units.get(text)
         return UnitId(_parse_id(text, "unit", self.units)) if entry is None else entry.id
 
     def symbol(self, unit: UnitId) -> str:
-        """Returns a unit's symbol, or "" if it is not in the address book."""
+        """Returns a unit's symbol, or "" if it is unknown."""
+        if self.source:
+            self.source.load_units(unit)
         return next((symbol for symbol, entry in self.units.items() if entry.id == unit), "")
 
     def account(self, text: str) -> AccountId:
         entry = self.accounts.get(text)
+        if entry is None and self.source and (own := self.source.own_account(text)):
+            return own
         return AccountId(_parse_id(text, "account", self.accounts)) if entry is None else entry.id
 
     def account_name(self, account: AccountId) -> str:
@@ -84,7 +107,7 @@ class AddressBook:
         return next(names, account.hex())
 
     def principal(self, text: str) -> PrincipalId:
-        known = self.principals.get(text)
+        known = self.principals.get(text) or self._own_names().get(text)
         return (
             PrincipalId(_parse_id(text, "principal", self.principals)) if known is None else known
         )
@@ -92,7 +115,13 @@ class AddressBook:
     def principal_name(self, principal: PrincipalId) -> str:
         """Returns a principal's name, or its hex ID if it has none."""
         names = (name for name, known in self.principals.items() if known == principal)
-        return next(names, principal.hex())
+        return next(names, "") or next(
+            (name for name, own in self._own_names().items() if own == principal), principal.hex()
+        )
+
+    def _own_names(self) -> dict[str, PrincipalId]:
+        own = self.source.own_names() if self.source else {}
+        return {name: each for name, each in own.items() if name not in self.principals}
 
     def save(self, *, replace: bool = False) -> None:
         """Merges this object's changes into the file, under a file lock.
@@ -116,6 +145,8 @@ class AddressBook:
                 write_text(self.path, there.encode())
         except OSError as error:
             raise ConfigurationError(f"{self.path} cannot be written: {error.strerror}.") from error
+        if self.source:  # keep the units that it has supplied
+            there.units = self.units | there.units
         self.units, self.accounts, self.principals = there.units, there.accounts, there.principals
         self.before = there.copy()
         if taken:
@@ -124,6 +155,19 @@ class AddressBook:
                 advice="Choose another name, or overwrite the entry by running `add` with "
                 "--replace.",
             )
+
+    def save_unit(self, unit: str) -> str:
+        """Saves a unit, given by symbol or ID, even if only `source` knew it. Returns its symbol.
+
+        Raises:
+            InvalidArgument: The unit is unknown.
+        """
+        if not (symbol := self.symbol(self.unit(unit))):
+            raise InvalidArgument(f"Unit {unit} not found.", advice="Check the ID, and your key.")
+        if load_book(self.path.parent).units.get(symbol) != self.units[symbol]:
+            (self.before or self.copy()).units.pop(symbol, None)
+            self.save()
+        return symbol
 
     def copy(self) -> "AddressBook":
         return AddressBook(self.path, dict(self.units), dict(self.accounts), dict(self.principals))
@@ -150,8 +194,15 @@ def load_book(directory: Path) -> AddressBook:
         ConfigurationError: The file is corrupt.
     """
     path = directory / FILE_NAME
-    if not path.exists():
-        return AddressBook(path)
+    return read_book(path) if path.exists() else AddressBook(path)
+
+
+def read_book(path: Path) -> AddressBook:
+    """Reads an address book file.
+
+    Raises:
+        ConfigurationError: The file is missing or corrupt.
+    """
     text = read_text(path)
     try:
         book = _parse(path, text)
@@ -231,7 +282,8 @@ def _parse_id(text: str, what: str, names: Iterable[str]) -> bytes:
         raise InvalidArgument(
             f"{text!r} is not {_A[what]} in the address book, and not an "
             f"id{did_you_mean(plain, names)}.",
-            advice=id_advice(text),
+            advice=f"Add it with `tallystick {what} add` or `tallystick address-book import`. "
+            f"{id_advice(text)}",
         )
     return bytes.fromhex(plain)
 

@@ -4,12 +4,12 @@ Client methods accept IDs as bytes, hex strings or names. The address book is re
 changes, so programs and CLI commands always agree on names.
 """
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
 from pathlib import Path
 from typing import Protocol, TypeAlias, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.address_book import AccountEntry, AddressBook, load_book
+from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry, load_book
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick.texts.hexadecimal import bytes_of, digits_of
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
@@ -35,6 +35,7 @@ class NamedIds:
         self._book = AddressBook(Path() if directory is None else directory)
         self._directory = directory
         self._stamp: _Stamp | None = None
+        self._learned: dict[str, UnitEntry] = {}
 
     @property
     def directory(self) -> Path | None:
@@ -53,7 +54,14 @@ class NamedIds:
         if stamp is None or stamp != self._stamp:
             self._book = load_book(self._directory)
             self._stamp = _file_signature(self._book.path)
+            self.learn_units({})
         return self._book
+
+    def learn_units(self, units: Mapping[str, UnitEntry]) -> None:
+        """Adds units that were read from the ledger, without saving them."""
+        self._learned |= units
+        for book in filter(None, (self._book, self._book.before)):
+            book.units = self._learned | book.units
 
     @property
     def known(self) -> AddressBook:

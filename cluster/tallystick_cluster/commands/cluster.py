@@ -103,6 +103,7 @@ def up(
         directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
         kept = [back_up_keys(each) for each in directories if not key_backup_path(each).exists()]
         leader = manage.start_all(layout, timeout_s)
+        _write_client_folder(where, layout)
     report = _status_report(layout, with_digest=False)
     count = len(layout.nodes)
     running = f"{count} nodes are running" if count > 1 else "1 node is running"
@@ -118,6 +119,14 @@ def up(
         typer.echo(backup_advice(where / KEEP_DIRECTORY))
     if not as_json:
         typer.echo(f"\n{_next_steps(where, is_new=is_new)}")
+
+
+def _write_client_folder(where: Path, layout: ClusterLayout) -> None:
+    """Writes a profile without secrets, to hand out."""
+    (client := where / "client").mkdir(exist_ok=True)
+    for name in ("ca.pem", "genesis.bin"):
+        shutil.copyfile(where / name, client / name)
+    write_profile(client / FILE_NAME, endpoints=tuple(layout.endpoints))
 
 
 def _require_same(where: Path, option: str, wanted: int | None, there: float) -> None:

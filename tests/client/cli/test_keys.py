@@ -112,7 +112,6 @@ def test_bare_seed_key_file_works_once_registered(run: Run, tmp_path: Path) -> N
 
 
 def test_unit_missing_from_address_book_is_read_from_the_ledger(run: Run, tmp_path: Path) -> None:
-    """Its issuer may read the unit. Others see amounts in minor units."""
     wrong = run("unit", "list", "--json").json["units"][0]["unit"]
     book = json.loads((tmp_path / FILE_NAME).read_text())
     book["units"] = {}
@@ -122,7 +121,7 @@ def test_unit_missing_from_address_book_is_read_from_the_ledger(run: Run, tmp_pa
     assert (refused.exit_code, "as USD with 9 decimals" in refused.err) == (2, True)
     (tmp_path / "keys" / "alice.key").unlink()
     paid = run("transfer", "shop", "till", "5", "-k", "bob")
-    assert f"Paid 5 minor units of unit {wrong} from shop" in paid.out
+    assert "Paid 0.000000005 USD from shop" in paid.out
 
 
 def test_all_keys_of_a_principal_are_listed_with_their_state(run):

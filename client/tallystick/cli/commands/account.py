@@ -62,7 +62,7 @@ def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[
         require_name(name)
     with session(profile, key, sends=True) as opened:
         unit_id = opened.book.unit(unit)
-        symbol = opened.book.symbol(unit_id)
+        symbol = opened.book.symbol(unit_id) and opened.book.save_unit(unit)
         if not name:
             owner = opened.client.signer.name
             if not owner or not symbol:
@@ -186,7 +186,7 @@ def show(options: Options, account: _Account) -> None:
 
 @app.command(name="list")
 def list_accounts(options: Options) -> None:
-    """List the accounts in the address book with their balances.
+    """List your accounts and those in the address book, with their balances.
 
     Without -k, each account is read with its owner's key from keys/, if there is one.
     """
@@ -195,9 +195,15 @@ def list_accounts(options: Options) -> None:
         ids = [opened.book.accounts[name].id for name in names]
         rows = opened.client.accounts.get_many(ids) if options.key else read_accounts(opened, ids)
         found = [(name, row) for name, row in zip(names, rows, strict=True) if row is not None]
+        missing, noted = len(names) - len(found), {*ids}
+        found += [
+            (x.account.hex(), x)
+            for x in opened.own_accounts()
+            if x.account not in noted and not x.flags & (AccountFlags.ISSUANCE | AccountFlags.GRANT)
+        ]
         table = [
             (
-                name,
+                name if name in opened.book.accounts else "-",
                 opened.format_amount(row.available, row.unit),
                 opened.format_amount(row.debits_pending, row.unit),
                 _format_flags(row.flags),
@@ -206,7 +212,6 @@ def list_accounts(options: Options) -> None:
             for name, row in found
         ]
         data = [{"name": name} | _account_json(opened, row) for name, row in found]
-    missing = len(names) - len(found)
     note = (f"; no local key can read the other {missing}") if missing else ""
     if missing and options.key:
         note = f"; this key cannot read the other {missing}"

@@ -42,10 +42,11 @@ from tallystick.keys.keyfile import Signer
 from tallystick.resources.grants import GrantState
 from tallystick.statements._expiries import DAY_NS
 from tallystick.statements.grant_report import Gathered, GrantReport, gather
+from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, RATIO_UNITS
 from tallystick_ledger.records import ClawBack, Grant
-from tallystick_ledger.state_rows import GrantStatus
+from tallystick_ledger.state_rows import GrantStatus, ListRow
 
 grant_app = typer.Typer(
     help="Set aside funds to pay a share of another principal's usage.", no_args_is_help=True
@@ -89,7 +90,7 @@ def make(
         ),
     ] = 0,
     providers: Annotated[
-        str, typer.Option(help="ID of a list of the providers that the grant may pay.")
+        str, typer.Option(help="Providers that it may pay: names with commas, or a list's ID.")
     ] = "",
     models: Annotated[
         str, typer.Option(help="ID of a list of the models that the grant covers.")
@@ -115,7 +116,7 @@ def make(
 ) -> None:
     """Create a grant of AMOUNT that pays a share of another principal's charges."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-    lists = [_list(text) for text in (providers, models, regions)]
+    lists, share = [_list(text) for text in (models, regions)], _parse_ratio(ratio)
     with options.session(sends=True, owner=pool) as opened:
         account, party = opened.book.account(pool), opened.book.principal(grantee)
         parsed = opened.amount(amount, account)
@@ -124,12 +125,12 @@ def make(
             party,
             parsed.steps,
             ends_in_s=days * _DAY_S,
-            ratio=_parse_ratio(ratio),
+            ratio=share,
             cap=opened.parse_option_amount("--cap", cap, parsed, account).steps if cap else 0,
             priority=priority,
-            providers=lists[0],
-            models=lists[1],
-            regions=lists[2],
+            providers=_provider_list(opened, providers),
+            models=lists[0],
+            regions=lists[1],
             registrar=opened.book.principal(registrar) if registrar else PrincipalId(NO_ID),
             exclusivity=parse_id("key", exclusivity) if exclusivity else NO_ID,
             reference=reference,
@@ -447,6 +448,15 @@ def _submit_relation(options: Options, first: str, second: str, *, related: bool
 
 def _list(text: str) -> ListId:
     return ListId(parse_id("list", text) if text else NO_ID)
+
+
+def _provider_list(opened: Session, text: str) -> ListId:
+    """Returns the list with this ID, or finds or creates the signer's list of these principals."""
+    if not text or len(bytes_of(text)) == len(NO_ID):
+        return _list(text)
+    members = {opened.book.principal(each.strip()) for each in text.split(",")}
+    known = [each.list_id for each in opened.client.rows(ListRow) if {*each.ids} == members]
+    return known[0] if known else opened.client.grants.make_list(members).id
 
 
 def _parse_ratio(text: str) -> Decimal:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.support import keyring
+from tallystick.cli.support import invitations, keyring
 from tallystick.cli.support.address_book import ReplaceOption, require_name, require_unused
 from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.options import (
@@ -22,7 +22,9 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import KeyFile, existing_or_new, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
+from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.ids import PrincipalId
+from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.records import PrincipalType
 
 app = typer.Typer(
@@ -70,6 +72,11 @@ def new(
         raise InvalidArgument(
             "--key-file cannot be used with multiple principals.", advice="Pass a single name."
         )
+    if key_file and not key_file.exists() and len(bytes_of(str(key_file))) == KEY_BYTES:
+        raise InvalidArgument(
+            "--key-file is a file with a private key, not a public key.",
+            advice="To let the party keep its own key, use `tallystick principal invite`.",
+        )
     with options.session(sends=True) as opened:
         made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in names]
     missing = max(each["receipt"]["missing_signatures"] for each in made)
@@ -111,6 +118,43 @@ def _register(
         "key_file": str(path),
         "receipt": receipt_data(created.receipt),
     }
+
+
+@app.command()
+def invite(
+    options: Options,
+    names: invitations.Names,
+    kind: Annotated[
+        Type, typer.Option("--type", help="Type of the principal.")
+    ] = Type.ORGANISATION,
+    endpoints: invitations.Endpoints = "",
+    replace: invitations.Again = False,
+) -> None:
+    """Write NAME.invitation.json, with which a party joins and creates its own OWNER key.
+
+    Requires a REGISTER or OPERATE key.
+    """
+    if kind is Type.OPERATOR:
+        raise InvalidArgument("An operator cannot be invited.", advice="Use `principal new`.")
+    with options.session(sends=True) as opened:
+        invitations.invite(
+            options, opened, names, endpoints, replaces=replace, kind=PrincipalType[kind.name]
+        )
+
+
+@app.command()
+def accept(
+    options: Options, invitation: Annotated[Path, typer.Argument(help="The invitation file.")]
+) -> None:
+    """Accept an invitation: create a profile and your own OWNER key, and revoke the inviter's."""
+    invited = invitations.Invitation.load(invitation)
+    with invitations.accept(options, invited) as opened:
+        ids = {"principal": opened.client.principal.hex(), "ledger": opened.client.ledger_id.hex()}
+    options.report(
+        {"name": invited.name, **ids},
+        f"Joined as {invited.name}. Keep a copy of {opened.directory / KEYS_DIRECTORY}.",
+        [*ids.items()],
+    )
 
 
 @app.command()

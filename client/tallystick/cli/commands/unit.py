@@ -6,15 +6,14 @@ import typer
 
 from tallystick.cli.support.address_book import ReplaceOption, UnitEntry
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.options import JsonOption, Options, ProfileOption, session
+from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.posted_records import try_read
-from tallystick.cli.support.session import UnitFormat
 from tallystick.errors import InvalidArgument
+from tallystick.limits import UNIT_CHECK_S
 
 app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tokens.")
 
-_ANSWER_WITHIN_S = 2.0
 _Symbol = Annotated[
     str, typer.Argument(help="Unit symbol, such as USD: 1 to 16 characters from A-Z 0-9 . - _")
 ]
@@ -59,40 +58,48 @@ def new(
 
 @app.command()
 def add(
+    options: Options,
     symbol: _Symbol,
     unit: Annotated[str, typer.Argument(help="ID of the unit to add.")],
-    exponent: _Exponent,
+    exponent: Annotated[
+        int | None,
+        typer.Option(min=0, max=18, help="Number of decimal places. Default: from the ledger."),
+    ] = None,
     replace: ReplaceOption = False,
-    profile: ProfileOption = None,
-    as_json: JsonOption = False,
 ) -> None:
-    """Add an existing unit to the address book.
+    """Add an existing unit to the address book, with its decimals from the ledger.
 
-    The number of decimals determines how every amount is interpreted. It is checked against the
-    ledger if your key can read the unit.
+    Without a connection or a key, pass --exponent. Later commands check it against the ledger.
     """
-    with session(profile, as_json=as_json) as opened:
-        entry = UnitEntry(opened.book.unit(unit), exponent)
-        is_online = try_read(lambda: opened.client.status(deadline_s=_ANSWER_WITHIN_S), None)
-        registered = opened.fetch_unit_format(entry.id) if is_online else None
-        if registered is not None and registered != UnitFormat(symbol, exponent):
+    with options.session() as opened:
+        book, opened.book.source = opened.book, None  # the entry to replace may be wrong
+        unit_id = book.unit(unit)
+        row = try_read(lambda: opened.client.units.get(unit_id, deadline_s=UNIT_CHECK_S), None)
+        if row is not None and (row.symbol != symbol or exponent not in {None, row.exponent}):
             raise InvalidArgument(
-                f"Wrong symbol or exponent: this unit is registered as {registered.symbol} with "
-                f"{counted(registered.exponent, 'decimal')}.",
-                advice="Add it with that symbol and exponent.",
+                f"Wrong symbol or exponent: this unit is registered as {row.symbol} with "
+                f"{counted(row.exponent, 'decimal')}.",
+                advice="Add it with that symbol, and omit --exponent.",
             )
-        opened.book.units[symbol] = entry
-        opened.book.save(replace=replace)
-    Report(
-        {"symbol": symbol, "unit": entry.id.hex(), "exponent": exponent},
+        exponent = exponent if row is None else row.exponent
+        if exponent is None:
+            raise InvalidArgument(
+                f"Unit {unit_id.hex()} not found, or the ledger cannot be read.",
+                advice="Check the ID, pass a registered key with -k, or pass --exponent.",
+            )
+        book.units[symbol] = UnitEntry(unit_id, exponent)
+        book.save(replace=replace)
+    options.report(
+        {"symbol": symbol, "unit": unit_id.hex(), "exponent": exponent},
         f"Added {symbol} with {counted(exponent, 'decimal')}.",
-    ).print(as_json=as_json)
+    )
 
 
 @app.command(name="list")
-def list_units(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
-    """List the units in the address book."""
-    with session(profile) as opened:
+def list_units(options: Options) -> None:
+    """List the units in the address book, and those of your accounts."""
+    with options.session() as opened:
+        opened.load_units(with_own=True)
         units = opened.book.units
     Report(
         {
@@ -101,9 +108,9 @@ def list_units(profile: ProfileOption = None, as_json: JsonOption = False) -> No
                 for symbol, entry in units.items()
             ]
         },
-        f"{counted(len(units), 'unit')} in the address book.",
+        f"{counted(len(units), 'unit')}.",
         table=Table(
             ("symbol", "decimals>", "unit"),
             [(name, str(entry.exponent), entry.id.hex()) for name, entry in units.items()],
         ),
-    ).print(as_json=as_json)
+    ).print(as_json=options.as_json)

@@ -8,7 +8,7 @@ it is stored next to the profile.
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, Final, TypeAlias
 
@@ -196,9 +196,11 @@ def session(
             client = stack.enter_context(Client.from_profile(profile, key=signer))
             if sends:
                 client.status(deadline_s=_REACHABLE_WITHIN_S)  # also fetches the ledger's time
-            opened = replace(opened, client=client)
+            opened = Session(client, book, directory, asks=opened.asks)
             if not as_json:
                 typer.echo(for_terminal(f"Using the key {signer.name}."), err=True)
+        if sends and book.units:
+            opened.load_units(deadline_s=None)  # a contradiction must show before anything is sent
         try:
             yield opened
         except RecordRefused as error:

@@ -9,21 +9,29 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final, TextIO, TypeAlias
 
 import typer
 
+from tallystick import limits
 from tallystick.cli.support.address_book import AddressBook
 from tallystick.cli.support.keyring import local_keys
 from tallystick.cli.support.posted_records import try_read
 from tallystick.client import Client
-from tallystick.errors import AccessDenied, ConfigurationError, InvalidArgument, TallystickError
+from tallystick.errors import (
+    AccessDenied,
+    ConfigurationError,
+    ConnectionFailed,
+    InvalidArgument,
+    ProtocolError,
+)
 from tallystick.keys.keyfile import Signer
 from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
-from tallystick_ledger.state_rows import AccountRow, ChannelRow, ClaimRow, HoldRow
+from tallystick_ledger.state_rows import AccountFlags, AccountRow, ChannelRow, ClaimRow, HoldRow
 
 # Warning threshold. A principal can have 1,000 keys at a time, unless the genesis sets another
 # limit.
@@ -54,7 +62,64 @@ class Session:
     directory: Path
     asks: bool = False
     _units: dict[AccountId, UnitId | None] = field(default_factory=dict)
-    _measures: dict[UnitId, UnitFormat | None] = field(default_factory=dict)
+    _loaded: set[UnitId | str] = field(default_factory=set)
+
+    def __post_init__(self) -> None:
+        self.book.source = self
+
+    def load_units(
+        self, *units: UnitId, with_own: bool = False, deadline_s: float | None = limits.UNIT_CHECK_S
+    ) -> None:
+        """Checks the address book's units against the ledger, and adds others without saving them.
+
+        Does nothing if no node responds, or no local key is registered.
+
+        Raises:
+            ConfigurationError: The address book contradicts the ledger.
+        """
+        wanted = {*units, "own" if with_own else "noted"}
+        if wanted <= self._loaded or "offline" in self._loaded:
+            return
+        self._loaded.update(wanted, ["noted"])
+        try:
+            for signer in chain([None], _signers(self)):
+                found = self.client.units.load(
+                    *units, with_own=with_own, signer=signer, deadline_s=deadline_s
+                )
+                if found is not None:
+                    self._loaded.update(each.id for each in found.values())
+                    for book in filter(None, (self.book, self.book.before)):
+                        book.units = found | book.units
+                    return
+        except ConnectionFailed:
+            self._loaded.add("offline")
+
+    def own_accounts(self) -> list[AccountRow]:
+        """Returns up to 1,000 accounts of the signer, or none if its key cannot read accounts."""
+        with suppress(AccessDenied, ConfigurationError, ProtocolError):
+            return [*islice(self.client.rows(AccountRow), limits.MAX_PAGE_RECORDS)]
+        return []
+
+    def open_accounts(self, unit: UnitId) -> list[AccountId]:
+        """Returns the signer's accounts in a unit that can pay and be paid."""
+        other = AccountFlags.ISSUANCE | AccountFlags.GRANT | AccountFlags.CLOSED
+        return [x.account for x in self.own_accounts() if x.unit == unit and not x.flags & other]
+
+    def own_account(self, name: str) -> AccountId | None:
+        """Returns the account `OWNER.UNIT`, if the signer is OWNER and has only one in UNIT."""
+        owner = next((x for x in self.own_names() if name.startswith(f"{x}.")), "")
+        if not owner or self.book.principal(owner) != self.client.principal:
+            return None
+        self.load_units(with_own=True)
+        unit = self.book.units.get(name.removeprefix(f"{owner}.").upper())
+        found = self.open_accounts(unit.id) if unit else []
+        return found[0] if len(found) == 1 else None
+
+    def own_names(self) -> dict[str, PrincipalId]:
+        with suppress(ConfigurationError):
+            if (signer := self.client.signer).name not in {"", "operator"}:
+                return {signer.name: signer.principal}
+        return {}
 
     def amount(self, words: Sequence[str], account: AccountId) -> ParsedAmount:
         """Parses an amount and checks that it is in the account's unit.
@@ -75,12 +140,9 @@ class Session:
             InvalidArgument: The amount is invalid or in a different unit.
         """
         measure = None if unit is None else self.unit_format(unit)
-        exponents = dict(self.book.exponents)
-        if measure is not None:
-            exponents[measure.symbol] = measure.exponent
         example = "USD" if measure is None else measure.symbol
-        amount = parse_amount(_without_repeated_unit(words), exponents, example=example)
-        if amount.symbol and unit is not None and not self._symbol_matches(amount.symbol, unit):
+        amount = parse_amount(_without_repeated_unit(words), self.book.exponents, example=example)
+        if amount.symbol and unit is not None and amount.symbol != self.book.symbol(unit):
             held = unit.hex() if measure is None else measure.symbol
             raise InvalidArgument(
                 f"{holder} {held}, not {amount.symbol}.", advice=f"Give the amount in {held}."
@@ -96,6 +158,7 @@ class Session:
             InvalidArgument: The amount is invalid or has no unit.
         """
         text = _without_repeated_unit(words)
+        self.load_units(with_own=not self.book.units.keys() & text.split())
         parsed = parse_amount(text, self.book.exponents)
         if not parsed.symbol:
             raise InvalidArgument(
@@ -131,11 +194,19 @@ class Session:
     def unit_of(self, account: AccountId) -> UnitId | None:
         """Returns an account's unit from the ledger or the address book, or None.
 
-        The ledger takes precedence if the key can read the account.
+        Raises:
+            ConfigurationError: The address book contradicts the ledger.
         """
         if account not in self._units:
-            row = self.fetch_account(account)
-            self._units[account] = self.cached_unit(account) if row is None else row.unit
+            row, noted = self.fetch_account(account), self.cached_unit(account)
+            if row is not None and noted not in {None, row.unit}:
+                name = self.book.account_name(account)
+                raise ConfigurationError(
+                    f"{self.book.path} has {name} in {self.book.accounts[name].unit}, but that "
+                    f"account holds {self.book.symbol(row.unit) or row.unit.hex()}.",
+                    advice=f"Run `tallystick account add {name} {account.hex()} --replace`.",
+                )
+            self._units[account] = noted if row is None else row.unit
         return self._units[account]
 
     def cached_unit(self, account: AccountId) -> UnitId | None:
@@ -151,19 +222,9 @@ class Session:
             return None
 
     def unit_format(self, unit: UnitId) -> UnitFormat | None:
-        """Returns a unit's symbol and decimals from the address book or the ledger.
-
-        Returns None if the unit is unknown. On the ledger, only the issuer and auditors can read
-        these values, from the first record of the issuance account's history.
-        """
-        if unit not in self._measures:
-            symbol = self.book.symbol(unit)
-            self._measures[unit] = (
-                UnitFormat(symbol, self.book.units[symbol].exponent)
-                if symbol
-                else self.fetch_unit_format(unit)
-            )
-        return self._measures[unit]
+        """Returns a unit's symbol and decimals, or None if the unit is unknown."""
+        symbol = self.book.symbol(unit)
+        return UnitFormat(symbol, self.book.units[symbol].exponent) if symbol else None
 
     def format_amount(self, steps: int, unit: UnitId | None) -> str:
         """Formats an amount in its unit, or in minor units if the unit is unknown."""
@@ -176,22 +237,6 @@ class Session:
         """Formats an amount in an account's unit. Does not raise if the lookup fails."""
         noted = self._units.get(account) or self.cached_unit(account)
         return self.format_amount(steps, noted or try_read(lambda: self.unit_of(account), None))
-
-    def _symbol_matches(self, symbol: str, unit: UnitId) -> bool:
-        entry = self.book.units.get(symbol)
-        measure = self.unit_format(unit)
-        if entry is not None:
-            return entry.id == unit
-        return measure is not None and measure.symbol == symbol
-
-    def fetch_unit_format(self, unit: UnitId) -> UnitFormat | None:
-        """Fetches a unit's symbol and decimals, or None if no local key can read them."""
-        signer = find_signer(self, owner_matcher(issuance_account(unit)))
-        try:
-            record = self.client.units.registered(unit, signer=signer)
-        except TallystickError:
-            return None  # this affects only the formatting
-        return None if record is None else UnitFormat(record.symbol, record.exponent)
 
 
 def owns_account(opened: Session, signer: Signer, account: AccountId) -> bool:
