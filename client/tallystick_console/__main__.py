@@ -2,6 +2,7 @@
 
 import socket
 import threading
+from functools import partial
 
 import uvloop
 
@@ -10,6 +11,7 @@ from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages import ALL_PAGES
+from tallystick_console.web import signed_links
 from tallystick_console.web.app import ConsoleApp
 from tallystick_console.web.site import Site
 from tallystick_console.web.text import compile_templates
@@ -43,6 +45,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         own.notice,
         is_forwarded=True,
         values={"unit": settings.unit, "exponent": console.exponent},
+        redeem_signed=partial(signed_links.redeem_link, ledger, keys.database),
     )
     follower = console.follower
     for job in (follower.run, follower.run_backlog, console.balances.run):

@@ -1,20 +1,25 @@
 """`tallystick console`: a gateway's login links and lost calls, and the auditor's console."""
 
+import re
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from tallystick import InvalidArgument
 from tallystick.cli.support.formatting import counted, moment
-from tallystick.cli.support.options import JsonOption, KeyOption, ProfileOption
+from tallystick.cli.support.options import JsonOption, KeyOption, Options, ProfileOption
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.report_period import ZoneOption
+from tallystick.texts.settings_files import validate_settings
+from tallystick_console.web import signed_links
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
 from tallystick_gateway.customers.logins import origin_of, staff_login
-from tallystick_gateway.settings import Settings
+from tallystick_gateway.settings import Console, Settings
 from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
 from tallystick_gateway.store.lost_calls import read_lost_calls
+from tallystick_gateway.store.providers import ProviderFile
 
 app = typer.Typer(no_args_is_help=True, help="Log in to a gateway's web console.")
 
@@ -47,6 +52,26 @@ def link(
         Report({"url": url}, url).print(as_json=True)
     else:
         typer.echo(url)  # never wrapped
+
+
+@app.command()
+def login(
+    options: Options,
+    file: Annotated[Path, typer.Argument(help="The provider file that `gateway join` wrote.")],
+    url: Annotated[str, typer.Argument(help="The hub's address, such as https://ai.example.com.")],
+) -> None:
+    """Print a link that logs a provider in once, within 5 minutes. Requires its OWNER key."""
+    joined, given = ProviderFile.load(file), re.sub("(/console|/v1)?/?$", "", url, count=1)
+    base = str(validate_settings(Console, {"url": given}, "The arguments").url)
+    with options.session() as opened:
+        client, key = opened.client, opened.client.signer.key
+        if not signed_links.is_owner_key(client, joined, key.public_key, key):
+            raise InvalidArgument(f"This is not an OWNER key of {joined.name}.", advice="Pass -k.")
+        signed = signed_links.sign_link(client, base, joined, key)
+    if options.as_json:
+        options.report({"url": signed}, signed)
+    else:
+        typer.echo(signed)  # never wrapped
 
 
 @app.command()

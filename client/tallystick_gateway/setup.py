@@ -41,6 +41,7 @@ from tallystick_gateway.store.key_scan import KnownMandates
 METER_KEY: Final = "meter.key"
 PRICE_KEY: Final = "price.key"
 _SEED_BYTES: Final = 32
+_MAX_SYMBOL: Final = 16  # anything longer is an ID
 _PRIVATE: Final = 0o700
 
 
@@ -63,7 +64,7 @@ def open_gateway(
     Args:
         client: A client of the ledger.
         directory: Created if necessary. Each gateway needs its own.
-        unit: What it sells in, as in the address book.
+        unit: What it sells in, as in the address book, or its ID.
         owner: The provider, with its OWNER key.
         routes: What it sells, by the names that clients use.
         profile: The ledger's profile; None for the default locations.
@@ -85,7 +86,11 @@ def open_gateway(
             advice="Edit its gateway.toml, or choose another --dir.",
         )
     home.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
-    is_priced = any(
+    row = client.units.get(unit, signer=owner) if len(unit) > _MAX_SYMBOL else None
+    if row is not None:
+        client.units.load(row.unit, signer=owner)
+        unit = row.symbol
+    is_priced = commission is not None or any(  # a hub may add models of its own later
         x.prices is not None for route in routes.values() for x in (route, *route.upstreams)
     )
     scopes = {METER_KEY: Scope.METER, **({PRICE_KEY: Scope.PRICE} if is_priced else {})}

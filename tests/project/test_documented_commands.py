@@ -27,7 +27,7 @@ def _pages(root):
 def _named(text):
     """Returns each command line in the text as words, skipping a node's own output."""
     fenced = [
-        line.removeprefix("$ ")
+        re.sub(r"^[\w-]*\$ ", "", line)
         for block in FENCE.findall(text)
         for line in block.replace("\\\n", " ").split("\n")
     ]

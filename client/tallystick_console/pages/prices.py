@@ -74,7 +74,20 @@ def prices(console: ConsoleContext, visit: PageRequest) -> Response:
     return visit.render(
         "prices",
         offers=shown,
+        other_prices=_other_prices,
         following=page[-1] if len(models) > len(page) else "",
         discount=key.discount if key else 0,
         snippets={name: x.format(origin=visit.base_url, **values) for name, x in _SNIPPETS.items()},
     )
+
+
+def _other_prices(prices: dict[str, int]) -> list[tuple[str, int]]:
+    """Returns the prices that the columns for input, output and cached input do not imply."""
+    columns = {"input": ("input", "cache_write"), "output": ("output", "reasoning", "citation")}
+    implied = {start: prices.get(column) for column, starts in columns.items() for start in starts}
+    implied["cache_read"] = prices.get("cache_read", prices.get("input"))
+    return [
+        (meter, price)
+        for meter, price in prices.items()
+        if not any(meter.startswith(start) and price == same for start, same in implied.items())
+    ]

@@ -5,6 +5,7 @@ from typing import Final
 from starlette.responses import Response
 
 from tallystick_console.errors import PageError
+from tallystick_console.web import signed_links
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.api_keys import PREFIX, hash_of
 from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Role
@@ -34,8 +35,10 @@ def log_in(_: object, visit: PageRequest) -> Response:
     site, secret = visit.site, visit.field("secret").removeprefix("Bearer ")
     if secret.startswith(PREFIX):
         login: Login | None = Login(Role.CUSTOMER, hash_of(secret))
+    elif (link := secret.rpartition("#")[2]).startswith(signed_links.PREFIX):
+        login = site.redeem_signed(visit.base_url, link)
     else:
-        login = site.logins.redeem_link(secret.rpartition("#")[2])
+        login = site.logins.redeem_link(link)
     viewer = site.identify(login) if login else None
     if viewer is None:
         message = visit.gettext("This API key or link is invalid, used or expired.")

@@ -108,6 +108,7 @@ class Site:
         is_forwarded: Whether a gateway forwards the requests. Then customers can log in.
         values: Variables of all templates.
         now_ns: The clock.
+        redeem_signed: Returns the login of a provider's own link, given the address and the secret.
     """
 
     title: str
@@ -120,6 +121,7 @@ class Site:
     is_forwarded: bool = False
     values: Mapping[str, object] = field(default_factory=dict)
     now_ns: Callable[[], int] = MACHINE.now_ns
+    redeem_signed: Callable[[str, str], Login | None] = lambda _url, _secret: None
 
     @property
     def prefix(self) -> str:

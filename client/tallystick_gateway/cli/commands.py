@@ -1,20 +1,23 @@
 """`tallystick gateway`: creates and runs a gateway. The other subcommands are in `cli/`."""
 
 import logging
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from tallystick import InvalidArgument
+from tallystick import Client, InvalidArgument, Scope, new_key_file, write_key_file
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report
-from tallystick.profile import find_profile
+from tallystick.environment import MACHINE
+from tallystick.profile import find_profile, load_signer
 from tallystick.texts.settings_files import Address, Section, validate_settings
+from tallystick.texts.text_files import read_text, read_toml, write_text
 from tallystick_gateway import setup
-from tallystick_gateway.cli import database, hub, keys, providers, shared
+from tallystick_gateway.cli import database, hub, joining, keys, providers, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
-from tallystick_gateway.hub import joining
+from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.runtime.server import run as run_gateway
 from tallystick_gateway.runtime.supervisor import LOG_FORMAT
@@ -71,10 +74,7 @@ def init(
     time_zone: _TimeZone = None,
 ) -> None:
     """Create a gateway with its own account. Requires the provider's OWNER key (-k)."""
-    routes = {}
-    if upstream:
-        routes = shared.routes_of(upstream, model, price, price_list, unit, max_output)
-    elif commission is None or model or price or price_list:
+    if not upstream and (commission is None or model or price or price_list):
         raise InvalidArgument(
             "Missing --upstream. For a hub without its own model server, pass --commission and "
             "omit --model, --price and --prices."
@@ -85,6 +85,9 @@ def init(
     given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}
     pages = validate_settings(Console, given, "The options") if console or given else None
     with options.session(sends=True) as opened:
+        unit, routes = opened.book.save_unit(unit), {}
+        if upstream:
+            routes = shared.routes_of(upstream, model, price, price_list, unit, max_output)
         if standalone and not (directory / FILE_NAME).exists():  # `open_gateway` reports that
             file = find_profile(options.profile)
             if file is not None and file.parent.resolve() == directory.resolve():
@@ -116,15 +119,39 @@ def init(
 @app.command()
 def names(options: Options, directory: Directory = DIRECTORY) -> None:
     """Register the names of the gateway's priced models on the ledger, and publish the card for its
-    commission. Requires the provider's OWNER key (-k).
+    commission. Adds a PRICE key if needed. Requires the provider's OWNER key (-k).
     """
-    settings = Settings.load(directory)
+    shared.keys_in(directory)
     with options.session(sends=True) as opened:
+        is_new = _add_price_key(opened.client, directory)
+        settings = Settings.load(directory)
         setup.register_names(opened.client, settings, opened.client.signer)
         commission, owner = settings.commission or "0", opened.client.signer
-        joining.publish_fee_card(opened.client, settings.unit, commission, owner=owner)
+        publish_fee_card(opened.client, settings.unit, commission, owner=owner)
     texts = [text for _, text in settings.quoted_names]
-    options.report({"names": texts}, f"Registered: {', '.join(texts) or 'nothing'}.")
+    options.report(
+        {"names": texts},
+        f"Registered: {', '.join(texts) or 'nothing'}."
+        + (" Added a PRICE key: restart the gateway." if is_new else ""),
+    )
+
+
+def _add_price_key(client: Client, directory: Path) -> bool:
+    """Gives a gateway a PRICE key if routes with prices were added and it has none."""
+    file = directory / FILE_NAME
+    lines, added = read_toml(file), {"directory": directory, "price_key": setup.PRICE_KEY}
+    settings = validate_settings(Settings, lines | added, str(file))
+    if "price_key" in lines or not settings.quoted_names:
+        return False
+    if load_signer(settings.file(settings.key), client.genesis).principal != client.principal:
+        raise InvalidArgument(
+            "This key does not own the gateway.", advice="Pass its OWNER key: -k."
+        )
+    made = new_key_file(MACHINE.random_bytes(32), directory.name, client.principal)
+    client.keys.add(made.key, Scope.PRICE)
+    write_key_file(directory / setup.PRICE_KEY, made, replace=True)
+    write_text(file, f'price_key = "{setup.PRICE_KEY}"\n{read_text(file)}')
+    return True
 
 
 @app.command()
@@ -179,5 +206,5 @@ def _print_ready(url: str) -> None:
     typer.echo(f"Serving at {url}. Ctrl-C stops it.")
 
 
-for _group in (keys.app, hub.app, providers.app, database.app):
+for _group in (keys.app, hub.app, joining.app, providers.app, database.app):
     app.registered_commands += _group.registered_commands

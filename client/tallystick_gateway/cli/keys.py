@@ -22,13 +22,21 @@ from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
 from tallystick.cli.support.output import Report, Table
+from tallystick.keys.keyfile import is_key_file
 from tallystick.texts.address_book import load_book
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.hexadecimal import digits_of
 from tallystick_gateway import setup
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.cli import shared
-from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, NS_PER_S, Directory, keys_in
+from tallystick_gateway.cli.shared import (
+    DIRECTORY,
+    KEEP_IT,
+    NS_PER_S,
+    Directory,
+    SpendKeyFile,
+    keys_in,
+)
 from tallystick_gateway.customers import administration
 from tallystick_gateway.settings import Settings
 
@@ -54,6 +62,7 @@ def new_key(
     regions: shared.Regions = None,
     expires: shared.Expires = None,
     rate_limit: shared.RateLimit = None,
+    max_price: shared.MaxPrice = None,
     directory: Directory = DIRECTORY,
 ) -> None:
     """Create an API key. With --account, requires the customer's OWNER key. With --mandate,
@@ -65,8 +74,11 @@ def new_key(
             "be used together."
         )
     if daily and not account:
-        raise InvalidArgument("--daily requires --account. A mandate has its own caps.")
-    restrictions = shared.restrictions_of(models, providers, regions, expires, rate_limit)
+        reason = f"The key shares the limit of {like}." if like else "A mandate has its own caps."
+        raise InvalidArgument(f"--daily requires --account. {reason}")
+    restrictions = shared.restrictions_of(
+        models, providers, regions, expires, rate_limit, max_price
+    )
     api_keys = keys_in(directory)
     if like:
         secret = administration.copy_key(api_keys, name, like, restrictions)
@@ -93,7 +105,7 @@ def new_key(
             if row is None or row.owner != client.principal:
                 raise InvalidArgument(
                     f"The signing key does not own the account {account}.",
-                    advice="Sign with the customer's OWNER key (-k), or use --mandate.",
+                    advice="Sign with the customer's OWNER key (-k), or use `gateway invite`.",
                 )
             secret = setup.issue_api_key(
                 client,
@@ -132,7 +144,12 @@ def attach(
 ) -> None:
     """Let an API key and its children pay with a new mandate or SPEND key. The secrets stay."""
     mandates = {MandateId(parse_id("mandate", each)) for each in mandate or ()}
-    spender = read_key_file(spend_key).key if spend_key else None
+    spender = None
+    if spend_key:
+        is_plain = is_key_file(spend_key)
+        spender = (
+            read_key_file(spend_key) if is_plain else SpendKeyFile.load(spend_key).signer
+        ).key
     shared.administer(directory, lambda each: each.attach(name, mandates, spender))
     Report({"name": name}, f"Changed what pays for {name}.").print(as_json=as_json)
 
@@ -145,11 +162,14 @@ def restrict(
     regions: shared.Regions = None,
     expires: shared.Expires = None,
     rate_limit: shared.RateLimit = None,
+    max_price: shared.MaxPrice = None,
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Change what an API key may do. An empty list lifts that restriction."""
-    restrictions = shared.restrictions_of(models, providers, regions, expires, rate_limit)
+    restrictions = shared.restrictions_of(
+        models, providers, regions, expires, rate_limit, max_price
+    )
     key = keys_in(directory).restrict(name, restrictions)
     fields = [("restrictions", _restrictions(key))]
     Report(administration.describe_key(key), f"Changed {name}.", fields).print(as_json=as_json)
@@ -203,12 +223,14 @@ def limit(
         )
     with options.session(sends=True, owner=key.account) as opened:
         account = AccountId(bytes.fromhex(key.account))
-        steps = opened.amount(amount, account).steps
         unit = opened.unit_of(account)
-        if unit is None:
+        if unit is None or opened.client.principal != spender.principal:
             raise InvalidArgument(
-                "Cannot determine the account's unit.", advice="Pass the customer's key with -k."
+                f"Only the customer can change the limit of {name}.",
+                advice="Pass its OWNER key with -k, or ask it to run `gateway authorize` "
+                "with a new --daily.",
             )
+        steps = opened.amount(amount, account).steps
         of_key = LimitOf.key(spender.public_key)
         zone = zone or _zone_of(opened.client, of_key)
         receipt = opened.client.limits.set(of_key, unit, steps, zone=zone)
@@ -253,6 +275,7 @@ def _restrictions(key: ApiKey) -> str:
             if getattr(key, x)
         ),
         *([f"{key.rate_limit} calls per minute"] if key.rate_limit else []),
+        *([f"at most {key.max_price}"] if key.max_price else []),
         *([f"until {moment(key.expires_at * NS_PER_S)}"] if key.expires_at else []),
     ]
     return "; ".join(parts) or "-"

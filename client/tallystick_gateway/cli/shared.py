@@ -1,19 +1,40 @@
 """Options and helpers that several gateway commands use."""
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final, Self, TypeVar
 
 import typer
+from pydantic import Field
 
-from tallystick import AsyncClient, ConfigurationError, InvalidArgument
-from tallystick.texts.settings_files import validate_settings
+from tallystick import (
+    AccessDenied,
+    AccountId,
+    AsyncClient,
+    ConfigurationError,
+    InvalidArgument,
+    KeyRow,
+    LimitOf,
+    PrincipalId,
+    Scope,
+    Signer,
+    SigningKey,
+)
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.session import Session
+from tallystick.texts.address_book import AccountEntry, AddressBook, require_name
+from tallystick.texts.settings_files import Section, validate_settings
+from tallystick.texts.text_files import read_json
 from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
+from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
+from tallystick_gateway.store.providers import Id
 
 _T = TypeVar("_T")
 NS_PER_S: Final = 1_000_000_000
@@ -21,7 +42,7 @@ DIRECTORY: Final = Path("gateway")
 KEEP_IT: Final = "Keep it: it is not stored, and not shown again."
 
 Directory = Annotated[Path, typer.Option("--dir", help="The gateway's directory.")]
-Unit = Annotated[str, typer.Option(help="The unit to sell in, by its symbol.")]
+Unit = Annotated[str, typer.Option(help="The unit to sell in, by its symbol or ID.")]
 Model = Annotated[str, typer.Option(help="The model's name for clients.")]
 PriceList = Annotated[
     Path | None,
@@ -38,6 +59,94 @@ Providers = Annotated[
 Regions = Annotated[str | None, typer.Option(help="The regions that may serve it, with commas.")]
 Expires = Annotated[str | None, typer.Option(help="When it stops working: 2030-01-31, or never.")]
 RateLimit = Annotated[int | None, typer.Option(help="Its calls per minute; 0 for no limit.")]
+MaxPrice = Annotated[
+    str | None, typer.Option(help="Its price ceiling per million tokens: input=2,output=8.")
+]
+SpendKey = Annotated[Path | None, typer.Option(help="The file that `gateway authorize` wrote.")]
+
+
+class SpendKeyFile(Section):
+    """The seed of a limited SPEND key that a party gives a gateway, and the account that pays."""
+
+    principal: Id
+    account: Id
+    spend_key: str = Field(pattern="^[0-9a-f]{64}$", repr=False)
+
+    @classmethod
+    def load(cls, path: Path) -> Self:
+        content = read_json(path)
+        if not isinstance(content, dict) or "spend_key" not in content:
+            raise ConfigurationError(f"{path} is not a file from `tallystick gateway authorize`.")
+        return validate_settings(cls, content, str(path))
+
+    @property
+    def signer(self) -> Signer:
+        key = SigningKey(bytes.fromhex(self.spend_key))
+        return Signer(key, PrincipalId(bytes.fromhex(self.principal)))
+
+    def check(self, opened: Session, settings: Settings) -> Payer:
+        """Returns the payer. Raises ConfigurationError if the ledger contradicts the file."""
+        client, signer, unit = opened.client, self.signer, opened.book.unit(settings.unit)
+        account, subject = AccountId(bytes.fromhex(self.account)), LimitOf.key(signer.public_key)
+        try:
+            (key,) = client.rows.get(KeyRow, [signer.public_key], signer=signer)
+        except AccessDenied:
+            key = None
+        if key is None or (key.scope, key.principal) != (Scope.SPEND, signer.principal):
+            problem = "is not a valid SPEND key"
+        elif not (row := client.accounts.get(account, signer=signer)) or row.unit != unit:
+            problem = f"has no such account in {settings.unit}"
+        elif all(
+            (x.subject, x.unit) != (subject.subject, unit) for x in client.limits(signer=signer)
+        ):
+            problem = "has no spending limit"
+        else:
+            return Payer(account, signer.principal, signer)
+        raise ConfigurationError(
+            f"The key in that file {problem}.",
+            advice="Ask its owner to run `tallystick gateway authorize` again.",
+        )
+
+
+def note_party(
+    book: AddressBook, name: str, principal: PrincipalId, label: str, account: AccountId, unit: str
+) -> None:
+    """Names a party and its account, unless the name was given to another principal."""
+    if book.principals.setdefault(require_name(name), principal) != principal:
+        raise InvalidArgument(
+            f"The file is not from the principal that is known as {name}.",
+            advice=f"If it is from the right party, run `tallystick principal add {name} "
+            f"{principal.hex()} --replace`.",
+        )
+    if book.account_name(account) == account.hex():
+        book.accounts.setdefault(require_name(label), AccountEntry(account, unit))
+    book.save()
+
+
+def as_gateway(options: Options, settings: Settings) -> Options:
+    """Returns options that select the gateway's own profile and key."""
+    key = settings.file(settings.key).resolve()
+    return replace(options, profile=options.profile or settings.profile, key=key)
+
+
+def as_registrar(options: Options, settings: Settings) -> Options:
+    """Returns options whose default key is the gateway's `register_key`, if it has one."""
+    key = settings.register_key and settings.file(settings.register_key).resolve()
+    return replace(options, key=options.key or key)
+
+
+def new_file(path: Path) -> Path:
+    if path.exists() or not path.parent.is_dir():
+        problem = "already exists" if path.exists() else "is in a folder that does not exist"
+        raise ConfigurationError(f"{path} {problem}.", advice="Pass a different path with --out.")
+    return path
+
+
+def with_unit(*words: str) -> str:
+    """Refuses a bare number, which other commands read as minor units."""
+    if re.fullmatch(r"[\d\s.,]*", text := " ".join(words)):
+        raise InvalidArgument(f"Invalid amount: {text!r}. Add its unit, as in 12.50 USD.")
+    return text
 
 
 def restrictions_of(
@@ -46,6 +155,7 @@ def restrictions_of(
     regions: str | None,
     expires: str | None,
     rate_limit: int | None,
+    max_price: str | None = None,
 ) -> Restrictions:
     """Returns the restrictions that were passed as options."""
     lists = {"models": models, "providers": providers, "regions": regions}
@@ -60,6 +170,8 @@ def restrictions_of(
         )
     if rate_limit is not None:
         given["rate_limit"] = rate_limit
+    if max_price is not None:
+        given["max_price"] = max_price
     return validate_settings(Restrictions, given, "The options")
 
 

@@ -1,14 +1,13 @@
 """`tallystick top-up`: sets up the float, and credits customers for outside payments."""
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Final, TypeVar
 
 import typer
 
-from tallystick import AsyncClient, ConfigurationError, InvalidArgument
+from tallystick import AsyncClient, ConfigurationError, InvalidArgument, KeyFile, write_key_file
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
@@ -18,9 +17,18 @@ from tallystick.statements.csv_files import write_rows
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import format_instant, parse_instant
-from tallystick_gateway.cli.shared import DIRECTORY, NS_PER_S, Directory, keys_in
+from tallystick_gateway.cli.shared import (
+    DIRECTORY,
+    NS_PER_S,
+    Directory,
+    SpendKey,
+    SpendKeyFile,
+    as_gateway,
+    keys_in,
+    with_unit,
+)
 from tallystick_gateway.runtime.replicas import is_replica
-from tallystick_gateway.settings import FILE_NAME, Settings, toml_section
+from tallystick_gateway.settings import FILE_NAME, Settings, TopUp, toml_section
 from tallystick_gateway.store.customers import account_of
 from tallystick_gateway.top_up import MAX_CODES, Credit, TopUps, new_batch_id, open_float
 from tallystick_gateway.top_up.service import require_outside_source
@@ -48,45 +56,51 @@ def _run(directory: Path, work: Callable[[TopUps], Awaitable[_T]]) -> _T:
     return asyncio.run(run())
 
 
-def _with_unit(*words: str) -> str:
-    """Refuses a bare number, which other commands read as minor units."""
-    if re.fullmatch(r"[\d\s.,]*", text := " ".join(words)):
-        raise InvalidArgument(f"Invalid amount: {text!r}. Add its unit, as in 12.50 USD.")
-    return text
-
-
 @app.command()
 def init(
     options: Options,
-    daily: Annotated[str, typer.Option(help="Its limit per UTC day, such as '500 USD'.")],
+    spend_key: SpendKey = None,
+    daily: Annotated[str, typer.Option(help="Its limit per UTC day, such as '500 USD'.")] = "",
     new_key: Annotated[bool, typer.Option("--new-key", help="Replace the float's key.")] = False,
     directory: Directory = DIRECTORY,
 ) -> None:
-    """Open the float. Requires the OWNER key (-k) of a principal that owns nothing else."""
+    """Set up the float, whose principal should own nothing else. --daily requires its OWNER key."""
+    if bool(daily) == bool(spend_key):
+        raise InvalidArgument("Pass either --spend-key or --daily.")
     keys_in(directory)
     settings, file = Settings.load(directory), directory / FILE_NAME
     if new_key and not settings.top_up:
         raise ConfigurationError(f"{directory} has no float.", advice="Omit --new-key.")
     if (settings.top_up and not new_key) or is_replica(directory):
         raise ConfigurationError(f"{directory} already has a float, or is a replica.")
-    with options.session(sends=True) as opened:
+    given = SpendKeyFile.load(spend_key) if spend_key else None
+    with (as_gateway(options, settings) if given else options).session(sends=True) as opened:
         client, book, unit = opened.client, opened.book, settings.unit
-        limit = opened.parse_in_unit([_with_unit(daily)], book.unit(unit), "the gateway").steps
+        owner = given.check(opened, settings).signer if given else None
+        owner = owner or client.signer
         seller = load_signer(settings.file(settings.key), client.genesis).principal
-        issues = client.accounts.get(book.unit(unit).hex()) is not None  # its issuance account
-        if issues or client.principal == seller:
+        issues = client.accounts.get(book.unit(unit).hex(), signer=owner)  # its issuance account
+        if issues or owner.principal == seller:
             raise InvalidArgument(
                 "The float's key could spend all the money of the seller or the issuer.",
-                advice="Register a principal for the float alone, and pass its key with -k.",
+                advice="Register a principal for the float alone: `tallystick gateway invite`.",
             )
-        top_up = open_float(
-            client,
-            directory,
-            owner=client.signer,
-            unit=unit,
-            daily_limit=limit,
-            existing=settings.top_up,
-        )
+        if given:
+            top_up = settings.top_up or TopUp(account=given.account)
+            if top_up.account != given.account:
+                raise InvalidArgument(f"That key is not for the float {top_up.account}.")
+            key = KeyFile(owner.key, owner.principal, "float")
+            write_key_file(settings.file(top_up.key), key, replace=True)
+        else:
+            limit = opened.parse_in_unit([with_unit(daily)], book.unit(unit), "the gateway").steps
+            top_up = open_float(
+                client,
+                directory,
+                owner=owner,
+                unit=unit,
+                daily_limit=limit,
+                existing=settings.top_up,
+            )
         if new_key:
             file.touch()  # a running gateway then gives the key to its replicas
             options.report({"account": top_up.account}, "Replaced the key.")
@@ -121,7 +135,7 @@ def credit(
     account = account_of(database, customer) or book.account(customer)
 
     async def work(top_ups: TopUps) -> Report:
-        paid = top_ups.read_amount(_with_unit(*amount))
+        paid = top_ups.read_amount(with_unit(*amount))
         made = await top_ups.credit(source, payment_id, account, paid, note)
         data = top_ups.describe(made)
         return Report(
@@ -146,7 +160,7 @@ def codes(
     """Print new redemption codes, one per line. They cannot be shown again."""
     expires_at = 0 if expires == "never" else max(1, parse_instant(expires) // NS_PER_S)
     batch = batch or new_batch_id()
-    text = _with_unit(*amount)
+    text = with_unit(*amount)
     made = _run(
         directory,
         lambda x: x.create_codes(

@@ -10,16 +10,18 @@ own for each hub: see docs/operations/security.md.
 """
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from typing import Final
 
 from tallystick import (
+    AccountId,
     CardId,
     Client,
     HoldRefused,
     InvalidArgument,
     KeyRefused,
+    KeyStatus,
     LimitOf,
     MandateId,
     NameKind,
@@ -41,6 +43,7 @@ from tallystick_gateway.store.providers import ProviderFile
 
 _MANDATE_S: Final = 399 * 86_400  # the ledger allows 400 days
 _MAX_COMMISSION: Final = "1000"
+_DAILY_REFUNDS: Final = "10"
 _NOTICE_S: Final = 70  # the ledger requires 60 s
 
 
@@ -50,12 +53,8 @@ def publish_fee_card(client: Client, unit: str, commission: str, *, owner: Signe
         wanted = (NameKind.MODEL, FEE_MODEL), (NameKind.METER, FEE_METER)
         names = client.names.ensure(wanted, signer=owner)
         lines = [Price(NO_CARD, names[wanted[0]], names[wanted[1]], rate)]
-        _publish_once(client, unit, lines, owner)
-
-
-def _publish_once(client: Client, unit: str, lines: list[Price], owner: Signer) -> None:
-    if client.cards.find(unit, lines, signer=owner) is None:
-        client.cards.publish(unit, lines, effective_in_s=_NOTICE_S, signer=owner)
+        if client.cards.find(unit, lines, signer=owner) is None:
+            client.cards.publish(unit, lines, effective_in_s=_NOTICE_S, signer=owner)
 
 
 def join_hub(
@@ -69,39 +68,35 @@ def join_hub(
     owner: Signer,
     region: str | None = None,
     upstream_secret: str = "",
-    max_commission: str = _MAX_COMMISSION,
-    daily_refunds: str = "10",
+    max_commission: str | None = None,
+    daily_refunds: str | None = None,
     shares_price_key: bool = False,
+    account: AccountId | None = None,
+    previous: ProviderFile | None = None,
+    save: Callable[[ProviderFile], None] = lambda _: None,
 ) -> ProviderFile:
-    """Opens a provider's account for a hub, and returns the file that the hub needs.
+    """Sets up or updates a provider's account for a hub, and returns the file that the hub needs.
 
-    Args:
-        client: A client of the ledger.
-        name: The provider's name at the hub.
-        hub: The hub's principal.
-        routes: What it sells. Their `prices` are published as a rate card, which takes effect in 70
-            seconds. For routes without prices, its existing rate card applies.
-        unit: The hub's unit, as in the address book.
-        commission: The percentage that it agrees to pay.
-        owner: The provider, with its OWNER key.
-        region: Where its servers are.
-        upstream_secret: The API key of its servers.
-        max_commission: The most that the hub can ever take under this mandate, in the unit.
-        daily_refunds: The most that the hub can refund to customers in a day, in the unit.
-        shares_price_key: Give the hub a PRICE key instead of publishing a rate card. The hub can
-            then give discounts, and sign any price.
+    The `prices` of `routes` become a rate card that takes effect in 70 seconds, unless the hub gets
+    a PRICE key (`shares_price_key`). `commission` is in percent. `max_commission` caps the mandate,
+    and `daily_refunds` the hub's refunds, both in `unit`. Without `account`, it opens one.
+
+    The valid keys, limit and mandate of the `previous` file are kept. `save` stores the next call's
+    `previous`, and is called before new keys are registered, so that a crash loses nothing.
 
     Raises:
-        ConfigurationError, InvalidArgument: An argument is invalid, or the hub has no such fee
-            card.
+        ConfigurationError, InvalidArgument: An argument is invalid, or there is no such fee card.
     """
-    cap, refunds = (client.read_amount(f"{x} {unit}") for x in (max_commission, daily_refunds))
-    fee_card = _find_fee_card(client, hub, commission, owner)
-    meter, price = (SigningKey(MACHINE.random_bytes(32)) for _ in range(2))
+    cap = client.read_amount(f"{max_commission or _MAX_COMMISSION} {unit}")
+    refunds = client.read_amount(f"{daily_refunds or _DAILY_REFUNDS} {unit}")
+    fee_card = find_fee_card(client, hub, commission, owner)
+    active = active_keys(client, owner)
+    old = (previous.meter_key, previous.price_key) if previous else (None, None)
+    meter, price = (_kept_or_new(seed, active) for seed in old)
     content = {
         "name": name,
         "principal": owner.principal.hex(),
-        "account": bytes(16).hex(),
+        "account": (account or bytes(16)).hex(),
         "meter_key": meter.seed.hex(),
         "price_key": price.seed.hex() if shares_price_key else None,
         "fee_card": fee_card and fee_card.hex(),
@@ -115,18 +110,75 @@ def join_hub(
     file = validate_settings(ProviderFile, content, "The options")
     file.require_printable()
     lines = register_prices(client, routes, unit, owner)
-    if shares_price_key:
-        client.keys.add(price, Scope.PRICE, signer=owner)
-    elif lines:
-        _publish_once(client, unit, lines, owner)
-    account = client.accounts.open(unit, signer=owner).id
-    client.keys.add(meter, Scope.METER, signer=owner)
-    client.limits.set(LimitOf.key(meter.public_key), unit, refunds, signer=owner)
-    if fee_card is not None:
-        client.mandates.give(
-            account, hub, cap, expires_in_s=_MANDATE_S, card=fee_card, signer=owner
-        )
-    return file.model_copy(update={"account": account.hex()})
+    if not shares_price_key and price.public_key in active:
+        client.keys.revoke(price.public_key, signer=owner)
+    if lines and not shares_price_key:
+        sold = [*routes.items(), *(previous.routes.items() if previous else ())]
+        _publish_prices(client, unit, lines, {x.sold_as or model for model, x in sold}, owner)
+    save(file)
+    if account is None:
+        opened = client.accounts.open(unit, signer=owner)
+        save(file := file.model_copy(update={"account": opened.id.hex()}))
+    for key, scope in ((meter, Scope.METER), (price, Scope.PRICE))[: 1 + shares_price_key]:
+        if key.public_key not in active:
+            client.keys.add(key, scope, signer=owner)
+    of_key = LimitOf.key(meter.public_key)
+    if daily_refunds or all(x.subject != of_key.subject for x in client.limits(signer=owner)):
+        client.limits.set(of_key, unit, refunds, signer=owner)
+    _give_mandate(client, file, hub, cap, owner, is_default=not max_commission)
+    return file
+
+
+def active_keys(client: Client, owner: Signer) -> set[bytes]:
+    return {x.key for x in client.keys(signer=owner) if x.status is KeyStatus.ACTIVE}
+
+
+def _kept_or_new(seed: str | None, active: Container[bytes]) -> SigningKey:
+    key = SigningKey(bytes.fromhex(seed)) if seed else None
+    return key if key and key.public_key in active else SigningKey(MACHINE.random_bytes(32))
+
+
+def _publish_prices(
+    client: Client, unit: str, lines: list[Price], models: set[str], owner: Signer
+) -> None:
+    """Publishes prices unless they are the newest for `models`. The previous card is superseded
+    unless it also has other models.
+    """
+    same, newest = client.cards.find(unit, lines, signer=owner), None
+    rows, found = client.cards(owner=owner, signer=owner), client.units.get(unit, signer=owner)
+    wanted = found and found.unit
+    for row in sorted(rows, key=lambda each: -each.effective_from_ns):
+        is_current = row.is_published and not row.superseded_from_ns and row.unit == wanted
+        card = client.cards.read(row.card, signer=owner) if is_current else None
+        if card and (priced := {*map(card.text, card.models)}) & models:
+            if same and same.card == row.card:
+                return
+            newest = row.card if priced <= models else None
+            break
+    client.cards.publish(
+        unit, lines, effective_in_s=_NOTICE_S, supersedes=newest or NO_CARD, signer=owner
+    )
+
+
+def _give_mandate(
+    client: Client,
+    file: ProviderFile,
+    hub: PrincipalId,
+    cap: int,
+    owner: Signer,
+    *,
+    is_default: bool,
+) -> None:
+    """Leaves the hub exactly one mandate on the account, or none without a commission."""
+    account, card, now_ns = file.account_id, file.fee_card_id, client.now_ns()
+    rows = client.mandates(signer=owner)
+    old = [x for x in rows if (x.payer_account, x.payee) == (account, hub) and any(x.card)]
+    live = [x for x in old if not x.is_over(now_ns)]
+    if card is None:
+        for row in live:
+            client.mandates.end(row.mandate, signer=owner)
+    elif not any(x.card == card and (is_default or x.cap == cap) for x in live):
+        renew_mandate(client, old, Terms(account, hub, cap, cap, card), _MANDATE_S * 10**9, owner)
 
 
 def renew_commission(
@@ -193,17 +245,25 @@ def register_prices(
     ]
 
 
-def _find_fee_card(
-    client: Client, hub: PrincipalId, commission: str, owner: Signer
-) -> CardId | None:
-    if not (rate := commission_rate(commission)):
-        return None
-    for row in client.cards(owner=hub, signer=owner):
+def fee_cards(client: Client, hub: PrincipalId, owner: Signer) -> dict[int, CardId]:
+    """Returns a hub's fee cards by their rates in millionths, oldest first."""
+    found: dict[int, CardId] = {}
+    for row in sorted(client.cards(owner=hub, signer=owner), key=lambda x: x.published_at_ns):
         is_candidate = row.is_published and row.line_count == 1 and not row.superseded_from_ns
         card = client.cards.read(row.card, signer=owner) if is_candidate else None
-        if card is not None and fee_rate(card) == rate:
-            return row.card
-    raise InvalidArgument(
-        f"The hub has published no fee card for a commission of {commission} %.",
-        advice="Ask the hub for its commission, and pass that as --commission.",
-    )
+        if card is not None and (rate := fee_rate(card)):
+            found.setdefault(rate, row.card)
+    return found
+
+
+def find_fee_card(
+    client: Client, hub: PrincipalId, commission: str, owner: Signer
+) -> CardId | None:
+    rate = commission_rate(commission)
+    card = fee_cards(client, hub, owner).get(rate) if rate else None
+    if rate and card is None:
+        raise InvalidArgument(
+            f"The hub has published no fee card for a commission of {commission} %.",
+            advice="Ask the hub for an invitation, or pass its commission as --commission.",
+        )
+    return card

@@ -32,9 +32,9 @@ def test_guide_commands_run(run: Run, page: str):
     said = {}
     for line in re.findall(r"(?m)^\$ tallystick (.+)", page):
         words = shlex.split(line, comments=True)
-        if words[:2] == ["top-up", "init"]:
+        if words[:3] == ["top-up", "init", "--spend-key"]:
             for owner in ("shop", "treasury"):
-                refused = run(*words[:-1], owner)
+                refused = run("top-up", "init", "--daily", "5 USD", "-k", owner)
                 assert "could spend all the money" in refused.err
         ran = run(*words, *(["--timeout-s", "200"] if words[0] == "cluster" else []), "--json")
         assert ran.exit_code == line.endswith("# exit code 1"), (line, ran.out, ran.err)

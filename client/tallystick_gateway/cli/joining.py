@@ -1,0 +1,382 @@
+"""The commands with which providers and payers join a gateway, each on its own machine."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick import (
+    AccountFlags,
+    AccountId,
+    InvalidArgument,
+    KeyFile,
+    LimitOf,
+    PrincipalId,
+    Scope,
+    new_key_file,
+    read_key_file,
+    write_key_file,
+)
+from tallystick.cli.support import invitations
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.invitations import HubTerms, Invitation
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.session import Session
+from tallystick.environment import MACHINE
+from tallystick.profile import KEYS_DIRECTORY, load_signer
+from tallystick.texts.address_book import AccountEntry, require_name
+from tallystick.texts.amounts import format_amount
+from tallystick.texts.text_files import write_text
+from tallystick_gateway.cli import shared
+from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile
+from tallystick_gateway.hub import joining
+from tallystick_gateway.settings import Route, Settings, commission_rate
+from tallystick_gateway.store.providers import ProviderFile
+from tallystick_gateway.upstreams.server_check import check_server
+
+app = typer.Typer()
+_NEW: Final = "new"
+_File = Annotated[Path, typer.Argument(help="The provider file that `gateway join` wrote.")]
+_Invitation = Annotated[str, typer.Argument(help="The invitation file, or with --hub your name.")]
+_Upstream = Annotated[
+    str, typer.Option(help="Your model server's base URL, as the hub reaches it.")
+]
+_Hub = Annotated[str, typer.Option(help="Without an invitation: the hub's principal.")]
+_Commission = Annotated[
+    str | None, typer.Option(help="The commission in percent. Default: the hub's.")
+]
+_Region = Annotated[str | None, typer.Option(help="Where your server is, such as eu.")]
+_Secret = Annotated[str, typer.Option(help="The environment variable with your server's API key.")]
+_MaxCommission = Annotated[
+    str, typer.Option(help="The most that the hub can take in all, in the unit. At first: 1000.")
+]
+_DailyRefunds = Annotated[
+    str, typer.Option(help="The most that the hub can refund in a day, in the unit. At first: 10.")
+]
+_SharePriceKey = Annotated[
+    bool,
+    typer.Option("--share-price-key", help="Let the hub sign your prices, instead of a rate card."),
+]
+_WaitForUsage = Annotated[
+    bool,
+    typer.Option(
+        "--wait-for-usage",
+        help="Keep generating after a client disconnects, so that the call keeps its cache "
+        "discount. Some output may be unpaid.",
+    ),
+]
+_Account = Annotated[
+    str, typer.Option(help="Your account for this gateway, or `new`. Default: the last one.")
+]
+
+
+@app.command()
+def invite(
+    options: Options,
+    names: invitations.Names,
+    existing: Annotated[
+        bool, typer.Option("--existing", help="Invite a party that is already on the ledger.")
+    ] = False,
+    endpoints: invitations.Endpoints = "",
+    replace: invitations.Again = False,
+    directory: Directory = DIRECTORY,
+) -> None:
+    """Write NAME.invitation.json for a provider, a customer or the owner of a float.
+
+    A new party needs a REGISTER or OPERATE key: -k, or the setting `register_key`.
+    """
+    shared.keys_in(directory)
+    settings = Settings.load(directory)
+    options = shared.as_registrar(options, settings)
+    with options.session(sends=True) as opened:
+        own = load_signer(settings.file(settings.key), opened.client.genesis).principal
+        name = opened.book.principal_name(own)
+        hub = HubTerms(
+            name=settings.name if name == own.hex() else name,
+            principal=own.hex(),
+            unit=opened.book.unit(settings.unit).hex(),
+            commission=settings.commission or "0",
+        )
+        if taken := {hub.name, settings.name} & {*names}:
+            raise InvalidArgument(f"{min(taken)} is the gateway's own name.")
+        invitations.invite(
+            options, opened, names, endpoints, replaces=replace, registers=not existing, hub=hub
+        )
+
+
+@app.command()
+def join(
+    options: Options,
+    invitation: _Invitation,
+    upstream: _Upstream,
+    model: shared.Model = "",
+    price: shared.Price = "",
+    price_list: shared.PriceList = None,
+    hub: _Hub = "",
+    commission: _Commission = None,
+    unit: shared.Unit = "USD",
+    max_output: shared.MaxOutput = 4096,
+    region: _Region = None,
+    secret_variable: _Secret = "",
+    max_commission: _MaxCommission = "",
+    daily_refunds: _DailyRefunds = "",
+    share_price_key: _SharePriceKey = False,
+    wait_for_usage: _WaitForUsage = False,
+    account: _Account = "",
+    out: Annotated[
+        Path | None, typer.Option(help="File for the hub. Default: NAME.provider.json")
+    ] = None,
+) -> None:
+    """Join a hub as a provider, and write the file for it. Repeat it to change models or prices."""
+    secret = Route(upstream="http://h", max_output=0, secret_variable=secret_variable).secret
+    with _joining(options, invitation, hub, unit) as (opened, name, terms):
+        client, unit = opened.client, opened.book.save_unit(terms.unit)
+        routes = shared.routes_of(upstream, model, price, price_list, unit, max_output)
+        if wait_for_usage:
+            routes = {x: y.model_copy(update={"wait_for_usage": True}) for x, y in routes.items()}
+        principal = opened.book.principal(terms.principal)
+        commission = _commission(opened, principal, terms.commission, commission)
+        card = (joining.find_fee_card(client, principal, commission, client.signer) or b"").hex()
+        path, state = out or Path(f"{name}.provider.json"), _state(opened, name, terms, "provider")
+        previous = _previous(opened, state, path, card, account)
+        url = next(iter(routes.values())).upstream
+        if previous and not secret and any(x.upstream == url for x in previous.routes.values()):
+            secret = previous.upstream_secret
+        file = joining.join_hub(
+            client,
+            name,
+            principal,
+            routes,
+            unit=unit,
+            commission=commission,
+            owner=client.signer,
+            region=region or (previous.region if previous else None),
+            upstream_secret=secret,
+            max_commission=max_commission.removesuffix(unit),
+            daily_refunds=daily_refunds.removesuffix(unit),
+            shares_price_key=share_price_key,
+            account=_provider_account(opened, unit, account, previous, card),
+            previous=previous,
+            save=lambda each: write_text(state, each.encode(), mode=0o600),
+        )
+        account = _name_account(opened, f"{name}.hub", file.account_id, unit)
+        write_text(path, file.encode(), mode=0o600)
+    warnings = asyncio.run(check_server(url, secret, [*routes]))
+    is_published = (price or price_list) and not share_price_key
+    data = {"name": name, "file": str(path), "account": file.account, "commission": commission}
+    options.report(
+        data | {"warnings": warnings},
+        f"Send {path} to the hub in private, and keep a copy: it contains a METER key, "
+        "which is valid for all of your accounts."
+        + (" New prices take effect in 70 seconds." if is_published else ""),
+        [("account", account), ("models", ", ".join(routes)), ("commission", f"{commission} %")]
+        + [("warning", each) for each in warnings],
+    )
+
+
+@contextmanager
+def _joining(
+    options: Options, argument: str, hub: str = "", unit: str = ""
+) -> Iterator[tuple[Session, str, HubTerms]]:
+    """Yields the party's session and name, and the hub's terms. Without an invitation, their
+    commission is empty.
+    """
+    if hub:
+        name = require_name(argument)
+        with options.session(sends=True) as opened:
+            ids = {"principal": opened.book.principal(hub), "unit": opened.book.unit(unit)}
+            yield (
+                opened,
+                name,
+                HubTerms(name="hub", commission="", **{x: ids[x].hex() for x in ids}),
+            )
+        return
+    if not Path(argument).exists():
+        raise InvalidArgument(
+            f"Invitation not found: {argument}.",
+            advice="Pass the file from `tallystick gateway invite`. Without one, add --hub.",
+        )
+    invitation = Invitation.load(Path(argument))
+    if invitation.hub is None:
+        raise InvalidArgument(
+            f"{argument} is not from a gateway.", advice="Use `tallystick principal accept`."
+        )
+    with invitations.accept(options, invitation) as opened:
+        yield opened, invitation.name, invitation.hub
+
+
+def _commission(opened: Session, hub: PrincipalId, invited: str, given: str | None) -> str:
+    """Returns the commission that was passed, or is in the invitation, or was published last."""
+    if given and invited and commission_rate(given) != commission_rate(invited):
+        raise InvalidArgument(
+            f"The invitation asks for a commission of {invited} %, not {given} %."
+        )
+    if given or invited:
+        rate = commission_rate(given or invited)
+    else:
+        rate = [0, *joining.fee_cards(opened.client, hub, opened.client.signer)][-1]
+    return format_amount(rate, "", 4).rstrip("0").removesuffix(".")
+
+
+def _state(opened: Session, name: str, hub: HubTerms, suffix: str) -> Path:
+    """Returns the path of what a party keeps about one gateway."""
+    (keys := opened.directory / KEYS_DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+    return keys / f"{name}-{hub.principal}-{opened.client.principal.hex()[:8]}.{suffix}"
+
+
+def _previous(
+    opened: Session, state: Path, out: Path, fee_card: str, account: str
+) -> ProviderFile | None:
+    """Returns the provider's last file for this hub, and checks that `out` is no other file."""
+    previous = ProviderFile.load(state) if state.exists() else None
+    if out.is_file() and out.stat().st_size:
+        there = ProviderFile.load(out)
+        is_own = there.principal == opened.client.principal.hex()
+        if previous is None:  # from a release that kept no copy; only a fee card names the hub
+            named = account not in {"", _NEW} and opened.book.account(account) == there.account_id
+            is_own &= named or there.fee_card == fee_card
+        else:
+            active = joining.active_keys(opened.client, opened.client.signer)
+            is_void = there.signer(there.meter_key).public_key not in active
+            is_own &= is_void or there.meter_key == previous.meter_key
+        if is_own:
+            return previous or there
+    shared.new_file(out)
+    return previous
+
+
+def _provider_account(
+    opened: Session, unit: str, wanted: str, previous: ProviderFile | None, fee_card: str
+) -> AccountId | None:
+    """Returns the account to use again, or None to open one."""
+    if wanted or previous is None:
+        return _chosen_account(opened, unit, wanted)
+    named = {each.id for each in opened.book.accounts.values()}
+    usable = opened.open_accounts(opened.book.unit(unit))
+    if not any(previous.account_id):  # a crash may have left the account unrecorded
+        unused = (x for x in opened.own_accounts() if not x.credits_posted + x.credits_pending)
+        return next((x.account for x in unused if x.account in {*usable} - named), None)
+    row = opened.fetch_account(previous.account_id)
+    if row is None or row.unit != opened.book.unit(unit) or AccountFlags.CLOSED in row.flags:
+        return None
+    if (previous.fee_card or "") != fee_card and row.credits_posted:
+        raise InvalidArgument(
+            "The commission differs from the one that your account has been paid under.",
+            advice="To agree to it, run `tallystick gateway leave`, and join with --account new.",
+        )
+    return row.account
+
+
+def _chosen_account(opened: Session, unit: str, wanted: str) -> AccountId | None:
+    if wanted in {"", _NEW}:
+        return None
+    row = opened.fetch_account(opened.book.account(wanted))
+    if row is None or (row.owner, row.unit) != (opened.client.principal, opened.book.unit(unit)):
+        raise InvalidArgument(f"{wanted} is not one of your accounts in {unit}.")
+    return row.account
+
+
+def _name_account(opened: Session, name: str, account: AccountId, unit: str) -> str:
+    """Returns an account's name. If it has none, it gets `name`, with a number if that is taken."""
+    book = opened.book
+    if book.account_name(account) == account.hex():
+        names = (f"{name}{each if each > 1 else ''}" for each in count(1))
+        book.accounts[next(x for x in names if x not in book.accounts)] = AccountEntry(
+            account, unit
+        )
+        book.save()
+    return book.account_name(account)
+
+
+@app.command()
+def authorize(
+    options: Options,
+    invitation: Annotated[Path, typer.Argument(help="The file from `gateway invite`.")],
+    daily: Annotated[str, typer.Option(help="The gateway's daily limit, such as '5 USD'.")],
+    zone: Annotated[str, typer.Option(help="The time zone of the daily limit.")] = "UTC",
+    account: Annotated[str, typer.Option(help="The account that pays, if you have several.")] = "",
+    new_key: Annotated[bool, typer.Option("--new-key", help="Revoke and replace the key.")] = False,
+    out: Annotated[
+        Path | None, typer.Option(help="File for the gateway. Default: NAME.spend.json")
+    ] = None,
+) -> None:
+    """Give a gateway a SPEND key with a daily limit, as a customer or as the owner of its float.
+
+    Repeat it to change the limit.
+    """
+    with _joining(options, str(invitation)) as (opened, name, terms):
+        client, unit = opened.client, opened.book.save_unit(terms.unit)
+        limit = opened.parse_in_unit(
+            [shared.with_unit(daily)], opened.book.unit(unit), "It sells in"
+        )
+        path, state = out or Path(f"{name}.spend.json"), _state(opened, name, terms, "key")
+        if not path.is_file() or SpendKeyFile.load(path).principal != client.principal.hex():
+            shared.new_file(path)
+        payer = _chosen_account(opened, unit, account) or _only_account(opened, unit)
+        active = joining.active_keys(client, client.signer)
+        key = read_key_file(state).key if state.exists() else None
+        if new_key or key is None or key.public_key not in active:
+            if key and key.public_key in active:
+                client.keys.revoke(key.public_key)
+            key = new_key_file(MACHINE.random_bytes(32)).key
+            write_key_file(state, KeyFile(key, client.principal, name), replace=True)
+            client.keys.add(key, Scope.SPEND)
+        client.limits.set(LimitOf.key(key.public_key), unit, limit.steps, zone=zone)
+        for other in {x.unit for x in opened.own_accounts()} - {opened.book.unit(unit)}:
+            client.limits.set(LimitOf.key(key.public_key), other, 0)
+        ids = {"principal": client.principal.hex(), "account": payer.hex()}
+        write_text(
+            path, SpendKeyFile(**ids, spend_key=key.seed.hex()).model_dump_json(), mode=0o600
+        )
+        account = _name_account(opened, f"{name}.{unit}", payer, unit)
+        written = opened.format_for(limit.steps, payer)
+    options.report(
+        {"name": name, "file": str(path), "daily": str(limit.steps), **ids},
+        f"The gateway may spend {written} a day. If the key is new, send {path} in private.",
+        [("account", account), ("key", state.stem)],
+    )
+
+
+def _only_account(opened: Session, unit: str) -> AccountId:
+    found = opened.open_accounts(opened.book.unit(unit))
+    if len(found) > 1:
+        raise InvalidArgument(f"You have several accounts in {unit}.", advice="Pass --account.")
+    return found[0] if found else opened.client.accounts.open(unit).id
+
+
+@app.command()
+def renew(
+    options: Options,
+    file: _File,
+    max_commission: Annotated[
+        str, typer.Option(help="The new cap, in the unit. Default: the current one, or 1000.")
+    ] = "",
+) -> None:
+    """Renew the mandate for a hub's commission. Requires the provider's OWNER key (-k)."""
+    joined = ProviderFile.load(file)
+    with options.session(sends=True) as opened:
+        client = opened.client
+        mandate, cap = joining.renew_commission(
+            client, joined, owner=client.signer, cap=max_commission
+        )
+        written = opened.format_for(cap, joined.account_id)
+    options.report(
+        {"name": joined.name, "mandate": mandate.hex(), "cap": str(cap)},
+        f"The hub may collect up to {written} from {joined.name} in the next 399 days.",
+    )
+
+
+@app.command()
+def leave(options: Options, file: _File) -> None:
+    """Leave a hub: revoke its keys and its mandate. Requires the provider's OWNER key (-k)."""
+    joined = ProviderFile.load(file)
+    with options.session(sends=True) as opened:
+        released = joining.leave_hub(opened.client, joined, owner=opened.client.signer)
+    options.report(
+        {"name": joined.name, "released": released},
+        f"{joined.name} has left the hub. Released {counted(released, 'open hold')}.",
+    )
