@@ -33,7 +33,8 @@ LATER = "checkout.session.async_payment_succeeded"
 _HOLD_COMPLETION = """
 CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS
     'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
-CREATE TRIGGER hold BEFORE UPDATE OF sequence ON credits FOR EACH ROW EXECUTE FUNCTION hold()
+CREATE TRIGGER hold BEFORE UPDATE ON credits FOR EACH ROW WHEN (NEW.sequence <> OLD.sequence)
+    EXECUTE FUNCTION hold()
 """
 
 
