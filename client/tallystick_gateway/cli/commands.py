@@ -34,6 +34,9 @@ _ConsoleUrl = Annotated[
 _TimeZone = Annotated[
     str | None, typer.Option(help="The time zone of the console's days. Default: UTC.")
 ]
+_ProviderName = Annotated[
+    str, typer.Option(help="Your name as a provider. Default: `default`, or a hub's principal.")
+]
 
 
 class _InitOptions(Section):
@@ -56,7 +59,7 @@ def init(
     max_output: shared.MaxOutput = 4096,
     listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
     metrics: Annotated[str | None, typer.Option(help="The address for Prometheus.")] = None,
-    name: Annotated[str, typer.Option(help="Your name as a provider, in responses.")] = "default",
+    name: _ProviderName = "",
     commission: Annotated[
         str | None,
         typer.Option(help="What other providers pay you, in percent. A hub needs no --upstream."),
@@ -80,7 +83,7 @@ def init(
             "omit --model, --price and --prices."
         )
     commission_rate(commission or "0")
-    basics = {"listen": listen, "metrics": metrics, "name": name}
+    basics = {"listen": listen, "metrics": metrics, "name": name or "default"}
     validate_settings(_InitOptions, basics, "The options")
     given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}
     pages = validate_settings(Console, given, "The options") if console or given else None
@@ -96,6 +99,7 @@ def init(
                     advice="Choose another --dir.",
                 )
             replicas.copy_profile(options.profile, directory, opened.book.units)
+        own = opened.book.principal_name(opened.client.principal)
         settings = setup.open_gateway(
             opened.client,
             directory,
@@ -105,7 +109,7 @@ def init(
             profile=directory if standalone else opened.directory,
             listen=listen,
             metrics=metrics,
-            name=name,
+            name=name or (own if commission and own in opened.book.principals else "default"),
             commission=commission,
             console=pages,
         )

@@ -38,6 +38,7 @@ from tallystick_ledger.signing.keys import SigningKey
 
 SUFFIX: Final = ".invitation.json"
 _FORMAT: Final = "tallystick-invitation/1"
+_REACHABLE_WITHIN_S: Final = 10.0
 _Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
 _Name = Annotated[str, AfterValidator(require_name)]
 Names = Annotated[
@@ -238,6 +239,7 @@ def _take_over(client: Client, invitation: Invitation, path: Path) -> None:
             f"{name} already has a key or an entry in {book.path.parent.resolve()}.",
             advice="Use an empty directory, or pass the invited principal's key file with -k.",
         )
+    client.status(deadline_s=_REACHABLE_WITHIN_S)  # a submission would retry for a minute
     pending = path.with_name(f"{principal.hex()}.pending")
     key = existing_or_new(pending, name).key
     client.principals.take_over(throwaway, key)
