@@ -41,6 +41,9 @@ def test_printed_commands_produce_a_verified_receipt(run: Run) -> None:
     assert ran.out.splitlines()[-1] == "Verified."
     again = run("cluster", "up", "--timeout-s", "200")  # alice and bob already exist
     assert again.out.splitlines()[-1] == "  tallystick status"
+    handed_out = run("status", "--profile", f"{CLUSTER_DIRECTORY}/client")
+    assert "1 of 1 nodes respond" in handed_out.out
+    assert not [*Path(CLUSTER_DIRECTORY, "client").rglob("*.key")]
     status = run("status", "--digest")
     assert "1 of 1 nodes respond, node 1 leads. State digests agree" in status.out
     assert "tallystick-cluster/tallystick.toml" in status.out

@@ -108,16 +108,22 @@ class SpendKeyFile(Section):
         )
 
 
-def note_party(
-    book: AddressBook, name: str, principal: PrincipalId, label: str, account: AccountId, unit: str
-) -> None:
-    """Names a party and its account, unless the name was given to another principal."""
-    if book.principals.setdefault(require_name(name), principal) != principal:
+def require_party(book: AddressBook, name: str, principal: PrincipalId) -> None:
+    """Refuses a file whose sender is not the party that was invited under this name."""
+    if book.principals.get(name, principal) != principal:
         raise InvalidArgument(
             f"The file is not from the principal that is known as {name}.",
             advice=f"If it is from the right party, run `tallystick principal add {name} "
             f"{principal.hex()} --replace`.",
         )
+
+
+def note_party(
+    book: AddressBook, name: str, principal: PrincipalId, label: str, account: AccountId, unit: str
+) -> None:
+    """Names a party and its account in the address book."""
+    require_party(book, require_name(name), principal)
+    book.principals[name] = principal
     if book.account_name(account) == account.hex():
         book.accounts.setdefault(require_name(label), AccountEntry(account, unit))
     book.save()

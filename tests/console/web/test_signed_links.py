@@ -12,5 +12,5 @@ def test_a_signed_link_logs_its_provider_in_once(shop):
     lab = shop.hub.labs["lab-a"]
     with Client.from_profile(shop.hub.home) as client:
         link = sign_link(client, shop.origin, lab.file, lab.owner.key)
-    assert "lab-a" in shop.visit(link).page("/revenue")
+    assert "lab-a" in shop.visit(link).page("/calls")
     assert shop.visit().post("/login", secret=link).status_code == 401
