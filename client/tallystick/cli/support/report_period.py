@@ -13,6 +13,7 @@ import typer
 from tallystick.cli.support.session import Owns, Session
 from tallystick.cli.support.sponsored_grants import sponsored_grants
 from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
+from tallystick.reading.history import HistoryFilter
 from tallystick.resources.grants import GrantState
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.sqlite_projection import Projection
@@ -106,7 +107,7 @@ def resolve_accounts(
     found = [opened.book.account(name) for name in accounts or ()]
     if principal:
         owner = opened.book.principal(principal)
-        mine = _accounts_of(opened, owner)
+        mine = _accounts_of(opened, owner, period)
         mine += [
             grant_account(each.terms.grant) for each in _sponsored_grants(opened, owner, period)
         ]
@@ -121,14 +122,21 @@ def resolve_accounts(
     return list(dict.fromkeys(found))
 
 
-def _accounts_of(opened: Session, owner: PrincipalId) -> list[AccountId]:
-    """Returns a principal's accounts on the ledger, those in the address book first."""
-    noted = opened.client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
-    rows = [row for row in noted if row is not None and row.owner == owner]
-    with suppress(AccessDenied, ProtocolError):  # another's key, or a node of release 0.1.0
-        special = AccountFlags.ISSUANCE | AccountFlags.GRANT
-        rows += [row for row in opened.client.rows(AccountRow, owner) if not row.flags & special]
-    return [row.account for row in rows]
+def _accounts_of(opened: Session, owner: PrincipalId, period: Period | None) -> list[AccountId]:
+    """Returns a principal's accounts in the address book, and then its others on the ledger,
+    unless they were opened after the period: that would change a past report.
+    """
+    client, special = opened.client, AccountFlags.ISSUANCE | AccountFlags.GRANT
+    noted = client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
+    found = dict.fromkeys(row.account for row in noted if row is not None and row.owner == owner)
+    before = HistoryFilter(until_ns=period.to_ns) if period else None
+    with suppress(AccessDenied, ProtocolError):  # another's key, or a node of an early release
+        for row in client.rows(AccountRow, owner):
+            if row.flags & special or row.account in found:
+                continue
+            if not before or any(client.history(row.account, wanted=before, page_size=1)):
+                found[row.account] = None
+    return [*found]
 
 
 def iter_exports(
