@@ -128,6 +128,8 @@ class _Proxy:
                 response = web.StreamResponse(
                     status=source.status, headers=_end_to_end(source.headers)
                 )
+                if source.status != 200:
+                    call.status = source.status
                 if source.content_type == "text/event-stream":
                     await _relay_stream(source, request, response, call)
                 else:  # read first, so that no output leaves uncounted

@@ -89,7 +89,7 @@ async def test_failures_are_free_and_unknown_paths_are_refused(tmp_path):
         assert (await session.get("/v1/models")).status == 200
         assert (await session.post("/tokenize", json={"content": "a"})).status == 200
         assert model.probes == ["/v1/models", "/tokenize"]
-        model.status = 429
+        model.status, model.refusal = 429, {"error": {"message": "secret"}}
         assert (await session.post("/v1/chat/completions", json=CHAT)).status == 429
         model.status, model.raw = 200, b'data: {"error": {"message": "secret"}}\n\n'
         await (await session.post("/v1/chat/completions", json=CHAT)).read()

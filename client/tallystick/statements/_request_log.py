@@ -234,7 +234,8 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
     counts = parse_json(counts) if isinstance(counts, str) else counts
     usage = _parse_usage(_unquoted(counts)) if counts else None
     output, events = tokens(usage or Usage({}), Group.OUTPUT_TOKENS), _count(fields, "events") or 0
-    is_probe = bool(found and found[2]) and output <= 1 and events <= _MAX_PROBE_EVENTS
+    is_short = output <= 1 and events <= (_MAX_PROBE_EVENTS if usage else 0)
+    is_probe = bool(found and found[2]) and is_short
     has_failed = bool(_FAILED.match(_first_present(fields, _STATUS))) and not (output or events)
     is_free = not usage and bool(_FREE.match(_first_present(fields, _PATH)))
     stated = repr(_unquoted(counts))

@@ -199,7 +199,7 @@ def test_a_line_without_counts_hides_neither_other_lines_nor_a_stream(hub, run):
     hub.serve(hold, output=11)
     hub.capture(hold, input=100, output=10)
     hub.serve(cut, usage=None, status=499, events=500)
-    hub.serve(probed, usage=None, suffix="-probe", events=500)
+    hub.serve(probed, usage=None, suffix="-probe", events=3)
     for each in (cut, probed):
         hub.provider.holds.release(each)
     assert verdict(run) == (1, "NOT RECONCILED: 2 unpaid, 1 underpaid.")
