@@ -260,7 +260,8 @@ def _parse_time(text: str, zone: tzinfo) -> int:
     except InvalidArgument:
         for form in _TIME_FORMATS:
             with suppress(ValueError):
-                return parse_instant(datetime.strptime(text, form).isoformat(), zone)  # noqa: DTZ007
+                local = datetime.strptime(text, form)  # noqa: DTZ007 - `zone` applies
+                return parse_instant(local.isoformat(), zone)
         raise
 
 
