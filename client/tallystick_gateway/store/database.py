@@ -315,7 +315,7 @@ class Database:
                     f"A gateway with PostgreSQL needs {SECRET_VARIABLE}, which is not set.",
                     advice="Create it with `openssl rand -hex 32`, and set it on every machine.",
                 )
-            available = [] if self._has_own_secret else encryption.ciphers(self.directory)
+            available = encryption.ciphers(self.directory, only_file=self._has_own_secret)
             check = (available or [encryption.create_secret_file(self.directory)])[0].check
             change.connection.execute(STATE.update().values(secret_check=check))
         return self.cipher_for(check)

@@ -94,9 +94,9 @@ def from_environment(variable: str) -> str:
     return secret
 
 
-def ciphers(directory: Path) -> list[Cipher]:
+def ciphers(directory: Path, *, only_file: bool = False) -> list[Cipher]:
     """Returns a cipher for each secret that is available, the preferred one first."""
-    secrets = [from_environment(SECRET_VARIABLE), from_environment(OLD_SECRET_VARIABLE)]
+    secrets = [] if only_file else [*map(from_environment, (SECRET_VARIABLE, OLD_SECRET_VARIABLE))]
     with suppress(ConfigurationError):
         secrets.append(read_text(directory / SECRET_FILE).strip())
     return [Cipher(each) for each in secrets if each]

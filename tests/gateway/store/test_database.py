@@ -77,6 +77,15 @@ def test_a_stolen_database_cannot_spend(tmp_path, monkeypatch):
             seed_of(tmp_path, secret)
 
 
+def test_a_database_with_its_own_secret_keeps_an_existing_secret_file(tmp_path, monkeypatch):
+    secret = ApiKeys(tmp_path).make("ann", PAYER)
+    monkeypatch.setenv(SECRET_VARIABLE, "s" * 32)
+    Database(tmp_path, file=tmp_path / "own.db", has_own_secret=True).write_document("note", 1)
+    monkeypatch.delenv(SECRET_VARIABLE)
+    assert Database(tmp_path, file=tmp_path / "own.db").read_document("note") == 1
+    assert seed_of(tmp_path, secret) == KEY.seed
+
+
 def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
     old, new = tmp_path / "old", tmp_path / "new"
     secret = ApiKeys(old).make("ann", PAYER, Restrictions(regions=["eu"]))
