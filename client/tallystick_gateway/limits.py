@@ -68,10 +68,17 @@ USUAL_OUTPUT_TOKENS: Final = 500
 PROMPT_CACHE_S: Final = 600.0
 # The pause between writes of conversations to the database.
 CONVERSATION_BATCH_S: Final = 0.05
-# A hub trusts the counts of a joined provider only so far: a hold grows to at most this many times
-# its first amount. A hold that is this many times more expensive than the input and output prices
-# suggest counts against the provider's rank.
+# A joined provider's hold grows to at most this many times its first amount, or to the cost of the
+# longest prompt that is believed. A hold that is this many times more expensive than the input and
+# output prices suggest counts against the provider's rank.
 MAX_HOLD_FACTOR: Final = 4
+# A joined provider may raise a price to this many times the one that the hub has accepted.
+MAX_PRICE_FACTOR: Final = 2
+# The prices of one model, by a prompt's length. Each is compared with a request's ceiling.
+MAX_PRICE_BANDS: Final = 16
+# By default, one call costs at most so many tokens at the accepted prices: about 1 MB of prompt.
+MAX_CALL_INPUT_TOKENS: Final = 1_000_000
+MAX_CALL_OUTPUT_TOKENS: Final = 100_000
 # Images size a hold, so a provider could otherwise make it as large as it likes.
 MAX_PROVIDER_IMAGE_TOKENS: Final = 32_768
 # Distinct servers of one provider. `/health` asks all of them.
@@ -169,6 +176,34 @@ TEMPLATE_TEXT_TOKENS: Final = 256
 MAX_ENCODED_BYTES: Final = 2 << 20
 # Distinct unknown usage fields that are logged. An upstream could invent names without end.
 MAX_LOGGED_FIELDS: Final = 1_000
+
+# --- Checking joined providers' counts
+
+# What a template may add to a prompt with tools, and to each document that is reranked.
+TOOL_TEMPLATE_TOKENS: Final = 2_048
+RERANK_TEMPLATE_TOKENS: Final = 128
+# The output that a server does not send: per choice, such as the end token and trimmed blanks, and
+# for each tool call and each of its arguments, whose markup it parses.
+UNSENT_TOKENS: Final = 64
+TOOL_CALL_TOKENS: Final = 32
+ARGUMENT_TOKENS: Final = 8
+MAX_TOOL_CALLS: Final = 128  # that get this allowance
+# A count is lowered only if it exceeds the tolerance by so many tokens for each prompt or choice.
+RECOUNT_SLACK_TOKENS: Final = 4
+# The same with tools or a grammar. Servers add instructions, and force unusual tokens.
+STRUCTURED_SLACK_TOKENS: Final = 256
+# Some chat templates take quadratic time.
+MAX_RECOUNTED_MESSAGES: Final = 2_000
+# A ratio of reported to recounted tokens needs this many calls, and no customer weighs more.
+RATIO_CALLS: Final = 10
+RATIO_DECAY: Final = 0.97  # of a customer's earlier calls, with each new one
+RATIO_CUSTOMERS: Final = 64
+# Then a provider that has lost all calls gets another chance.
+RATIO_LIFE_S: Final = 86_400.0
+# A provider whose counts keep being lowered is logged this often.
+LOWERED_LOG_EVERY_S: Final = 60.0
+# The pages of history in which a provider's own captures are looked for.
+MAX_CAPTURE_PAGES: Final = 20
 
 # --- Requests
 

@@ -1,6 +1,7 @@
 """A gateway's Prometheus metrics, served on their own port. See docs/guides/gateway.md."""
 
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
@@ -39,6 +40,11 @@ class Metrics:
             "unknown_usage_fields", "Calls whose usage had an unknown field", "model"
         )
         self.attempts = self._counter("attempts", "Calls sent to providers", "provider", "outcome")
+        self._lowered = self._counter("lowered_counts", "Calls with too many tokens", "provider")
+        self.count_ratio = self._gauge(
+            "count_ratio", "Reported over recounted", "provider", "model"
+        )
+        self.unaccepted = self._gauge("unaccepted_prices", "Models that get no calls", "provider")
         self.arrears = self._gauge("arrears", "Uncollected commission, in minor units", "provider")
         self._suspended = self._gauge("suspended", "1 while arrears stop routing", "provider")
         self._unhealthy = self._gauge("unhealthy", "1 while an upstream is unhealthy", "provider")
@@ -55,6 +61,7 @@ class Metrics:
             "tallystick_gateway_hold_seconds", "From a request to its hold", registry=self.registry
         )
         self._logged_fields: set[tuple[str, str]] = set()
+        self._quiet_until: dict[str, float] = {}
         for status in _STATUSES:
             self._responses.labels(status)
 
@@ -71,7 +78,8 @@ class Metrics:
     ) -> None:
         for outcome in ("served", "refused", "failed"):
             self.attempts.labels(name, outcome)
-        self.arrears.labels(name)
+        for each in (self.arrears, self._lowered, self.unaccepted):
+            each.labels(name)
         self._suspended.labels(name).set_function(is_suspended)
         self._unhealthy.labels(name).set_function(is_unhealthy)
 
@@ -93,6 +101,17 @@ class Metrics:
             self._estimates.labels(model).inc()
         if loss:
             self._loss.labels(model).inc(loss)
+
+    def lowered(self, provider: str, model: str, hold: str) -> None:
+        """Counts a call whose tokens exceeded the bounds, and logs that now and then."""
+        _series(self._lowered, provider).inc()
+        if time.monotonic() >= self._quiet_until.get(provider, 0):
+            self._quiet_until[provider] = time.monotonic() + limits.LOWERED_LOG_EVERY_S
+            _LOG.warning(
+                "The provider %s reported more tokens for %s than the call %s can have had, or "
+                "hidden reasoning that the hub does not allow. Those are not paid.",
+                *(provider, model, hold),
+            )
 
     def unknown_fields(self, model: str, names: Iterable[str]) -> None:
         """Counts a call with unknown usage fields, and logs each field once."""

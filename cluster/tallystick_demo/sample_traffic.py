@@ -34,6 +34,7 @@ from tallystick_cluster.layout import CLUSTER_FILE, HOST
 from tallystick_demo.data import load_usage
 from tallystick_gateway import ApiKeys, Payer, Settings, issue_api_key
 from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold import Charge
 from tallystick_gateway.billing.hold_journal import Journal, RecordedUsage
@@ -77,7 +78,8 @@ class _TrafficGenerator:
 
     async def write(self, settings: Settings, behind_ns: memoryview) -> None:
         client, keys = self._client, ApiKeys(self._place.gateway)
-        catalog = Catalog(await ProviderRegistry.open(client, settings), settings)
+        providers = await ProviderRegistry.open(client, settings)
+        catalog = Catalog(providers, settings, AmountFormat(client, UNIT))
         await catalog.load(settings, ProviderStore(keys.database).all())
         self._payers = await asyncio.to_thread(_add_customers, self._place, keys)
         calls = _plan([*self._payers], [*catalog.upstreams])

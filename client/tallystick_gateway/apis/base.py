@@ -267,6 +267,8 @@ class Api(ABC):
             )
             request.choices = max([1, *filter(None, counts)])
             _check_tool_choice(given, builder, fields)
+            if route.joined and not route.hidden_reasoning:
+                _keep_reasoning_visible(builder, fields)
         self.complete(request, given)
         request.size_bytes += len(dumps(fields)) - builder.media_bytes
         return request
@@ -323,6 +325,18 @@ class Api(ABC):
 def model_not_found(model: str) -> ApiError:
     message = f"The model {model[:100]!r} does not exist: see /v1/models."
     return ApiError(404, "model_not_found", message, param="model")
+
+
+def _keep_reasoning_visible(builder: RequestBuilder, fields: Json) -> None:
+    """Drops the options that hide reasoning, or the provider would reason unpaid."""
+    for owner, prefix, name, hiding in (
+        (fields, "", "include_reasoning", False),
+        (as_object(fields.get("reasoning")), "reasoning.", "exclude", True),
+        (as_object(fields.get("thinking")), "thinking.", "display", "omitted"),
+    ):
+        if name in owner and owner[name] == hiding:
+            del owner[name]
+            builder.drop(prefix + name)
 
 
 def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> None:
@@ -489,7 +503,9 @@ class ResponseParser(ABC):
         """Returns the `usage` object for the client, with the gateway's cost added. Reuses the
         model server's object if it matches the charge.
         """
-        is_own = self._usage and self._tracker.is_single_report
+        is_own = (
+            self._usage and self._tracker.is_single_report and "estimated" not in summary.details
+        )
         usage = without_cost(self._usage) if is_own else self._usage_object(summary)
         return {**usage, "cost": RawJson(summary.cost.encode())}
 

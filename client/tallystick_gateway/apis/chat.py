@@ -377,6 +377,7 @@ class ChatReader(ResponseParser):
         if type(content) is str and len(delta) == 1:
             return content
         self.has_begun = self.has_begun or _opens_reasoning(delta)
+        self._tracker.observe(delta)
         texts = [generated_text(delta)]
         for call in objects_in(delta.get("tool_calls")) or [delta]:
             name = as_object(call.get("function") or call.get("function_call")).get("name")

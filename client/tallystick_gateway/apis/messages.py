@@ -298,6 +298,7 @@ class MessageReader(ResponseParser):
             raise upstream_error(self._request.route, self._request.model, body)
         if type(body.get("content")) is not list or self._request.is_stream:
             raise malformed_response()
+        self._tracker.observe(body["content"])
         if text := generated_text(body["content"]):
             self._tracker.add_output(text)
         self._add_usage(body.get("usage"))
@@ -320,6 +321,7 @@ class MessageReader(ResponseParser):
         is_start = event["type"] == "content_block_start"
         part = as_object(event.get("content_block" if is_start else "delta"))
         self.has_begun |= part.get("type") in ("thinking", "redacted_thinking")
+        self._tracker.observe(part)
         text = part.get("partial_json") or part.get("name") or generated_text(part)
         if text and type(text) is str:
             self._tracker.add_output(text)

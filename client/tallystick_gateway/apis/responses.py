@@ -265,8 +265,11 @@ class ResponseReader(ResponseParser):
             delta = event.get("delta") or logprob_tokens(event.get("logprobs"))
             if delta and type(delta) is str:
                 self._item_has_deltas = True
+                if kind == "response.reasoning_text.delta":
+                    self._tracker.observe({"reasoning": delta})
                 self._tracker.add_output(delta)
         elif kind == "response.output_item.done":
+            self._tracker.observe(event.get("item"))
             if not self._request.is_stream:
                 self._items.append(event.get("item"))
             if not self._item_has_deltas and (text := generated_text(event.get("item"))):
@@ -307,6 +310,7 @@ class ResponseReader(ResponseParser):
             raise malformed_response()
         self._last_event, self._body, self.is_done = event, event["response"], True
         has_failed = event["type"] == "response.failed"
+        self._tracker.observe(self._body.get("output"))
         is_counted = has_failed or self._tracker.has_output
         if not is_counted and (text := generated_text(self._body.get("output"))):
             self._tracker.add_output(text)

@@ -4,6 +4,7 @@ model server reports.
 The server's counts are the truth. Output that no count covers yet is estimated, from this call's
 text alone. Prompt and output are judged separately, and a count is ignored only if it is
 impossible: zero beside text, lower than an earlier one, or absurdly far from the request.
+`bounded_usage.py` is stricter with providers that have joined a hub.
 
 With several choices, a usage object does not say what it covers:
 
@@ -138,6 +139,9 @@ class UsageTracker:
             if not count.chunks:
                 count.first_words = len(text.split(maxsplit=limits.MAX_OVERRUN_TOKENS))
             count.add(data)
+
+    def observe(self, _: object, /) -> None:
+        """Takes a part of a response that may have more than text: see `bounded_usage.py`."""
 
     def finish_choice(self, choice: int) -> None:
         if choice not in self._finished and len(self._finished) < self._choice_count:

@@ -74,7 +74,12 @@ class Hold:
         self._created_at_ns = at_ns
         # The smallest extension that was refused. A refusal is a record, so none is repeated.
         self._refused = inf if self.payer.signer or self.payer.mandate else 0
-        self._most = inf if self.payee.is_own else limits.MAX_HOLD_FACTOR * amount
+        self._most: Callable[[], float] = lambda: inf
+
+    def limit_growth(self, max_cost: int, believed: Callable[[], int]) -> None:
+        """Bounds a joined provider's hold. `believed` prices the longest believable prompt."""
+        first = self.amount
+        self._most = lambda: min(max_cost, max(limits.MAX_HOLD_FACTOR * first, believed()))
 
     def cost(self, usage: Usage) -> int:
         """Returns the price of a usage, in minor units."""
@@ -90,7 +95,7 @@ class Hold:
         missing = amount - self.amount
         if missing <= 0:
             return True
-        if missing >= self._refused or amount > self._most:
+        if missing >= self._refused or amount > self._most():
             return False
         try:
             await self.extend(missing, limits.RESERVE_DEADLINE_S)
@@ -148,7 +153,8 @@ class Hold:
                 self._settlement.count_uncharged(self.id, error)
             else:
                 entry.cost = amount
-                await self._grow_to(int(min(amount, self._most)))
+                if amount > self.amount:
+                    await self._grow_to(int(min(amount, self._most())))
                 capture = partial(
                     self._client.holds.capture,
                     self.id,
@@ -159,14 +165,13 @@ class Hold:
                     signer=self.payee.signer,
                     deadline_s=limits.END_DEADLINE_S,
                 )
-                receipt = await self._end(capture, amount)
-                return Charge(billed(amount, self.amount), receipt, max(0, amount - self.amount))
-        await self._end(None, 0)
-        return Charge()
+                paid, receipt = await self._end(capture, billed(amount, self.amount))
+                return Charge(paid, receipt, max(0, amount - self.amount))
+        return Charge(*await self._end(None, 0))
 
     def _end(
         self, capture: Callable[[], Awaitable[Receipt]] | None, cost: int
-    ) -> Awaitable[Receipt | None]:
+    ) -> Awaitable[tuple[int, Receipt | None]]:
         self._on_settle(self.id)
         return self._settlement.end(self.id, self.payer, self.payee, capture, cost)
 

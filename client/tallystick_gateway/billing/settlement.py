@@ -32,6 +32,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, RecordedUsage
 from tallystick_gateway.billing.ledger_health import LedgerHealth
+from tallystick_gateway.billing.overcharges import refund_overcharge
 from tallystick_gateway.billing.payer import Payee, Payer, ProviderState
 from tallystick_gateway.errors import DatabaseUnavailable, JournalFull
 
@@ -65,33 +66,26 @@ class Settlement:
 
     async def end(
         self, hold: HoldId, payer: Payer, payee: Payee, capture: _Capture | None, cost: int
-    ) -> Receipt | None:
-        """Captures or releases a hold, and returns the receipt if it arrives in a short time."""
+    ) -> tuple[int, Receipt | None]:
+        """Captures or releases a hold. Returns what the call has cost, which is `cost` unless its
+        provider has captured the hold itself, and the receipt if it arrives in a short time.
+        """
 
-        async def end() -> Receipt | None:
+        async def end() -> tuple[int, Receipt | None]:
             receipt = await self._end_with_retries(hold, payee, capture)
             self._queue.hold_ended(payer.account)
-            if receipt is None and not (payee.is_own or payee.is_key_revoked):
-                await self._check_captured(hold, payee, cost)
-            return receipt
+            if receipt is None and not payee.is_own:
+                return await refund_overcharge(self._client, hold, payer, payee, cost), None
+            return cost, receipt
 
         task = self._spawn(end())
         timeout_s = 0 if self._health.is_unreachable else limits.RECEIPT_WAIT_S
         done, _ = await asyncio.wait([task], timeout=timeout_s)
-        return task.result() if done else None
+        return task.result() if done else (cost, None)
 
     def release_if_created(self, hold: HoldId, payee: Payee) -> None:
         """Releases a journaled hold whose RESERVE has an unknown outcome."""
         self._spawn(self._end_from_journal(hold, payee), delays_close=False)
-
-    async def _check_captured(self, hold: HoldId, payee: Payee, cost: int) -> None:
-        """Notices a provider that has captured a hold with its own key. The ledger allows that."""
-        with suppress(TallystickError):
-            (row,) = await self._client.holds.get([hold], signer=payee.signer)
-            if row is not None and row.captured > cost:
-                payee.state |= ProviderState.OVERCHARGED
-                said = payee.signer.name, row.captured, hold.hex(), cost
-                _LOG.error("The provider %s captured %d of the hold %s, which cost %d.", *said)
 
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
         self.uncharged += 1

@@ -58,6 +58,25 @@ class HoldSizer:
                 request.cap = fit if fit < request.cap else (fit + 1) // 2
         raise FundsBusy
 
+    def fit_max_cost(
+        self, request: Request, pricing: Pricing, prompt_tokens: int, max_cost: int
+    ) -> None:
+        """Lowers an output token limit that the gateway chose to the hub's bound for one call.
+
+        Raises:
+            ApiError: The call can still cost more.
+        """
+        if (amount := pricing.maximum(prompt_tokens, request.output_bound)) <= max_cost:
+            return
+        fit = _largest_cap(request, pricing, prompt_tokens, max_cost)
+        if request.is_cap_added and fit:
+            request.cap = fit
+            return
+        cost, most = map(self._amounts.format, (amount, max_cost))
+        advice = f"{request.api.cap_field}={fit} would fit." if fit else "Shorten the prompt."
+        message = f"This call can cost up to {cost}, but the hub's max_call_cost is {most}."
+        raise ApiError(400, "max_call_cost_exceeded", f"{message} {advice}")
+
     async def _allowance(
         self, payer: Payer, payee: Payee, error: TallystickError
     ) -> SpendableAmount | None:

@@ -8,9 +8,11 @@ from typing import Final
 from tallystick import Meter, TallystickError, Usage
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.apis.bounded_usage import BoundedTracker
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold import Charge, Hold, NoHold
 from tallystick_gateway.billing.hold_journal import RecordedUsage
+from tallystick_gateway.calls.recount import Recount
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.upstreams.estimates import Estimator
 
@@ -21,6 +23,7 @@ class PaidCall:
     """A model call whose funds are on hold. `charge` must be called exactly once.
 
     `tracker` has the usage so far, and `estimator` completes what the server has not counted.
+    `recount` is set if the provider has joined a hub, and the route has a tokenizer.
     """
 
     def __init__(
@@ -31,11 +34,13 @@ class PaidCall:
         estimator: Estimator,
         metrics: Metrics,
         held_prompt_tokens: int,
+        recount: Recount | None,
     ) -> None:
         self.request = request
         self.hold = hold
         self.tracker = tracker
         self.estimator = estimator
+        self.recount = recount
         self._metrics = metrics
         self._held_prompt = held_prompt_tokens
         self._held_output = request.output_bound
@@ -97,6 +102,9 @@ class PaidCall:
         charge = await self.hold.settle(used, model)
         if used is not None:
             self._metrics.charged(model, used, charge.loss)
+        is_lowered = used and isinstance(self.tracker, BoundedTracker) and self.tracker.is_lowered
+        if is_lowered and isinstance(self.hold, Hold):
+            self._metrics.lowered(self.hold.payee.signer.name, model, self.request.id)
         if charge.loss:
             hold = self.hold.id.hex()
             _LOG.warning("A call to %s cost more than its hold %s, which cannot grow.", model, hold)

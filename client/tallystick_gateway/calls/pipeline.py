@@ -125,6 +125,7 @@ class Pipeline:
                 outcome = await relay.run()
                 settled = await settle(call, outcome, relay.stopped, relay.count_abandoned)
                 if settled.used is None and not settled.has_failed and relay.prepare_fallback():
+                    relay.earlier_cost += settled.charge.amount
                     return False
                 await relay.finish(settled)
                 return True

@@ -80,7 +80,9 @@ class RelayContext:
 
 
 class Relay:
-    """`stopped` is set if the response is read on after a disconnect."""
+    """`stopped` is set if the response is read on after a disconnect. `earlier_cost` is what
+    providers have captured for failed attempts, and could not be refunded.
+    """
 
     def __init__(
         self,
@@ -93,6 +95,7 @@ class Relay:
     ) -> None:
         """Creates the relay for the plan's current upstream. `previous` is the failed attempt."""
         self.stopped: StoppedCall | None = None
+        self.earlier_cost: int = 0 if previous is None else previous.earlier_cost
         self._context = context
         self._call = call
         self._plan = plan
@@ -423,7 +426,7 @@ class Relay:
             await responder.json(error.status, body, error.headers)
 
     def _summary(self, used: RecordedUsage | None, charge: Charge) -> ChargeReport:
-        cost = self._context.amounts.format(charge.amount)
+        cost = self._context.amounts.format(charge.amount + self.earlier_cost)
         details: Json = {"hold": self._request.id or None, "cost": cost}
         details["receipt"] = None if charge.receipt is None else charge.receipt.sequence
         details["provider"] = self._upstream.provider.name

@@ -1,14 +1,18 @@
 """Stage 4: places a hold for a call's maximum cost, at the best upstream that can be paid."""
 
 import asyncio
+from functools import partial
 from weakref import WeakValueDictionary
 
 from tallystick import CardRefused, FundsRefused, RecordRefused, TallystickError, UnknownKey
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.apis.bounded_usage import BoundedTracker, max_prompt_tokens
 from tallystick_gateway.billing.hold import Hold, NoHold
+from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.calls.funds import HoldSizer
 from tallystick_gateway.calls.paid_call import PaidCall
+from tallystick_gateway.calls.recount import Recount
 from tallystick_gateway.calls.route import NO_PRICES, exceeds_ceiling
 from tallystick_gateway.calls.x402 import X402
 from tallystick_gateway.errors import ApiError, FundsBusy, PaymentRequired, drop_frames
@@ -82,7 +86,15 @@ class Reserver:
             request.max_file_tokens = request.route.context_length or limits.MAX_FILE_TOKENS
         estimator = Estimator(request, tokenizer, self._upstreams)
         tracker = new_tracker(request, estimate)
-        return PaidCall(request, hold, tracker, estimator, self._metrics, bound)
+        recount = None
+        if tokenizer is not None and isinstance(tracker, BoundedTracker):
+            result = plan.upstream.ratio, plan.caller.counted_as, self._turn_of(plan.caller)
+            recount = Recount(request, tracker, tokenizer, estimate, *result)
+        return PaidCall(request, hold, tracker, estimator, self._metrics, bound, recount)
+
+    def _turn_of(self, caller: Caller) -> asyncio.Lock:
+        """Returns the lock that gives each API key one thread for its tokenizer."""
+        return self._encoding.setdefault(caller.family, asyncio.Lock())
 
     async def _size_prompt(
         self, request: Request, tokenizer: Tokenizer | None, caller: Caller
@@ -90,41 +102,52 @@ class Reserver:
         """Returns an upper bound on a prompt's token count, and an estimate of the count."""
         if tokenizer is None:
             return request.prompt_bound(), request.prompt_estimate()
-        async with self._encoding.setdefault(caller.family, asyncio.Lock()):  # one thread each
+        async with self._turn_of(caller):
             return await size_prompt(request, tokenizer)
 
     async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold | NoHold:
-        request, caller, upstream = plan.request, plan.caller, plan.upstream
-        payee = upstream.provider.payee
+        caller, upstream = plan.caller, plan.upstream
         if not upstream.provider.is_selling:  # since the request was parsed
             raise refusals.no_provider()
+        if caller.payer is None and caller.payment is None and upstream.max_cost is None:
+            raise _missing_payment_error()  # without waiting for a price
+        try:
+            return await self._hold_at(plan, await caller.pricing_at(upstream), prompt_tokens)
+        except CardRefused as error:  # the cached card has ended
+            if caller.payer is None:
+                raise
+            if upstream.prices is not None and upstream.provider.quotes is not None:
+                pricing = upstream.provider.quotes.pricing(upstream.prices, caller.principal)
+            else:
+                at_ns = error.receipt.timestamp_ns
+                pricing = await upstream.provider.cards.pricing_at(upstream.sold_as, at_ns)
+                upstream.require_accepted(pricing)
+            return await self._hold_at(plan, pricing, prompt_tokens)
+
+    async def _hold_at(self, plan: Plan, pricing: Pricing, prompt_tokens: int) -> Hold | NoHold:
+        request, caller, upstream = plan.request, plan.caller, plan.upstream
+        if exceeds_ceiling(pricing, request, plan.preferences.max_prices):  # since it was ranked
+            raise refusals.no_price()
+        if upstream.max_cost is not None:
+            self._funds.fit_max_cost(request, pricing, prompt_tokens, upstream.max_cost)
+        payee = upstream.provider.payee
         if caller.payer is not None:
-            try:
-                pricing = await caller.pricing_at(upstream)
-                if exceeds_ceiling(
-                    pricing, request, plan.preferences.max_prices
-                ):  # since it was ranked
-                    raise refusals.no_price()
-                return await self._funds.reserve(
-                    request, caller.payer, payee, pricing, prompt_tokens
-                )
-            except CardRefused as error:  # the cached card has ended
-                if upstream.prices is not None and upstream.provider.quotes is not None:
-                    pricing = upstream.provider.quotes.pricing(upstream.prices, caller.principal)
-                elif plan.preferences.max_prices:  # the next card may be above the ceiling
-                    raise refusals.no_price() from error
-                else:
-                    at_ns = error.receipt.timestamp_ns
-                    pricing = await upstream.provider.cards.pricing_at(upstream.sold_as, at_ns)
-                return await self._funds.reserve(
-                    request, caller.payer, payee, pricing, prompt_tokens
-                )
-        if caller.payment is None or self._x402 is None:
-            message = "Missing payment. Send an API key, or pay by x402."
-            raise refusals.payment_required("payment_required", message)
-        pricing = await caller.pricing_at(upstream)
-        amount = pricing.maximum(prompt_tokens, request.output_bound)
-        return await self._x402.accept(caller.payment, payee, pricing, amount)
+            hold = await self._funds.reserve(request, caller.payer, payee, pricing, prompt_tokens)
+        elif caller.payment is not None and self._x402 is not None:
+            amount = pricing.maximum(prompt_tokens, request.output_bound)
+            hold = await self._x402.accept(caller.payment, payee, pricing, amount)
+        else:
+            plan.first = upstream, prompt_tokens, request.output_bound  # its cap may be lower now
+            raise _missing_payment_error()
+        if isinstance(hold, Hold) and upstream.max_cost is not None:
+            believed = partial(pricing.maximum, max_prompt_tokens(request), request.output_bound)
+            hold.limit_growth(upstream.max_cost, believed)
+        return hold
+
+
+def _missing_payment_error() -> ApiError:
+    message = "Missing payment. Send an API key, or pay by x402."
+    return refusals.payment_required("payment_required", message)
 
 
 def _may_differ_by_provider(error: TallystickError) -> bool:

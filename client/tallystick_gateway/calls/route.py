@@ -8,6 +8,7 @@ from tallystick import InvalidArgument, Meter, TallystickError, Unpriced, Usage
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.isolation.fairness import LoopMonitor
@@ -60,9 +61,11 @@ class Router:
                     surcharge = (
                         0 if upstream.provider.payee.is_own else _surcharge(pricing, request)
                     )
-                    costs[upstream] = pricing.bill(usage, now_ns)[0] + surcharge
+                    cost = pricing.bill(usage, now_ns)[0] + surcharge
+                    costs[upstream] = cost * upstream.ratio.for_customer(plan.caller.counted_as)
         if is_too_high and not costs:
-            raise refusals.no_match("provider.max_price", "has prices within provider.max_price")
+            what = "has prices within the max_price of the request, the API key and the model"
+            raise refusals.no_match("provider.max_price", what)
         if costs:  # otherwise the hold reports what is missing
             warm = (
                 await self._conversations.upstream_of(plan.conversation)
@@ -76,8 +79,15 @@ class Router:
 
 def exceeds_ceiling(pricing: Pricing, request: Request, ceilings: Mapping[Group, int]) -> bool:
     """Whether any meter costs more than the ceiling of its group. A quote's "free" is 1."""
-    prices = pricing.per_million(request.prompt_bound()) if ceilings else {}
-    return any(price > max(1, ceilings.get(meter.group, price)) for meter, price in prices.items())
+    if not ceilings:
+        return False
+    longest = max_prompt_tokens(request) if request.route.joined else request.prompt_bound()
+    bands = {x.above + 1 for x in pricing.card.lines if x.above < longest} if pricing.card else ()
+    return any(
+        price > max(1, ceilings.get(meter.group, price))
+        for length in {longest, *bands}
+        for meter, price in pricing.per_million(length).items()
+    )
 
 
 def _surcharge(pricing: Pricing, request: Request) -> int:

@@ -47,6 +47,8 @@ async def settle(
                 used = call.hold.recorded
             case other:
                 assert_never(other)
+        if used is not None and call.recount is not None:
+            used = await call.recount.check(used, call.hold)
     except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
         log_bug(error)
         return SettlementResult(

@@ -1,5 +1,6 @@
 """The commands with which a hub manages its providers."""
 
+from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
@@ -10,30 +11,87 @@ from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, administer
+from tallystick_gateway.hub.acceptance import OfferReview
+from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 
 app = typer.Typer()
 _File = Annotated[Path, typer.Argument(help="The provider file that `gateway join` wrote.")]
+_Name = Annotated[str, typer.Argument(help="The provider's name.")]
+_HiddenReasoning = Annotated[
+    bool | None,
+    typer.Option(
+        "--allow-hidden-reasoning/--no-hidden-reasoning",
+        help="Whether to pay for reasoning that is not in the response. Default: no change.",
+        show_default=False,
+    ),
+]
+_DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the offer.")]
 
 
 @app.command()
 def add_provider(
-    file: _File, directory: Directory = DIRECTORY, as_json: JsonOption = False
+    file: _File,
+    hidden_reasoning: _HiddenReasoning = None,
+    dry_run: _DryRun = False,
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
-    """Add a provider to the hub, or update it. Calls reach it within a second."""
+    """Add a provider to the hub or update it, and accept its models, prices and addresses."""
     joined = ProviderFile.load(file)
-    administer(directory, lambda each: each.add_provider(joined))
-    upstreams = sorted({route.upstream for route in joined.routes.values()})
-    Report(
-        {"name": joined.name, "account": joined.account, "upstreams": upstreams},
-        f"Added {joined.name} with {counted(len(joined.routes), 'model')}. Delete {file} now.",
-        [("upstream", each) for each in upstreams],
-    ).print(as_json=as_json)
+    found = administer(
+        directory,
+        lambda x: x.add_provider(joined, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),
+    )
+    done = f"Added {joined.name} with {counted(len(joined.routes), 'model')}. Delete {file} now."
+    _report(found, "" if dry_run else done, directory).print(as_json=as_json)
+
+
+@app.command()
+def accept_provider(
+    name: _Name,
+    hidden_reasoning: _HiddenReasoning = None,
+    dry_run: _DryRun = False,
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Accept a provider's new prices, and the networks in which its servers are now."""
+    found = administer(
+        directory,
+        lambda x: x.accept_provider(name, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),
+    )
+    done = f"Accepted the offer of {name}."
+    _report(found, "" if dry_run else done, directory).print(as_json=as_json)
+
+
+def _report(found: OfferReview, done: str, directory: Path) -> Report:
+    rows = [
+        (
+            x["model"] + (f" above {band['above']:,}" if band.get("above") else ""),
+            ", ".join(f"{meter} {price}" for meter, price in band.items() if meter != "above"),
+            f"{x['max_output']:,}",
+            f"{x['image_tokens']:,}",
+        )
+        for x in found.models
+        for band in x["prices"] or [{}]
+    ]
+    prices = f"{Settings.load(directory).unit} per million"
+    servers = {x["upstream"]: ", ".join(x["networks"]) for x in found.models}
+    return Report(
+        asdict(found) | {"upstreams": sorted(servers)},
+        done or f"The offer of {found.name}. Nothing was changed.",
+        [
+            *(("upstream", f"{url} ({networks})") for url, networks in sorted(servers.items())),
+            ("hidden reasoning", "paid" if found.hidden_reasoning else "not paid"),
+            *(("warning", each) for each in found.warnings),
+        ],
+        table=Table(("model", prices, "max output>", "tokens per image>"), rows),
+    )
 
 
 @app.command()
 def remove_provider(
-    name: Annotated[str, typer.Argument(help="The provider's name.")],
+    name: _Name,
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:

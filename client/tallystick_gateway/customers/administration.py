@@ -22,6 +22,7 @@ from tallystick import (
     Scope,
     Signer,
     SigningKey,
+    UnitId,
     UnknownKey,
 )
 from tallystick.environment import MACHINE
@@ -29,9 +30,12 @@ from tallystick.statements.commission import fee_rate
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
 from tallystick_gateway.apis.json_codec import Json
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import FULL_PRICE
-from tallystick_gateway.errors import ConfigurationError, NameTaken
+from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.hub.acceptance import OfferReview, review
+from tallystick_gateway.hub.terms import Terms, read_offer
 from tallystick_gateway.settings import Settings, commission_rate
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.key_scan import KnownMandates
@@ -170,8 +174,11 @@ class Administration:
                 await self._client.keys.revoke(spender.public_key, signer=spender)
         return key
 
-    async def add_provider(self, file: ProviderFile) -> None:
-        """Checks a provider's file against the ledger, and adds the provider.
+    async def add_provider(
+        self, file: ProviderFile, *, hidden_reasoning: bool | None = None, is_dry_run: bool = False
+    ) -> OfferReview:
+        """Checks a provider's file against the ledger, adds or updates the provider, and accepts
+        its offer. `hidden_reasoning` is None to leave that as it is, which at first is unpaid.
 
         Raises:
             ConfigurationError: The hub could not charge for its calls, or not collect its
@@ -205,7 +212,37 @@ class Administration:
             raise _cannot_add_error(
                 file, f"it has not agreed to this hub's commission of {percent}"
             )
-        await asyncio.to_thread(ProviderStore(self._keys.database).add, file)
+        return await self._accept(file, own.unit, hidden_reasoning, is_dry_run=is_dry_run)
+
+    async def accept_provider(
+        self, name: str, *, hidden_reasoning: bool | None = None, is_dry_run: bool = False
+    ) -> OfferReview:
+        """Accepts the prices that a provider has published, and where its host names lead now."""
+        members = await asyncio.to_thread(ProviderStore(self._keys.database).all)
+        file = next((x.file for x in members if x.file.name == name and not x.is_removed), None)
+        own = await self._client.accounts.get(self._settings.account)
+        if file is None or own is None:
+            raise NotFound(f"Provider {name} not found.")
+        return await self._accept(file, own.unit, hidden_reasoning, is_dry_run=is_dry_run)
+
+    async def _accept(
+        self, file: ProviderFile, unit: UnitId, hidden_reasoning: bool | None, *, is_dry_run: bool
+    ) -> OfferReview:
+        file.require_printable()
+        store, amounts = (
+            ProviderStore(self._keys.database),
+            AmountFormat(self._client, self._settings.unit),
+        )
+        members = await asyncio.to_thread(store.all)
+        known = (Terms.of(x) for x in members if x.file.account == file.account)
+        before = next(known, Terms(prices={}, networks={}))
+        if hidden_reasoning is not None:
+            choice = {"hidden_reasoning": hidden_reasoning, "is_inherited": False}
+            before = before.model_copy(update=choice)
+        terms = await read_offer(self._client, file, unit, amounts, before)
+        if not is_dry_run:
+            await asyncio.to_thread(store.add, file, terms.model_dump(mode="json"))
+        return await review(file, terms, self._settings, amounts)
 
     async def providers(self) -> list[Json]:
         members = await asyncio.to_thread(ProviderStore(self._keys.database).all)
@@ -223,6 +260,7 @@ class Administration:
             **file.model_dump(include={"name", "principal", "account", "region"}),
             "state": "removed" if member.is_removed else state,
             "upstreams": {model: route.upstream for model, route in file.routes.items()},
+            "hidden_reasoning": Terms.of(member).hidden_reasoning,
             "unit": self._settings.unit,
             **{name: file.fee_card and self._decimal(x) for name, x in amounts.items()},
         }

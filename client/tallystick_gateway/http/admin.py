@@ -3,6 +3,7 @@
 import asyncio
 import hmac
 from collections.abc import Awaitable, Callable
+from dataclasses import asdict
 from typing import Final, TypeVar
 
 from pydantic import StrictInt
@@ -202,8 +203,7 @@ class AdminApi:
 
     async def add_provider(self, exchange: Exchange, _: str) -> Json:
         file = await self._body(exchange, ProviderFile)
-        await self._administration.add_provider(file)
-        return {"name": file.name, "account": file.account}
+        return asdict(await self._administration.add_provider(file))
 
     async def remove_provider(self, _: Exchange, name: str) -> Json:
         await asyncio.to_thread(ProviderStore(self._keys.database).remove, name)

@@ -6,13 +6,14 @@ The first worker of each replica runs the checks. Memory and labels do not grow 
 import asyncio
 import logging
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Final
 
-from tallystick import AsyncClient, TallystickError
+from tallystick import AsyncClient, InvalidArgument, TallystickError, Unpriced
 from tallystick.statements._expiries import DAY_NS, Expiry
 from tallystick.statements._restores import restore_since
 from tallystick.texts.timestamps import format_instant
@@ -21,6 +22,7 @@ from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
+from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.store import status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.payments import backlog
@@ -63,19 +65,20 @@ class Watchdog:
         client: AsyncClient,
         database: AsyncDatabase,
         providers: ProviderRegistry,
+        catalog: Catalog,
         scan: ExpiryScan,
         metrics: Metrics,
-        *,
-        has_console: bool,
     ) -> None:
         self._client = client
         self._database = database
         self._providers = providers
         self._metrics = metrics
-        self._lost_calls_command = "console lost-calls" if has_console else "reconcile"
+        self._catalog = catalog
+        self._lost_calls_command = "console lost-calls" if catalog.settings.console else "reconcile"
         self._checks: dict[str, _Check] = {
             "top-ups": self._check_top_ups,
             "removed providers": self._check_removals,
+            "the providers' prices and counts": self._check_offers,
             "restores": self._check_restores,
             "the gateway's expiries": partial(self._scan, scan.gateway_expiries),
             "the customers' expiries": partial(self._scan, scan.customer_expiries),
@@ -172,6 +175,26 @@ class Watchdog:
         for name in removals.keys() - selling:
             found.note(f"The provider {name}", f"was removed: it {removals[name]}.")
         self._metrics.providers_removed.set(len(found.due[None]))
+
+    async def _check_offers(self, found: CheckResults) -> None:
+        unaccepted = Counter({each.name: 0 for each in self._providers})
+        offers = {(x.provider, x.model): x for x in self._catalog.upstreams if x.accepted}
+        for (provider, model), each in offers.items():
+            if len(found.due[None]) >= MAX_LISTED:
+                break
+            subject, problem = f"The provider {provider.name}", ""
+            if each.accepted and each.prices is None:
+                with suppress(Unpriced, InvalidArgument):
+                    problem = each.accepted.problem(await provider.cards.pricing(each.sold_as))
+            if problem:
+                unaccepted[provider.name] += 1
+                advice = f"See `tallystick gateway accept-provider {provider.name} --dry-run`."
+                found.note(f"{subject} gets no calls for {model}:", f"{problem}. {advice}")
+            if (ratio := each.ratio.shown or 1) > 1 + each.route.recount_tolerance / 100:
+                rest = f"{ratio:.2f} times the tokens that the hub counts."
+                found.note(f"{subject} reports for {model}", rest)
+        for name, count in unaccepted.items():
+            self._metrics.unaccepted.labels(name).set(count)
 
     async def _check_restores(self, found: CheckResults) -> None:
         if restore := await restore_since(self._client, 0):

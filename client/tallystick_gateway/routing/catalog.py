@@ -4,26 +4,37 @@ providers that have joined.
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, Literal
 
-from tallystick import ConnectionFailed, TallystickError
-from tallystick_gateway.billing.pricing import RoutePrices
+from tallystick import ConnectionFailed, TallystickError, Unpriced
+from tallystick.prices.errors import UnpricedReason
+from tallystick_gateway.billing.amounts import AmountFormat
+from tallystick_gateway.billing.pricing import Pricing, RoutePrices
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
+from tallystick_gateway.hub.terms import AcceptedPrices, Terms, parse_prices
+from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.routing.health import UpstreamHealth
-from tallystick_gateway.settings import Route, Settings
+from tallystick_gateway.settings import JoinedLimits, Route, Settings
 from tallystick_gateway.store.providers import JoinedProvider
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_SET_BY_HUB: Final = ("answer_timeout_s", "finish_abandoned", "first_token_timeout_s", "tokenizer")
+_SET_BY_HUB: Final = """
+    answer_timeout_s finish_abandoned first_token_timeout_s hidden_reasoning recount
+    recount_tolerance template_tokens tokenizer
+    """.split()  # noqa: SIM905 - one name per line would hide the code
 
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Upstream:
-    """One model on one server of one provider. `prices` is None if a rate card applies."""
+    """One model on one server of one provider. `prices` is None if a rate card applies.
+
+    `accepted` and `max_cost`, which is for one call, bound a provider that has joined. Its servers
+    for one model share a `ratio`.
+    """
 
     model: str
     route: Route
@@ -32,6 +43,15 @@ class Upstream:
     prices: RoutePrices | None
     health: UpstreamHealth
     tokenizer: Tokenizer | None
+    accepted: AcceptedPrices | None = None
+    max_cost: int | None = None
+    ratio: CountRatio = field(default_factory=CountRatio)
+
+    def require_accepted(self, pricing: Pricing) -> Pricing:
+        """Returns a rate card's prices, or raises Unpriced if they have risen too far."""
+        if self.accepted is not None and self.accepted.problem(pricing):
+            raise Unpriced(self.provider.name, self.model, "a request", UnpricedReason.NOT_IN_FORCE)
+        return pricing
 
     @property
     def sold_as(self) -> str:
@@ -58,13 +78,17 @@ class Model:
     """A model's upstreams, and how to choose among them: see `Route.order`."""
 
     order: str | tuple[str, ...] = "price"
+    max_price: Mapping[Literal["input", "output"], str] = field(default_factory=dict)
     upstreams: list[Upstream] = field(default_factory=list)
 
 
 class Catalog:
     """A gateway's models by name. `settings` has the routes as they were last loaded."""
 
-    def __init__(self, providers: ProviderRegistry, settings: Settings) -> None:
+    def __init__(
+        self, providers: ProviderRegistry, settings: Settings, amounts: AmountFormat
+    ) -> None:
+        self._amounts = amounts
         self.settings = settings
         self.models: dict[str, Model] = {}
         self._providers = providers
@@ -93,13 +117,18 @@ class Catalog:
                 self._tokenizers[name] = loaded
         sellers = self._providers.update(members)
         known = {(each.model, each.id): each.health for each in self.upstreams}
-        models = {name: Model(route.order) for name, route in settings.routes.items()}
-        for model, route, provider in _configured_upstreams(settings, sellers):
+        ratios = {(each.model, each.provider): each.ratio for each in self.upstreams}
+        terms = {each: Terms.of(each.member) for each in sellers if each.member}
+        models = {x: Model(each.order, each.max_price) for x, each in settings.routes.items()}
+        for model, route, provider in _configured_upstreams(settings, sellers, terms):
             prices = RoutePrices.of(route.sold_as or model, route.prices)
             home = settings.region if provider.member is None else provider.member.file.region
             health = known.get((model, f"{provider.name} {route.upstream}")) or UpstreamHealth()
             region, tokenizer = route.region or home, self._tokenizers.get(route.tokenizer)
             upstream = Upstream(model, route, provider, region, prices, health, tokenizer)
+            if provider in terms:
+                ratio = ratios.setdefault((model, provider), upstream.ratio)
+                upstream = self._bounded(replace(upstream, ratio=ratio), terms[provider], settings)
             models.setdefault(model, Model()).upstreams.append(upstream)
         for provider in sellers:
             try:
@@ -112,24 +141,44 @@ class Catalog:
                     each.upstreams = [x for x in each.upstreams if x.provider is not provider]
         self.models, self.settings = models, settings
 
+    def _bounded(self, upstream: Upstream, terms: Terms, settings: Settings) -> Upstream:
+        bands, listed = terms.prices.get(upstream.sold_as), upstream.route.prices
+        if bands is None and listed is not None:  # from the hub's own settings
+            bands = {0: parse_prices(listed, self._amounts)}
+        accepted, chosen = AcceptedPrices(bands), settings.max_call_cost
+        max_cost = accepted.max_call_cost if chosen is None else self._amounts.read(chosen)
+        return replace(upstream, accepted=accepted, max_cost=max_cost)
+
 
 def _configured_upstreams(
-    settings: Settings, sellers: list[Provider]
+    settings: Settings, sellers: list[Provider], terms: Mapping[Provider, Terms]
 ) -> Iterator[tuple[str, Route, Provider]]:
     """Yields all upstreams in the order of their priority: the settings' first."""
     by_name = {each.name: each for each in reversed(sellers)}
     for model, route in settings.upstreams:
         if provider := by_name.get(route.provider or settings.name):
-            yield model, route, provider
+            if provider in terms:  # the hub has chosen this address and these settings
+                is_paid = _pays_hidden_reasoning(route, terms[provider])
+                joined = route.with_limits(JoinedLimits(route.max_output), is_paid)
+            yield model, joined if provider in terms else route, provider
         else:
             _LOG.warning("An upstream of %s is unused: no provider %s.", model, route.provider)
+    default = Route(max_output=settings.max_provider_output, order="price")
     for provider, file in ((each, each.member.file) for each in sellers if each.member):
         for model, route in file.routes.items():
-            changes = {}
-            if own := settings.routes.get(model):
-                changes = {name: getattr(own, name) for name in _SET_BY_HUB}
-                changes["max_output"] = min(own.max_output, route.max_output)
-            yield model, route.with_secret(file.upstream_secret, changes), provider
+            own = settings.routes.get(model, default)
+            changes = {name: getattr(own, name) for name in _SET_BY_HUB}
+            changes |= _pays_hidden_reasoning(own, terms[provider])
+            changes["max_output"] = min(own.max_output, route.max_output)
+            joined = route.with_secret(file.upstream_secret, {}).with_limits(
+                JoinedLimits(own.max_output, terms[provider].networks_for(route.upstream)), changes
+            )
+            yield model, joined, provider
+
+
+def _pays_hidden_reasoning(own: Route, terms: Terms) -> dict[str, object]:
+    chosen = own.hidden_reasoning
+    return {"hidden_reasoning": terms.hidden_reasoning if chosen is None else chosen}
 
 
 async def _load_prices(provider: Provider, models: dict[str, Model]) -> None:

@@ -6,7 +6,7 @@ Upstreams that the API key or the request excludes are never tried. The others a
 2. the providers that the request lists in `provider.order`;
 3. the upstream that served this conversation while its prompt cache is warm;
 4. whether they can generate as many tokens as the request asks for;
-5. the model's `order`: this request's price, the latency, or a priority;
+5. the model's `order`: this request's price times its `CountRatio`, the latency, or a priority;
 6. the number of running calls.
 """
 
@@ -54,6 +54,11 @@ class Caller:
     def customer(self) -> PrincipalId:
         return self.principal if self.payment is None else self.payment.principal
 
+    @property
+    def counted_as(self) -> bytes:
+        """Identifies the caller in a `CountRatio`. x402 callers can be anybody, so they are one."""
+        return b"" if self.key is None else self.principal
+
     def may_call(self, model: str) -> bool:
         return self.key is None or not self.key.models or model in self.key.models
 
@@ -80,7 +85,9 @@ class Caller:
         """
         prices, quotes = upstream.prices, upstream.provider.quotes
         if prices is None or quotes is None or self.principal == ANONYMOUS:
-            return await upstream.provider.cards.pricing(upstream.sold_as)
+            return upstream.require_accepted(
+                await upstream.provider.cards.pricing(upstream.sold_as)
+            )
         if self.payer is None:
             return quotes.pricing(prices, self.principal, is_single=True)
         discount = self.payer.discount
@@ -136,6 +143,10 @@ class Plan:
         ]
         wishes = None if routers else given.pop(FIELD, None)
         self.preferences = read_preferences(wishes, headers, read_price)
+        self.preferences.limit_prices(model.max_price.items(), read_price)
+        if caller.key and caller.key.max_price:
+            pairs = (each.partition("=")[::2] for each in caller.key.max_price.split(","))
+            self.preferences.limit_prices(pairs, read_price)
         self.caller, self.attempts = caller, 0
         self._max_attempts = limits.MAX_ATTEMPTS
         self.first: tuple[Upstream, int, int] | None = None
@@ -153,7 +164,7 @@ class Plan:
         is_bound = self.caller.payer is None or not self.preferences.allows_fallbacks
         return bool(self.candidates) and self.attempts < self._max_attempts and not is_bound
 
-    def rank(self, costs: Mapping[Upstream, int], warm: str | None) -> None:
+    def rank(self, costs: Mapping[Upstream, float], warm: str | None) -> None:
         """Orders the candidates, and drops those without a cost. `warm` is an `Upstream.id`."""
         order, customer = self._order, self.caller.customer
 

@@ -5,9 +5,10 @@
 An unknown option is refused instead of dropped, because it may be a promise about the user's data.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
+from fractions import Fraction
 from typing import Final
 
 from tallystick import InvalidArgument
@@ -40,6 +41,14 @@ class Preferences:
     sort: str | None = None
     allows_fallbacks: bool = True
     max_prices: dict[Group, int] = field(default_factory=dict)
+
+    def limit_prices(
+        self, ceilings: Iterable[tuple[str, str]], read_price: Callable[[str], int]
+    ) -> None:
+        """Adds the ceilings of a route or an API key, which are pairs such as `("input", "2")`."""
+        for name, text in ceilings:
+            amount = int(Fraction(text) * read_price("1"))  # it may have too many decimals
+            self.max_prices[_GROUPS[name]] = min(amount, self.max_prices.get(_GROUPS[name], amount))
 
     def allow(self, provider: str, region: str | None) -> bool:
         return (

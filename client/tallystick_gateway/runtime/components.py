@@ -35,6 +35,7 @@ from tallystick_gateway.http.models import ModelsApi
 from tallystick_gateway.http.routes import HttpRoute, route_table
 from tallystick_gateway.http.status import StatusApi
 from tallystick_gateway.http.stripe_events import StripeEvents
+from tallystick_gateway.hub.acceptance import load_members
 from tallystick_gateway.hub.monitor import ProviderMonitor
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.budgets import WorkerBudgets
@@ -81,7 +82,7 @@ class Components:
         self.metrics = metrics.Metrics()
         self.budgets = budgets = WorkerBudgets(settings)
         self.amounts = amounts = AmountFormat(client, settings.unit)
-        self.catalog = Catalog(providers, settings)
+        self.catalog = Catalog(providers, settings, amounts)
         is_shared = keys.database.is_remote or worker.count > 1
         self.database = database = AsyncDatabase(keys.database, is_shared=is_shared)
         self.key_cache = KeyCache(keys, database)
@@ -148,6 +149,10 @@ class Components:
         for name in {each.name for each in self.providers}:
             is_suspended = partial(self.providers.is_suspended, name)
             self.metrics.add_provider(name, is_suspended, partial(self.catalog.is_unhealthy, name))
+        self.metrics.count_ratio.clear()
+        for each in (x for x in self.catalog.upstreams if x.joined_provider and x.tokenizer):
+            series = self.metrics.count_ratio.labels(each.provider.name, each.model)
+            series.set_function(partial(lambda ratio: ratio.shown or 1, each.ratio))
 
 
 async def open_components(
@@ -170,13 +175,12 @@ async def open_components(
     """
     parts = await _connect(stack, settings, upstreams, worker, environment, releases=releases)
     client, database, providers, holds = parts.client, parts.database, parts.providers, parts.holds
-    try:
-        max_arrears = parts.amounts.read(settings.max_arrears)
-    except InvalidArgument as error:
-        raise ConfigurationError(f"Invalid max_arrears: {error.message}") from error
+    max_arrears = _read_setting(parts, "max_arrears", settings.max_arrears)
+    _read_setting(parts, "max_call_cost", settings.max_call_cost or "0")
     is_main = worker.index == 0
     reloader = Reloader(
         parts.catalog,
+        partial(load_members, client, database, providers.unit, parts.amounts),
         database,
         parts.key_cache,
         parts.label_metrics,
@@ -211,10 +215,7 @@ async def open_components(
     jobs.append(partial(monitor.run, collects=is_main, publishes=publishes))
     if is_main:
         scan = ExpiryScan(client, settings, providers, parts.keys, database, parts.mandates)
-        has_console = settings.console is not None
-        jobs.append(
-            Watchdog(client, database, providers, scan, parts.metrics, has_console=has_console).run
-        )
+        jobs.append(Watchdog(client, database, providers, parts.catalog, scan, parts.metrics).run)
     if is_main and settings.top_up and upstreams:
         jobs.append(parts.retry_top_ups)
     for job in jobs:
@@ -229,6 +230,13 @@ async def open_components(
     ):
         background.start(stack, partial(background.repeat, job, every_s, every_s))
     return parts
+
+
+def _read_setting(parts: Components, name: str, amount: str) -> int:
+    try:
+        return parts.amounts.read(amount)
+    except InvalidArgument as error:
+        raise ConfigurationError(f"Invalid {name}: {error.message}") from error
 
 
 async def _connect(

@@ -7,7 +7,7 @@ An invalid file changes nothing, and is logged.
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -15,11 +15,12 @@ from typing import Final
 from tallystick import TallystickError
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
+from tallystick_gateway.hub.acceptance import warn_of_hidden_reasoning
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 from tallystick_gateway.store.async_database import AsyncDatabase
-from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
+from tallystick_gateway.store.providers import JoinedProvider
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _RETRY_EVERY: Final = 10  # checks; a missing name can be registered without a change of the file
@@ -31,6 +32,7 @@ class Reloader:
     def __init__(
         self,
         catalog: Catalog,
+        load_members: Callable[[], Awaitable[list[JoinedProvider]]],
         database: AsyncDatabase,
         keys: KeyCache,
         on_load: Callable[[], None],
@@ -43,6 +45,7 @@ class Reloader:
         database.
         """
         self._catalog = catalog
+        self._load_members = load_members
         self._database = database
         self._keys = keys
         self._on_load = on_load
@@ -58,6 +61,7 @@ class Reloader:
     async def start(self) -> None:
         """Loads the catalog for the first time."""
         await self._load()
+        warn_of_hidden_reasoning(self._members)
         if self._applied is not None:
             await self._reload()
         else:
@@ -68,7 +72,7 @@ class Reloader:
     async def _load(self) -> None:
         """Loads the catalog with the providers in the database."""
         revision = self._keys.providers_revision
-        self._members = await self._database.run(ProviderStore(self._database.blocking).all)
+        self._members = await self._load_members()
         await self._catalog.load(self._catalog.settings, self._members)
         self._on_load()
         self._providers_revision = revision

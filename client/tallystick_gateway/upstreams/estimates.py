@@ -21,6 +21,7 @@ from typing import Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import CHOICE_FIELDS, Request
+from tallystick_gateway.apis.bounded_usage import BoundedTracker
 from tallystick_gateway.apis.json_codec import Json, utf8_size
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold_journal import RecordedUsage
@@ -43,13 +44,17 @@ _COUNTED_FIELDS: Final = (
 
 
 def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTracker:
-    return UsageTracker(
+    joined = request.route.joined
+    tracker = (UsageTracker if joined is None else BoundedTracker)(
         prompt_estimate=prompt_estimate or request.prompt_estimate(),
         prompt_bound=request.prompt_bound() + request.max_file_tokens // 2,  # it is doubled
         output_bound=request.output_bound,
         choices=request.choices,
         prompts=request.prompts,
     )
+    if joined is not None and isinstance(tracker, BoundedTracker):
+        tracker.bound(request, joined.max_output)
+    return tracker
 
 
 async def size_prompt(request: Request, tokenizer: Tokenizer) -> tuple[int, int]:

@@ -5,10 +5,13 @@ Encoding runs in a thread, so it keeps no other call waiting.
 
 import asyncio
 from collections.abc import Iterable
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.upstreams.chat_template import ChatTemplate
 
 if TYPE_CHECKING:
     from tokenizers import CompiledTokenizer
@@ -18,7 +21,10 @@ _PATH_PREFIXES: Final = ("/", ".", "~")
 
 
 class Tokenizer:
-    def __init__(self, encoder: "CompiledTokenizer") -> None:
+    """`template` is None if the model has no usable chat template."""
+
+    def __init__(self, encoder: "CompiledTokenizer", template: ChatTemplate | None) -> None:
+        self.template = template
         self._encoder = encoder
 
     @classmethod
@@ -46,8 +52,11 @@ class Tokenizer:
         folder = home / Path(name).expanduser()
         try:
             if folder.is_dir() or name.startswith(_PATH_PREFIXES):
-                return cls(tokenizers.Tokenizer.from_file(folder / _FILE).compile())
-            return cls(tokenizers.Tokenizer.from_pretrained(name).compile())
+                encoder = tokenizers.Tokenizer.from_file(folder / _FILE).compile()
+                return cls(encoder, ChatTemplate.load(name, lambda file: folder / file))
+            encoder = tokenizers.Tokenizer.from_pretrained(name).compile()
+            download = partial(import_module("huggingface_hub").hf_hub_download, name)
+            return cls(encoder, ChatTemplate.load(name, download))
         except (OSError, ValueError) as error:
             reason = str(error.__cause__ or error).partition("\n")[0].rstrip(".")
             raise ConfigurationError(
@@ -61,9 +70,12 @@ class Tokenizer:
 
         `special_as_text` encodes the names of special tokens as text, which takes more tokens.
         """
-        return await asyncio.to_thread(sum, (self._count(x, special_as_text) for x in texts))
+        return await asyncio.to_thread(
+            sum, (self.count_one(x, special_as_text=special_as_text) for x in texts)
+        )
 
-    def _count(self, text: str, special_as_text: bool) -> int:
+    def count_one(self, text: str, *, special_as_text: bool = False) -> int:
+        """Like `count`, but it blocks."""
         # JSON allows unpaired surrogates, which reach the model as replacement characters.
         valid = text.encode("utf-8", "surrogatepass").decode("utf-8", "replace")
         tokens = self._encoder.encode(
