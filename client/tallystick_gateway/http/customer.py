@@ -4,7 +4,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-from tallystick import AccessDenied, AsyncClient, CaptureSource, LimitRow, TallystickError
+from tallystick import (
+    AccessDenied,
+    AsyncClient,
+    CaptureSource,
+    ConnectionFailed,
+    LimitRow,
+    TallystickError,
+)
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.asgi.exchange import Exchange
@@ -155,7 +162,13 @@ class CustomerApi:
                 )
                 if receipt:
                     calls, _ = await self._history.read(payer, [view], receipt.timestamp_ns + 1, 1)
-                    if any(each.sequence == sequence for each in calls):
+                    if calls and calls[0].sequence == sequence:
+                        provider = self._providers.by_account.get(calls[0].payee)
+                        name = provider.name if provider else ""
+                        with suppress(ConnectionFailed):  # it is valid without labels
+                            receipt = await client.proofs.labeled(
+                                receipt, view.account, payee_name=name, signer=view.signer
+                            )
                         return receipt.encode()
         raise ApiError(
             404, "call_not_found", f"This API key has no call with the receipt {sequence}."

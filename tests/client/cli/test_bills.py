@@ -174,3 +174,10 @@ def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated
     assert cached_usage(Path(), receipt, "another ledger").data["model"] is None
     Path(FILE_NAME).write_text("damaged")
     assert cached_usage(Path(), receipt, "origin").data["meters"][0]["quantity"] == "10"
+
+
+def test_a_refund_after_a_full_payout_says_what_is_missing(run: Run, charged: str) -> None:
+    assert run("transfer", "shop", "till", "0.000243", "USD", "-k", "bob").exit_code == 0
+    ran = run("refund", charged, "0.0001", "USD", "-k", "bob")
+    assert "shop has 0.00 USD available, 0.0001 USD is needed" in ran.err
+    assert "Keep a reserve" in ran.err

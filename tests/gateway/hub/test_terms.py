@@ -125,7 +125,10 @@ async def test_a_route_and_an_api_key_can_have_a_price_ceiling(guide, where):
 @thorough
 async def test_the_hub_bounds_the_output_limit_and_the_cost_of_a_call(guide):
     big = await guide.join("big", (990, 3_990), {"max_output": 10_000_000})
-    assert "32,768 output tokens, not 10,000,000" in (await guide.admin.add_provider(big.file)).warnings[0]
+    assert (
+        "32,768 output tokens, not 10,000,000"
+        in (await guide.admin.add_provider(big.file)).warnings[0]
+    )
     await guide.start()
     assert served_by(await guide.chat(max_tokens=10**6)) == "big"
     assert big.model.asked[-1].body["max_tokens"] == 32_768
@@ -144,7 +147,7 @@ async def test_a_host_name_that_moves_into_another_network_is_not_called(
 ):
     a, addresses = guide.hub.labs["lab-a"], []
 
-    async def resolve(_, host, port=0, family=socket.AF_INET):
+    async def resolve(_, host, port=0, family=socket.AF_INET):  # noqa: ARG001
         """Only ever leads to the fake model server."""
         if not addresses:
             raise socket.gaierror

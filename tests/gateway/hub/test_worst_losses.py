@@ -5,7 +5,6 @@
 import asyncio
 import random
 import re
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -14,19 +13,15 @@ from tests.gateway.hub.guide_hub import guide, usd  # noqa: F401
 from tests.gateway.routing.test_routing import served_by
 
 from tallystick import (
-    CardTerms,
     LimitExceeded,
     LimitOf,
-    MandateRefused,
-    Overrun,
     RecordRefused,
 )
+from tallystick.statements.commission import Totals
 from tallystick_gateway import ApiKeys, limits
-from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.hub.commission import collect
-from tallystick.statements.commission import Totals
-from tallystick_ledger.records import Reserve
+from tallystick_gateway.store.providers import ProviderStore
 
 pytestmark = pytest.mark.thorough
 SECURITY = Path(__file__).parents[3] / "docs/operations/security.md"
@@ -59,7 +54,7 @@ async def chat_and_capture(guide, lab, usage, **fields):
     lab.model.goes_on.clear()
     call = asyncio.create_task(guide.chat(**fields))
     await until(lambda: len(lab.model.asked) > asked)
-    hold = lab.model.asked[-1].headers["X-Request-Id"]
+    hold = {x.lower(): y for x, y in lab.model.asked[-1].headers.items()}["x-request-id"]
     for each in ("output=20", usage):
         await guide.hub.client.holds.capture_usage(hold, each, signer=lab.owner)
     lab.model.goes_on.set()
@@ -153,7 +148,10 @@ async def test_a_provider_withholds_the_commission(guide, monkeypatch):
     (mandate,) = await client.mandates(signer=a.owner)
     await client.mandates.end(mandate.mandate, signer=a.owner)
     await guide.add_customer("large", "1000")
-    (owner, account), store = guide.owners["large"], ProviderStore(ApiKeys(guide.place.directory).database)
+    (owner, account), store = (
+        guide.owners["large"],
+        ProviderStore(ApiKeys(guide.place.directory).database),
+    )
     await guide.start()
 
     async def sell(amount):
@@ -186,7 +184,10 @@ async def test_the_hub_refunds_a_providers_earnings_and_takes_too_much_commissio
 
     await client.units.issue("USD", a.file.account_id, usd("5000"), signer=guide.hub.issuer)
     (mandate,) = await client.mandates(signer=a.owner)
-    card, before = await client.cards.read(mandate.card), await client.accounts.balance(guide.settings.account, signer=guide.hub.issuer)
+    card, before = (
+        await client.cards.read(mandate.card),
+        await client.accounts.balance(guide.settings.account, signer=guide.hub.issuer),
+    )
     payee, claimed = Payee(a.file.account_id, meter), Totals(routed=usd("1000000"))
     for _ in range(2):
         await collect(guide.client, bytes.fromhex(guide.settings.account), payee, card, claimed)

@@ -7,7 +7,7 @@ rejection, the result code's default message is kept.
 from typing import Final
 
 from tallystick.cli.support import keyring
-from tallystick.cli.support.cited_records import find_earlier_use
+from tallystick.cli.support.cited_records import cited_account, find_earlier_use
 from tallystick.cli.support.formatting import moment
 from tallystick.cli.support.posted_records import read_back
 from tallystick.cli.support.record_descriptions import record_accounts
@@ -83,6 +83,12 @@ def _add_amounts(opened: Session, error: RecordRefused, record: Record | Raw) ->
         error.details += (
             f" Another {opened.format_amount(row.debits_pending, row.unit)} is on hold."
         )
+    if isinstance(record, Refund | DisputeAnswer):
+        error.advice = (
+            "A refund comes from the account that was paid. Transfer "
+            f"{opened.format_amount(needed - row.available, row.unit)} to it, or wait for new "
+            "earnings, and try again. Keep a reserve for refunds when you pay earnings out."
+        )
 
 
 def _add_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
@@ -132,6 +138,8 @@ def _add_payee(error: RecordRefused, record: Record | Raw) -> None:
 
 def _debit_account(opened: Session, record: Record | Raw) -> AccountId | None:
     """Returns the account that a record draws funds from, if any."""
+    if isinstance(record, Refund | DisputeAnswer):
+        return cited_account(opened, record.cited, of_payee=True)
     if isinstance(record, Extend):
         (hold,) = opened.client.holds.get([record.hold])
         return None if hold is None else hold.payer_account
