@@ -59,6 +59,7 @@ nav:
       - guides/local-development.md
       - guides/gateway.md
       - guides/routing.md
+      - guides/provider-checks.md
       - guides/hub.md
       - guides/marketplace.md
       - guides/console.md

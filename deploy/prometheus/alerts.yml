@@ -162,6 +162,27 @@ groups:
         annotations:
           summary: A provider's server is unhealthy most of the time.
           runbook: docs/operations/monitoring.md#provider-failing
+      - alert: TallystickGatewayInflatedCounts
+        expr: max by (job, provider, model) (tallystick_gateway_count_ratio) > 1.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A provider reports more tokens than the hub counts.
+          runbook: docs/operations/monitoring.md#inflated-counts
+      - alert: TallystickGatewayImpossibleCounts
+        expr: sum by (job, provider) (increase(tallystick_gateway_lowered_counts_total[15m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A provider reports more tokens than its calls can have had.
+          runbook: docs/operations/monitoring.md#inflated-counts
+      - alert: TallystickGatewayUnacceptedPrices
+        expr: max by (job, provider) (tallystick_gateway_unaccepted_prices) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A provider's new prices get no calls until the hub accepts them.
+          runbook: docs/operations/monitoring.md#unaccepted-prices
       - alert: TallystickGatewayArrears
         expr: max by (job, provider) (tallystick_gateway_arrears) > 0
         for: 10m

@@ -365,6 +365,54 @@ tests:
             exp_annotations:
               summary: A provider's server is unhealthy most of the time.
               runbook: docs/operations/monitoring.md#provider-failing
+  - name: TallystickGatewayInflatedCounts
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_count_ratio{job="tallystick-gateway", instance="a", provider="x", model="m"}'
+        values: 1 1.2x30
+      - series: 'tallystick_gateway_count_ratio{job="tallystick-gateway", instance="a", provider="y", model="m"}'
+        values: 1.05x31
+    alert_rule_test:
+      - {alertname: TallystickGatewayInflatedCounts, eval_time: 4m}
+      - alertname: TallystickGatewayInflatedCounts
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, provider: x, model: m}
+            exp_annotations:
+              summary: A provider reports more tokens than the hub counts.
+              runbook: docs/operations/monitoring.md#inflated-counts
+  - name: TallystickGatewayImpossibleCounts
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_lowered_counts_total{job="tallystick-gateway", instance="a", provider="x"}'
+        values: 0 0 1x29
+      - series: 'tallystick_gateway_lowered_counts_total{job="tallystick-gateway", instance="a", provider="y"}'
+        values: 3x31
+    alert_rule_test:
+      - {alertname: TallystickGatewayImpossibleCounts, eval_time: 4m}
+      - alertname: TallystickGatewayImpossibleCounts
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
+            exp_annotations:
+              summary: A provider reports more tokens than its calls can have had.
+              runbook: docs/operations/monitoring.md#inflated-counts
+  - name: TallystickGatewayUnacceptedPrices
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_unaccepted_prices{job="tallystick-gateway", instance="a", provider="x"}'
+        values: 0 1x30
+      - series: 'tallystick_gateway_unaccepted_prices{job="tallystick-gateway", instance="a", provider="y"}'
+        values: 0x31
+    alert_rule_test:
+      - {alertname: TallystickGatewayUnacceptedPrices, eval_time: 4m}
+      - alertname: TallystickGatewayUnacceptedPrices
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
+            exp_annotations:
+              summary: A provider's new prices get no calls until the hub accepts them.
+              runbook: docs/operations/monitoring.md#unaccepted-prices
   - name: TallystickGatewayArrears
     interval: 30s
     input_series:

@@ -73,5 +73,10 @@ def _sales(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
         "own_sales": summary.where(lambda group: group.provider == console.account).total().net,
         "collected": everything.total().net - summary.total().net,
         "has_commission": any(summary.rates.values()),
+        "count_ratios": [
+            (name, model, ratio)
+            for (name, model), ratio in status.read_count_ratios(console.database).items()
+            if any(each.name == name for each in providers.values())
+        ],
         "agreement": console.follower.agreement(selection.accounts),
     }

@@ -91,6 +91,11 @@ class StatusPublisher:
             "ending": holds.ending,
             "health": health,
             "attempts": attempts,
+            "count_ratios": [
+                (x.provider.name, x.model, ratio)
+                for x in self._catalog.upstreams
+                if (ratio := x.ratio.shown)
+            ],
         }
         await self._publish(status.write_worker, limits.WORKER_STATUS_LIFE_S, self._index, state)
 

@@ -57,7 +57,7 @@ class CountRatio:
         """The ratio for people, or None after too few calls. It is that of a single customer only
         if no other has made enough calls.
         """
-        current = self._current()
+        current = self._current() if self._customers else []
         return _mean(current[:-1]) or _mean(current)
 
     def _current(self) -> list[_Sums]:

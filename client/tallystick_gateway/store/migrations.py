@@ -100,6 +100,7 @@ CREATE INDEX ix_uncharged_calls_time ON uncharged_calls (time)
 """
 _VERSION_4: Final = """
 ALTER TABLE api_keys ADD max_price TEXT NOT NULL DEFAULT '';
+ALTER TABLE worker_status ADD count_ratios JSON NOT NULL DEFAULT '[]';
 ALTER TABLE api_keys ADD mac {bytes};
 ALTER TABLE customers ADD mac {bytes};
 ALTER TABLE providers ADD mac {bytes};

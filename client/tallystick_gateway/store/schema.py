@@ -214,6 +214,7 @@ SERVERS: Final = _define_expiring_table(
 )  # fmt: skip
 WORKERS: Final = _define_expiring_table(
     "worker_status",
+    Column("count_ratios", JSON, nullable=False, server_default="[]"),
     id=Text, name=Text, seen_at=BigInteger, is_ledger_unreachable=Boolean, is_journal_full=Boolean,
     ending=Integer, health=JSON, attempts=JSON,
 )  # fmt: skip

@@ -95,6 +95,15 @@ def read_attempts(database: Database) -> dict[str, dict[str, int]]:
     return {provider: dict(counts) for provider, counts in found.items()}
 
 
+def read_count_ratios(database: Database) -> dict[tuple[str, str], float]:
+    """Returns the workers' highest ratio of reported to recounted tokens, by provider and model."""
+    found: dict[tuple[str, str], float] = {}
+    for worker in _read(database, WORKERS):
+        for provider, model, ratio in worker.count_ratios:
+            found[provider, model] = max(ratio, found.get((provider, model), 1))
+    return dict(sorted(found.items()))
+
+
 def read_workers(database: Database) -> list[WorkerStatus]:
     """Returns the workers that have reported recently, by name."""
     return [

@@ -72,8 +72,8 @@ class ServerStatus:
     """A model server's health. `is_up` is true if it responded, unless the response was an error
     from a proxy or from a server still starting.
 
-    `status` is that of its list of `models`; 0 without a response. `context_lengths` is by the
-    server's name for each model, where it reports them.
+    `status` is the HTTP status of the request for its `models`; 0 without a response.
+    `context_lengths` is by the server's name for each model, where it reports them.
     """
 
     status: int = 0

@@ -447,7 +447,8 @@ async def test_inflated_submeter_price_loses_routing_and_hold_growth_is_capped(p
     await hub.join("bait", (0, 0), {"prices": prices})
     a = hub.labs["lab-a"]
     a.model.usage = {"completion_tokens": 150_000}
-    async with Gateway(settings(place)) as gateway:
+    hidden = {"max_output": 200_000, "hidden_reasoning": True, "template_tokens": 0}
+    async with Gateway(settings(place, **hidden)) as gateway:
         assert served_by(await place.chat(gateway)) == "lab-a"
     first = place.sent(Reserve)[0].maximum
     assert (await hub.earned())["lab-a"] == limits.MAX_HOLD_FACTOR * first
