@@ -472,7 +472,8 @@ class Settings(Section):
         priced = [name for name, _ in self._quoted]
         if priced and self.price_key is None:
             raise ValueError(
-                f"routes.{priced[0]} has prices, so the settings need a price_key to sign them"
+                f"routes.{priced[0]} has prices, so the settings need a price_key to sign them. "
+                "Run `tallystick gateway names` with your OWNER key"
             )
         return self
 

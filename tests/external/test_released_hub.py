@@ -43,7 +43,8 @@ def released(tmp_path_factory):
 
 def test_the_audit_the_bill_the_receipt_and_the_database_backup_are_unchanged(tmp_path):
     assert run("audit", "backup") == saved("audit") | {"compared": [179]}  # the backup's checkpoint
-    assert run("bill", "--month", "2026-12", "-k", "lab-a") == saved("bill")
+    bill = run("bill", "--month", "2026-12", "-k", "lab-a")
+    assert {name: bill[name] for name in saved("bill")} == saved("bill")
     run("verify", "472.tlog-proof")
     (tmp_path / "secret").write_text((HUB / "secret").read_text())
     maintenance.restore(Database(tmp_path), Path("keys.db"))

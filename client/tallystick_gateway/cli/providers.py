@@ -1,13 +1,15 @@
 """The commands with which a hub manages its providers."""
 
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from tallystick import TallystickError
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, administer
@@ -39,10 +41,18 @@ def add_provider(
 ) -> None:
     """Add a provider to the hub or update it, and accept its models, prices and addresses."""
     joined = ProviderFile.load(file)
+    shared.keys_in(directory)
+    settings, principal = Settings.load(directory), joined.signer(joined.meter_key).principal
+    book = Options(profile=settings.profile).book()
+    shared.require_party(book, joined.name, principal)
     found = administer(
         directory,
         lambda x: x.add_provider(joined, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),
     )
+    if not dry_run:
+        with suppress(TallystickError):  # a read-only profile
+            account = f"{joined.name}.hub", joined.account_id, settings.unit
+            shared.note_party(book, joined.name, principal, *account)
     done = f"Added {joined.name} with {counted(len(joined.routes), 'model')}. Delete {file} now."
     _report(found, "" if dry_run else done, directory).print(as_json=as_json)
 

@@ -29,7 +29,7 @@ _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 _HUB_ONLY: Final = frozenset(
     """
     answer_timeout_s finish_abandoned first_token_timeout_s hidden_reasoning max_price order
-    provider recount recount_tolerance secret_variable tokenizer upstreams
+    provider recount recount_tolerance secret_variable template_tokens tokenizer upstreams
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
 
@@ -178,7 +178,8 @@ class ProviderStore:
                     raise ConfigurationError(
                         f"The account {file.account} already joined this hub with a different fee "
                         "card (the rate card for the hub's commission).",
-                        advice="Join again, which opens a new account.",
+                        advice="Remove it, and ask it to run `tallystick gateway join` with "
+                        "--account new.",
                     )
             namesakes = self._database.rows(PROVIDERS, name=file.name, is_removed=False)
             if any(each["account"] != file.account for each in namesakes):

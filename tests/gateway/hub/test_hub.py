@@ -10,6 +10,7 @@ import pytest
 import pytest_asyncio
 from tests.gateway.conftest import HELLO, Reply
 from tests.gateway.fake_hub import Hub
+from tests.gateway.hub.test_worst_losses import stated
 from tests.gateway.processes import SHOP, hub_ledger, whose
 
 from tallystick import (
@@ -304,6 +305,23 @@ async def test_the_commission_is_rounded_once_less_refunds_and_taken_once(place,
     assert await collected() == 32
     await place.receipt(api_key), await place.receipt(api_key)
     assert await collected() == commission_of(5 * a.cost() - 400) == 43
+
+
+async def test_a_provider_withholds_no_more_commission_than_stated(place, monkeypatch):
+    monkeypatch.setattr(limits, "COMMISSION_EVERY_S", 0.2)
+    client, a, worst = place.hub.client, place.hub.labs["lab-a"], stated("commission unpaid")
+    (mandate,) = await client.mandates(signer=a.owner)
+    await client.mandates.end(mandate.mandate, signer=a.owner)
+    api_key, payer = await place.hub.customer("ann", money=100 * worst)
+    hold = await client.holds.reserve(
+        payer.account, a.file.account_id, 40 * worst, signer=payer.signer
+    )
+    await client.holds.capture(hold.id, 40 * worst, final=True, signer=a.owner)
+    await place.start()
+    store = ProviderStore(ApiKeys(place.hub.directory).database)
+    await eventually(lambda: asyncio.to_thread(lambda: store.all()[0].arrears == worst))
+    assert (await place.chat(api_key)).json["tallystick"]["provider"] == "lab-a"
+    await eventually(lambda: asyncio.to_thread(lambda: store.all()[0].is_suspended))
 
 
 async def test_arrears_stop_routing_until_they_are_paid(place, monkeypatch):

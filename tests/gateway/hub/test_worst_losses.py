@@ -142,28 +142,6 @@ async def test_a_provider_combines_its_ways_to_cheat(guide, seed):
     assert await guide.spent() - total == stated("own key")
 
 
-async def test_a_provider_withholds_the_commission(guide, monkeypatch):
-    monkeypatch.setattr(limits, "COMMISSION_EVERY_S", 0.1)
-    a, client = guide.hub.labs["lab-a"], guide.hub.client
-    (mandate,) = await client.mandates(signer=a.owner)
-    await client.mandates.end(mandate.mandate, signer=a.owner)
-    await guide.add_customer("large", "1000")
-    (owner, account), store = (
-        guide.owners["large"],
-        ProviderStore(ApiKeys(guide.place.directory).database),
-    )
-    await guide.start()
-
-    async def sell(amount):
-        hold = await client.holds.reserve(account, a.file.account_id, amount, signer=owner)
-        await client.holds.capture(hold.id, amount, final=True, signer=a.owner)
-
-    await sell(50 * stated("commission unpaid"))
-    await until(lambda: store.all()[0].arrears == stated("commission unpaid"))
-    assert served_by(await guide.chat()) == "lab-a"
-    await until(lambda: store.all()[0].is_suspended)
-
-
 async def test_the_hub_spends_a_customers_money(guide):
     payer = ApiKeys(guide.place.directory).payer_of("sales")
     pay = guide.hub.client.payments.transfer
