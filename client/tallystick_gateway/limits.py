@@ -76,7 +76,7 @@ MAX_HOLD_FACTOR: Final = 4
 MAX_PRICE_FACTOR: Final = 2
 # The prices of one model, by a prompt's length. Each is compared with a request's ceiling.
 MAX_PRICE_BANDS: Final = 16
-# By default, one call costs at most so many tokens at the accepted prices: about 1 MB of prompt.
+# By default, the price of these tokens bounds one call. It allows about 1 MB of prompt.
 MAX_CALL_INPUT_TOKENS: Final = 1_000_000
 MAX_CALL_OUTPUT_TOKENS: Final = 100_000
 # Images size a hold, so a provider could otherwise make it as large as it likes.

@@ -121,7 +121,7 @@ def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
     assert process_of(ClusterLayout.open(place), 1) is None
     verified = tallystick(place, "verify", f"{number}.tlog-proof")
     assert verified.stdout.endswith("Verified.\n"), verified.stderr
-    assert "usage   demo: " in verified.stdout
+    assert " for demo: " in verified.stdout
 
 
 @pytest.mark.thorough

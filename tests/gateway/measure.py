@@ -4,6 +4,7 @@
     python -m tests.gateway.measure streams    # memory with 1,000 open streams, beside Caddy
     python -m tests.gateway.measure cost       # providers, workers, and the options of --help
     python -m tests.gateway.measure growth     # many API keys and models
+    python -m tests.gateway.measure recount    # a hub with and without a tokenizer
 
 One node, the gateways and this program share the machine. This program is both the load and the
 model server. The servers take turns, and each ratio is the median over the rounds.
@@ -21,7 +22,7 @@ import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -423,6 +424,16 @@ async def cost(market: Market, options: argparse.Namespace, hub: Server) -> None
     await compare(servers, options.rounds, "Calls", run)
 
 
+async def recount(_: Market, options: argparse.Namespace, hubs: list[Server]) -> None:
+    with (hubs[1].directory / "gateway.toml").open("a") as file:
+        file.write(f'\n[routes.m]\nmax_output = 200\ntokenizer = "{options.tokenizer}"\n')
+    await asyncio.gather(*(each.restart() for each in hubs))
+    prose = PACED.prompt + (Path(__file__).parents[2] / "README.md").read_text()[:4_000]
+    run = partial(Server.load, seconds=options.seconds, shape=replace(PACED, prompt=prose))
+    servers = dict(zip(("no tokenizer", "recounting"), hubs, strict=True))
+    await compare(servers, options.rounds, "Paced calls with 4 kB of prompt", run)
+
+
 def main(options: argparse.Namespace) -> None:
     os.environ.setdefault(SECRET_VARIABLE, os.urandom(32).hex())
     with ExitStack() as stack:
@@ -431,16 +442,19 @@ def main(options: argparse.Namespace) -> None:
         with earlier_clock():  # so that the providers' rate cards are in effect afterwards
             market = Market(stack, home, runner.run(start_model_server()))
             hub = market.gateway("hub", models=0)
+            other = market.gateway("other", models=0) if options.part == "recount" else hub
         parts = {"proxy": proxy, "streams": streams, "growth": growth}
+        parts["recount"] = partial(recount, hubs=[hub, other])
         runner.run((parts | {"cost": partial(cost, hub=hub)})[options.part](market, options))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("part", choices=("proxy", "streams", "cost", "growth"))
+    parser.add_argument("part", choices=("proxy", "streams", "cost", "growth", "recount"))
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2, help="Minimum length of one turn.")
     parser.add_argument("--checkout", type=Path, help="Another built checkout to compare with.")
     parser.add_argument("--litellm", help="The path of the `litellm` program.")
     parser.add_argument("--database", help="The URL of an empty PostgreSQL database.")
+    parser.add_argument("--tokenizer", default="HuggingFaceTB/SmolLM2-135M-Instruct")
     main(parser.parse_args())

@@ -34,6 +34,10 @@ _ConsoleUrl = Annotated[
 _TimeZone = Annotated[
     str | None, typer.Option(help="The time zone of the console's days. Default: UTC.")
 ]
+_Commission = Annotated[
+    str | None,
+    typer.Option(help="What other providers pay you, in percent. A hub needs no --upstream."),
+]
 _ProviderName = Annotated[
     str, typer.Option(help="Your name as a provider. Default: `default`, or a hub's principal.")
 ]
@@ -60,10 +64,7 @@ def init(
     listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
     metrics: Annotated[str | None, typer.Option(help="The address for Prometheus.")] = None,
     name: _ProviderName = "",
-    commission: Annotated[
-        str | None,
-        typer.Option(help="What other providers pay you, in percent. A hub needs no --upstream."),
-    ] = None,
+    commission: _Commission = None,
     standalone: Annotated[
         bool,
         typer.Option(

@@ -54,7 +54,7 @@ class CountRatio:
 
     @property
     def shown(self) -> float | None:
-        """The ratio for people, or None after too few calls. It is that of a single customer only
+        """The ratio for people, or None after too few calls. It belongs to a single customer only
         if no other has made enough calls.
         """
         current = self._current() if self._customers else []
