@@ -3,13 +3,13 @@
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple
 
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.pipeline import Pipeline
 from tallystick_gateway.errors import ApiError
-from tallystick_gateway.http.admin import AdminApi, AdminEndpoint
+from tallystick_gateway.http.admin import ROUTES, AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy
 from tallystick_gateway.http.count_tokens import TokenCounter
 from tallystick_gateway.http.customer import CustomerApi
@@ -67,31 +67,9 @@ def route_table(
 
 
 def _admin_routes(admin: AdminApi) -> list[HttpRoute]:
-    endpoints: list[tuple[str, str, AdminEndpoint]] = [
-        ("GET", "/admin/v1/customers", admin.list_customers),
-        ("POST", "/admin/v1/customers", admin.add_customer),
-        ("GET", "/admin/v1/keys", admin.list_keys),
-        ("POST", "/admin/v1/keys", admin.add_key),
-        ("GET", "/admin/v1/keys/{name}", admin.get_key),
-        ("PATCH", "/admin/v1/keys/{name}", admin.change_key),
-        ("DELETE", "/admin/v1/keys/{name}", admin.revoke_key),
-        ("POST", "/admin/v1/keys/{name}/rotate", admin.rotate_key),
-        ("GET", "/admin/v1/providers", admin.list_providers),
-        ("POST", "/admin/v1/providers", admin.add_provider),
-        ("DELETE", "/admin/v1/providers/{name}", admin.remove_provider),
-        ("GET", "/admin/v1/credits", admin.list_credits),
-        ("POST", "/admin/v1/credits", admin.add_credit),
-        ("POST", "/admin/v1/codes", admin.add_codes),
-        ("POST", "/admin/v1/links", admin.add_link),
-    ]
-
-    async def unknown(_: Exchange, __: str) -> NoReturn:
-        known = ", ".join(f"{method} {path.format(name='NAME')}" for method, path, _ in endpoints)
-        raise ApiError(404, "unknown_url", f"Unknown method or path. Expected {known}.")
-
     return [
-        *(HttpRoute((method,), path, partial(admin.serve, x)) for method, path, x in endpoints),
-        HttpRoute(_ANY, "/admin/{rest}", partial(admin.serve, unknown)),
+        *(HttpRoute((x.method,), x.path, partial(admin.serve, x)) for x in ROUTES),
+        HttpRoute(_ANY, "/admin/{rest}", partial(admin.serve, None)),
     ]
 
 

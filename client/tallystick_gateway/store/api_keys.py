@@ -42,6 +42,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import FILE_NAME, Name
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import (
     URL_VARIABLE,
     Database,
@@ -59,6 +60,7 @@ _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as 
 _PRICE: Final = re.compile(r" *(input|output) *= *([0-9]{1,39}(?:\.[0-9]{1,39})?) *")
 _SECRET_BYTES: Final = 32
 _TAG_BYTES: Final = 16
+FINGERPRINT_DIGITS: Final = 12  # of a hash, by which the audit log tells a key's secrets apart
 
 
 class Restrictions(Section):
@@ -82,6 +84,9 @@ class Restrictions(Section):
         if len(prices) != len(parts):
             raise ValueError("must be prices per million tokens, such as input=2,output=8")
         return ",".join(f"{name}={price}" for name, price in sorted(prices.items()))
+
+
+_RECORDED: Final = ("spend_key", "parent", "label", "discount", *Restrictions.model_fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,10 +256,11 @@ class ApiKeys:
                     f"The API key {name} is revoked.",
                     advice="Create it again with `tallystick gateway new-key`.",
                 )
-            key = replace(key, hash=hash_of(secret))
+            old, key = key, replace(key, hash=hash_of(secret))
             sealed = self.database.cipher(change).encrypt(seed, asdict(key))
             self._update(change, name, hash=key.hash, sealed=sealed)
             self._update_children(change, key, revoked_at=self.database.now_s())
+            _record(change, "key.rotated", old, fingerprint=old.hash[:FINGERPRINT_DIGITS])
         return secret
 
     def replace_payer(self, payer: Payer, renew: Callable[[Payer], Payer]) -> None:
@@ -274,6 +280,8 @@ class ApiKeys:
                 values = _mandates_of(new) | {"spend_key": public.hex()}
                 sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
                 self._update(change, key.name, sealed=sealed, **values)
+                if not key.parent:
+                    _record(change, "key.payer_changed", key, **values)
 
     def revoke(self, name: str) -> ApiKey:
         """Revokes an API key and its children. Running calls are allowed to finish.
@@ -387,6 +395,9 @@ class ApiKeys:
                 )
             self._update(change, name, **values)
             self._update_children(change, key, **values)
+            if new := {x: value for x, value in values.items() if value != getattr(key, x)}:
+                action = "key.revoked" if "revoked_at" in new else "key.changed"
+                _record(change, action, key, before={x: getattr(key, x) for x in new}, after=new)
         return self.get(name)
 
     def _insert(
@@ -401,10 +412,14 @@ class ApiKeys:
                 "revision": change.revision,
             }
             rows.append(row | {"sealed": cipher.encrypt(signer.key.seed if signer else b"", row)})
+            given = {x: row[x] for x in _RECORDED if row[x]}
+            _record(change, "key.created", _key_of(row), **given)
         self.database.put(change, API_KEYS, rows)
         first = {row["account"]: row for row in reversed(rows)}  # its name becomes the customer's
         new = [x for id_, x in first.items() if not self.database.rows(CUSTOMERS, account=id_)]
         self.database.put(change, CUSTOMERS, new)
+        for row in new:
+            audit_log.record(change, "customer.created", row["name"], account=row["account"])
 
     def _check_directory(self, directory: Path) -> None:
         """Prevents moving or adding keys to another gateway's database, and taking the key files
@@ -462,6 +477,10 @@ class ApiKeys:
 
 def hash_of(secret: str) -> str:
     return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def _record(change: WriteTransaction, action: str, key: ApiKey, /, **details: object) -> None:
+    audit_log.record(change, action, key.name, account=key.account, tag=key.tag, **details)
 
 
 def _plain(price: object) -> object:

@@ -68,6 +68,8 @@ class WriteTransaction:
 
     connection: Connection
     revision: int
+    database: "Database"
+    on_commit: list[Callable[[], object]]
 
 
 class Database:
@@ -107,7 +109,7 @@ class Database:
         self._engine, self._set_deadlines = _postgresql(url) if url else (_sqlite(path), None)
         self._finalizer = weakref.finalize(self, self._engine.dispose)
         self._is_open = False
-        self._thread = threading.local()  # has the `connection` of the thread's running change
+        self._thread = threading.local()  # has the thread's running `change`
         self._logged: set[str] = set()
         self._migrate(path, trusts_unbound=trusts_unbound, is_visitor=is_visitor)
         with suppress(OSError):
@@ -140,7 +142,7 @@ class Database:
             schema.migrate(connection)
             for table in schema.BOUND if is_unbound else ():
                 rows = connection.execute(select(table)).mappings().all()
-                self.put(WriteTransaction(connection, 0), table, rows)
+                self.put(WriteTransaction(connection, 0, self, []), table, rows)
 
     def _require_first_upgrade(self, path: Path) -> None:
         """A writer of the database can make it look old, so only files can vouch that it is."""
@@ -207,17 +209,20 @@ class Database:
         self, *, is_bulk: bool = False, is_quiet: bool = False
     ) -> Iterator[WriteTransaction]:
         """Like `connect`, but excludes all other changes, including a rotation of the secret.
-        Running gateways notice it unless it `is_quiet`.
+        Running gateways notice it unless it `is_quiet`. Within another change, it is part of that.
         """
-        outer = getattr(self._thread, "connection", None)
-        with self.connect(is_bulk=is_bulk) as connection:
-            connection.execute(STATE.update().values(revision=STATE.c.revision + int(not is_quiet)))
-            revision = connection.execute(select(STATE.c.revision)).scalar_one()
-            self._thread.connection = connection
+        outer = getattr(self._thread, "change", None)
+        callbacks: list[Callable[[], object]] = outer.on_commit if outer else []
+        with nullcontext(outer.connection) if outer else self.connect(is_bulk=is_bulk) as own:
+            own.execute(STATE.update().values(revision=STATE.c.revision + int(not is_quiet)))
+            revision = own.execute(select(STATE.c.revision)).scalar_one()
+            self._thread.change = change = WriteTransaction(own, revision, self, callbacks)
             try:
-                yield WriteTransaction(connection, revision)
+                yield change
             finally:
-                self._thread.connection = outer
+                self._thread.change = outer
+        for callback in () if outer else callbacks:
+            callback()
 
     def rows(
         self,
@@ -238,8 +243,8 @@ class Database:
         query, size = _select_bound(table, *equal), limit
         if where or order or offset:
             query = query.where(*where).order_by(*order).offset(offset or None)
-        own = getattr(self._thread, "connection", None)
-        with nullcontext(own) if own else self.connect() as connection:
+        own = getattr(self._thread, "change", None)
+        with nullcontext(own.connection) if own else self.connect() as connection:
             while True:
                 result = connection.execute(query if size is None else query.limit(size), equal)
                 fetched = result.mappings().all()

@@ -115,6 +115,20 @@ INSERT INTO x402_claims SELECT substr(name, 9), count, expires_at FROM leases
     WHERE substr(name, 1, 8) = 'payment ' ON CONFLICT DO NOTHING;
 DROP TABLE leases
 """
+_VERSION_5: Final = """
+CREATE TABLE audit_log (
+    number BIGINT NOT NULL PRIMARY KEY, time BIGINT NOT NULL, id TEXT NOT NULL, actor TEXT NOT NULL,
+    action TEXT NOT NULL, subject TEXT NOT NULL, details TEXT NOT NULL, once TEXT NOT NULL,
+    mac {bytes});
+CREATE INDEX ix_audit_log_once ON audit_log (once);
+CREATE TABLE audit_cursors (
+    name TEXT NOT NULL PRIMARY KEY, number BIGINT NOT NULL, holder TEXT NOT NULL DEFAULT '',
+    held_until BIGINT NOT NULL DEFAULT '0', mac {bytes});
+CREATE TABLE admin_tokens (
+    hash TEXT NOT NULL PRIMARY KEY, name TEXT NOT NULL, scopes TEXT NOT NULL,
+    created_at BIGINT NOT NULL, revoked_at BIGINT NOT NULL, mac {bytes});
+ALTER TABLE logins ADD person TEXT NOT NULL DEFAULT ''
+"""
 
 
 def _run(script: str, connection: Connection) -> None:
@@ -138,4 +152,5 @@ def _version_4(connection: Connection) -> None:
 STEPS: Final[list[Callable[[Connection], None]]] = [
     *(partial(_run, x) for x in (_VERSION_1, _VERSION_2, _VERSION_3)),
     _version_4,
+    partial(_run, _VERSION_5),
 ]

@@ -108,6 +108,7 @@ LOGINS: Final = _define_bound_table(
     Column("subject", Text, nullable=False, index=True),
     Column("created_at", BigInteger, nullable=False),
     Column("expires_at", BigInteger, nullable=False, index=True),
+    Column("person", Text, nullable=False, server_default=""),
 )
 # Outside payments, which are never deleted: see `payments.py`. Amounts have 128 bits, so
 # they are text. `sequence` is 0 until the transfer is known to be committed.
@@ -167,6 +168,28 @@ FLOAT_PROGRESS: Final = _define_bound_table(
     *(Column(x, BigInteger, nullable=False) for x in ("epoch", "sequence", "timestamp_ns")),
     Column("debits", Text, nullable=False),
     Column("is_verified", Boolean, nullable=False),
+)
+# `once` is the idempotency key of an event. `details` is JSON.
+AUDIT_LOG: Final = _define_bound_table(
+    "audit_log",
+    Column("number", BigInteger, primary_key=True, autoincrement=False),
+    Column("time", BigInteger, nullable=False),
+    *(Column(x, Text, nullable=False) for x in ("id", "actor", "action", "subject", "details")),
+    Column("once", Text, nullable=False, index=True),
+)
+# The number of the last entry, and of the last one that the webhook has delivered.
+AUDIT_CURSORS: Final = _define_bound_table(
+    "audit_cursors",
+    Column("name", Text, primary_key=True),
+    Column("number", BigInteger, nullable=False),
+    Column("holder", Text, nullable=False, server_default=""),
+    Column("held_until", BigInteger, nullable=False, server_default="0"),
+)
+ADMIN_TOKENS: Final = _define_bound_table(
+    "admin_tokens",
+    Column("hash", Text, primary_key=True),
+    *(Column(x, Text, nullable=False) for x in ("name", "scopes")),
+    *(Column(x, BigInteger, nullable=False) for x in ("created_at", "revoked_at")),
 )
 # The tables whose rows are deleted once they have expired. They are not in backups.
 EXPIRING: Final[list[Table]] = []

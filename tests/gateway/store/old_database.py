@@ -1,27 +1,27 @@
 """Gives a database the schema of an earlier release."""
 
-from tallystick_gateway.store import encryption, schema
-from tallystick_gateway.store.database import Database
+from sqlalchemy import create_engine, inspect
 
-_VERSION_1 = {"gateway_state", "api_keys", "customers", "providers", "documents"}
-_TABLES = {
-    1: _VERSION_1,
-    2: _VERSION_1 | {"logins", "credits", "float_transfers", "code_batches", "codes"},
-}
+from tallystick_gateway.store import encryption, migrations, schema
+from tallystick_gateway.store.database import Database
 
 
 def lower_schema(database: Database, version: int = 2) -> None:
     """Does what anybody with write access can."""
-    kept = _TABLES[version]
+    with create_engine("sqlite://").begin() as old:
+        for step in migrations.STEPS[:version]:
+            step(old)
+        found = inspect(old)
+        kept = {x: {y["name"] for y in found.get_columns(x)} for x in found.get_table_names()}
     statements = [
-        *(f"DROP TABLE {name}" for name in schema.METADATA.tables.keys() - kept),
-        *(f"ALTER TABLE {x.name} DROP COLUMN mac" for x in schema.BOUND if x.name in kept),
-        "ALTER TABLE api_keys DROP COLUMN max_price",
-        "CREATE TABLE leases (name TEXT PRIMARY KEY, value TEXT, count BIGINT, expires_at BIGINT)",
+        "CREATE TABLE leases (name TEXT PRIMARY KEY, value TEXT, count BIGINT, expires_at BIGINT)"
     ]
-    if version == 1:
-        statements += ["DROP INDEX ix_api_keys_parent"]
-        statements += [f"ALTER TABLE api_keys DROP COLUMN {x}" for x in ("parent", "label")]
+    for name, table in schema.METADATA.tables.items():
+        if name not in kept:
+            statements.append(f"DROP TABLE {name}")
+        for column in (x for x in table.columns if x.name not in kept.get(name, [x.name])):
+            statements += [f"DROP INDEX ix_{name}_{column.name}"] * bool(column.index)
+            statements.append(f"ALTER TABLE {name} DROP COLUMN {column.name}")
     with database.connect() as connection:
         for statement in statements:
             connection.exec_driver_sql(statement)

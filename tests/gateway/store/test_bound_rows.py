@@ -17,6 +17,7 @@ from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired
 from tallystick_gateway.store import customers, schema, uncharged_calls
+from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.admission import claim_payment
 from tallystick_gateway.store.changes import changes_since
 from tallystick_gateway.store.codes import RedemptionCodes
@@ -49,6 +50,7 @@ def store(database):  # noqa: F811
     ProviderStore(database).add(LAB, {"price": 1})
     Payments(database).record("bank", "1", ACCOUNT, 7, "")
     database.write_document("note", [1])
+    AdminTokens(database).create("shop", ["all"])
     transfer = CachedTransfer("ab", "f", "cd", "1", 1, 1)
     FloatCache(database, "f").advance(FloatCursor(), FloatCursor(1), [transfer], [], is_last=True)
     return database
@@ -82,7 +84,9 @@ def altered(value):
 def test_no_column_of_a_bound_table_can_be_altered(store, caplog):
     for table in schema.BOUND:
         with store.connect() as connection:
-            row = dict(connection.execute(select(table)).mappings().one())
+            row = dict(connection.execute(select(table)).mappings().first())
+            connection.execute(table.delete())
+            connection.execute(table.insert(), row)
         for name, value in row.items():
             new = ["x"] if isinstance(value, list | dict) else altered(value)
             for values, count in ((row | {name: new}, 0), (row, 1)):
@@ -99,7 +103,8 @@ def test_forged_rows_grant_nothing_and_hide_nothing(store, caplog):
         store,
         FORGED_CREDIT,
         "INSERT INTO logins SELECT "
-        f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac FROM logins",
+        f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac, person "
+        "FROM logins",
         "INSERT INTO providers SELECT 'a', name, sealed, is_removed, is_suspended, totals, 0, 999, "
         "mac FROM providers",
     )
