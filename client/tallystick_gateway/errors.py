@@ -69,6 +69,20 @@ class NameTaken(ConfigurationError):  # noqa: N818 - as above
     """The gateway already has an API key or provider with this name."""
 
 
+class Rejected(ConfigurationError):  # noqa: N818 - as above
+    """A change to a customer or a team is invalid. `field` names the input at fault, if any. The
+    console translates `template`.
+    """
+
+    def __init__(self, template: str, field: str = "", /, **values: object) -> None:
+        super().__init__(template % values)
+        self.template, self.field, self.values = template, field, values
+
+
+class AlreadyTaken(Rejected, NameTaken):
+    """A customer or a member with this name exists."""
+
+
 class DatabaseUnavailable(TallystickError):  # noqa: N818 - as above
     """The gateway's database does not answer, or cannot be opened."""
 

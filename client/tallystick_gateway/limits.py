@@ -108,6 +108,11 @@ MAX_KEY_LOOKUPS: Final = 1_000
 MAX_CHILD_KEYS: Final = 100
 MAX_CHILD_KEYS_EVER: Final = 1_000
 MAX_LABEL_CHARACTERS: Final = 64
+MAX_NAME_CHARACTERS: Final = 120  # of a customer's display name
+MAX_IDENTITY_CHARACTERS: Final = 255  # as for an OpenID Connect subject
+# By default the ledger allows a principal 1,000 keys and 4,096 limits. A member takes one key and
+# up to three limits.
+MAX_TEAM_MEMBERS: Final = 900
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120
 # Records that one page of calls searches, and how many are read at a time.

@@ -12,7 +12,7 @@ class AmountFormat:
         self._client = client
 
     @cached_property
-    def _decimals(self) -> tuple[str, int]:
+    def decimals(self) -> tuple[str, int]:
         """The unit's symbol and decimals. The client would check its address book for each call."""
         symbol = self._client.write_amount(0, self.symbol).partition(" ")[2]
         return symbol, len(str(self.read("1"))) - 1
@@ -23,7 +23,7 @@ class AmountFormat:
 
     def format(self, amount: int) -> str:
         """Returns an amount with its unit, such as `0.000123 USD`."""
-        return format_amount(amount, *self._decimals)
+        return format_amount(amount, *self.decimals)
 
     def decimal(self, amount: int) -> str:
         """Returns an amount without its unit, such as `0.000123`."""

@@ -20,6 +20,7 @@ from tallystick import (
 from tallystick_gateway import limits
 
 ANONYMOUS: Final = PrincipalId(bytes(16))  # an x402 caller that has not named its principal
+UNLIMITED: Final = 1 << 126  # a limit of this amount only keeps counting what is spent
 
 
 class ProviderState(Flag):

@@ -45,4 +45,6 @@ class Authenticator:
         key, payer = found
         if not key.is_valid_at(self._now_ns()):
             raise ApiError(401, "invalid_api_key", "This API key has expired.")
+        if key.is_paused:
+            raise refusals.forbidden("customer_paused", "The seller has paused your account.")
         return Caller(key.name, payer.principal, payer, key)

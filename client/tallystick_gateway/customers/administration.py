@@ -14,6 +14,7 @@ from tallystick import (
     AsyncClient,
     InvalidArgument,
     KeyFile,
+    KeyRefused,
     KeyRow,
     LimitOf,
     MandateId,
@@ -33,6 +34,7 @@ from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import FULL_PRICE
+from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.hub.acceptance import OfferReview, review
 from tallystick_gateway.hub.terms import Terms, read_offer
@@ -129,6 +131,9 @@ class Administration:
         old = await asyncio.to_thread(self._keys.payer_of, name)
         if key.revoked_at or key.parent:
             raise InvalidArgument(f"The API key {name} is revoked, or is a child key.")
+        if key.member:
+            advice = "Remove the member, and add it again."
+            raise InvalidArgument(f"{name} pays with a member's budget.", advice=advice)
         if bool(spender) != bool(old.signer) or bool(mandates) == bool(old.signer):
             option = "--spend-key" if old.signer else "--mandate"
             raise InvalidArgument(f"The API key {name} needs {option}, and no other option.")
@@ -169,8 +174,11 @@ class Administration:
     async def revoke(self, name: str) -> ApiKey:
         """Revokes an API key, and its SPEND key unless another API key has that too."""
         key, spender = await asyncio.to_thread(revoke_key, self._keys, name)
+        teams = Teams(self._client, self._keys, self._settings)
+        if spender is not None and await teams.retire_spend_key(key):
+            return key
         if spender is not None:
-            with suppress(UnknownKey):  # it is revoked already
+            with suppress(KeyRefused, UnknownKey):  # it is revoked already
                 await self._client.keys.revoke(spender.public_key, signer=spender)
         return key
 

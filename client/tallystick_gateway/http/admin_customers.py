@@ -75,6 +75,9 @@ class Key(Reply):
     parent: str
     label: str
     max_price: str
+    member: str
+    is_lead: bool
+    is_paused: bool
 
 
 @ROUTES.add("GET /customers", _READ, PageOf[Customer], PAGED)

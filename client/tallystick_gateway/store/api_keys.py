@@ -5,18 +5,17 @@ needs no salt. Each key also says what authorizes its holds: an encrypted SPEND 
 or mandates, for which the providers' own keys are enough.
 
 A customer can create child keys. A child pays like its parent, and has a copy of its restrictions
-and discount. Each change to the parent reaches its children in the same transaction.
+and discount. Each change to the parent reaches its children in the same transaction. Likewise, the
+restrictions and the discount of a team's main key reach the keys of its members.
 
 Earlier releases kept them in `api-keys.json` and `spend-keys/`. Those files are moved into the
 database when it is opened.
 """
 
 import hashlib
-import json
 import logging
 import re
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
 from decimal import Decimal
 from pathlib import Path
@@ -32,17 +31,16 @@ from tallystick import (
     PrincipalId,
     Signer,
     SigningKey,
-    read_key_file,
 )
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import require_name
 from tallystick.texts.settings_files import Section
-from tallystick.texts.text_files import locked, read_json, read_text, write_text
+from tallystick.texts.text_files import locked, read_text
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound, Rejected
 from tallystick_gateway.settings import FILE_NAME, Name
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, old_key_files
 from tallystick_gateway.store.database import (
     URL_VARIABLE,
     Database,
@@ -54,8 +52,8 @@ from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "sk-tally-"
+MAIN: Final = "*"  # the identity of the member that has a team's main key
 _OLD_FILE: Final = "api-keys.json"
-_OLD_DIRECTORY: Final = "spend-keys"
 _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
 _PRICE: Final = re.compile(r" *(input|output) *= *([0-9]{1,39}(?:\.[0-9]{1,39})?) *")
 _SECRET_BYTES: Final = 32
@@ -86,7 +84,15 @@ class Restrictions(Section):
         return ",".join(f"{name}={price}" for name, price in sorted(prices.items()))
 
 
-_RECORDED: Final = ("spend_key", "parent", "label", "discount", *Restrictions.model_fields)
+_RECORDED: Final = (
+    "spend_key",
+    "parent",
+    "label",
+    "member",
+    "is_lead",
+    "discount",
+    *Restrictions.model_fields,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +119,9 @@ class ApiKey:
         parent: The tag of its parent; empty unless it is a child key.
         label: What the customer calls a child key.
         max_price: Its price ceiling per million tokens, as in `input=2,output=8`; empty for none.
+        member: The identity of the team member that it belongs to, if any.
+        is_lead: Whether its logins may manage its team.
+        is_paused: Whether the seller has paused its customer.
     """
 
     name: str
@@ -134,6 +143,9 @@ class ApiKey:
     parent: str = ""
     label: str = ""
     max_price: str = ""
+    member: str = ""
+    is_lead: bool = False
+    is_paused: bool = False
 
     @property
     def family(self) -> str:
@@ -185,7 +197,7 @@ class ApiKeys:
             InvalidArgument: The name is invalid.
             ConfigurationError: It is taken.
         """
-        secret = _new_secret()
+        secret = new_secret()
         key = ApiKey(
             require_name(name),
             hash_of(secret),
@@ -198,7 +210,7 @@ class ApiKeys:
         )
         with self.database.change() as change:
             self.require_free(name)
-            self._insert(change, [(key, payer.signer)])
+            self.insert(change, [(key, payer.signer)])
         return secret
 
     def make_child(self, parent: ApiKey, label: str) -> str:
@@ -209,7 +221,7 @@ class ApiKeys:
             NameTaken: A child that is not revoked has this label.
             NotFound: The parent has expired, or was revoked or rotated.
         """
-        label, secret = " ".join(label.split()), _new_secret()
+        label, secret = " ".join(label.split()), new_secret()
         if not (label.isprintable() and 0 < len(label) <= limits.MAX_LABEL_CHARACTERS):
             raise InvalidArgument(
                 f"Invalid label. Expected 1 to {limits.MAX_LABEL_CHARACTERS} printable characters."
@@ -224,12 +236,13 @@ class ApiKeys:
             _check_new_child(self.children(parent), label)
             name = f"key-{MACHINE.random_bytes(_TAG_BYTES).hex()}"
             child = replace(parent, name=name, hash=hash_of(secret), made_at=self.database.now_s())
-            self._insert(change, [(replace(child, parent=parent.tag, label=label), payer.signer)])
+            child = replace(child, parent=parent.tag, label=label, tag="", is_lead=False)
+            self.insert(change, [(child, payer.signer)])
         return secret
 
     def children(self, parent: ApiKey) -> list[ApiKey]:
         """Returns a key's children, including revoked ones, in order of creation."""
-        return self._select(parent=parent.tag)
+        return self.select(parent=parent.tag)
 
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.
@@ -238,7 +251,7 @@ class ApiKeys:
             InvalidArgument: It is invalid.
             ConfigurationError: A key has it. The name of a revoked key can be used again.
         """
-        if self._select(name=require_name(name), revoked_at=0):
+        if self.select(name=require_name(name), revoked_at=0):
             raise _name_taken_error(name)
 
     def rotate(self, name: str) -> str:
@@ -248,13 +261,13 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key, or it is revoked.
         """
-        secret = _new_secret()
+        secret = new_secret()
         with self.database.change() as change:
             key, seed = self._load_key_and_seed(name)
             if key.revoked_at:
                 raise ConfigurationError(
                     f"The API key {name} is revoked.",
-                    advice="Create it again with `tallystick gateway new-key`.",
+                    advice="Create it again with `tallystick gateway new-key --customer`.",
                 )
             old, key = key, replace(key, hash=hash_of(secret))
             sealed = self.database.cipher(change).encrypt(seed, asdict(key))
@@ -269,19 +282,18 @@ class ApiKeys:
         """
         account = payer.account.hex()
         with self.database.change() as change:
-            families = {x.family for x in self._select(account=account, tag=payer.tag.hex())}
+            families = {x.family for x in self.select(account=account, tag=payer.tag.hex())}
             for key, old in self.find(account=account):
-                if key.family not in families:
-                    continue
-                new = renew(old)
-                seed, public = (
-                    (new.signer.key.seed, new.signer.public_key) if new.signer else (b"", b"")
-                )
-                values = _mandates_of(new) | {"spend_key": public.hex()}
-                sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
-                self._update(change, key.name, sealed=sealed, **values)
-                if not key.parent:
-                    _record(change, "key.payer_changed", key, **values)
+                if key.family in families:
+                    self.set_payer(change, key, renew(old))
+
+    def set_payer(self, change: WriteTransaction, key: ApiKey, new: Payer) -> None:
+        seed, public = (new.signer.key.seed, new.signer.public_key) if new.signer else (b"", b"")
+        values = _mandates_of(new) | {"spend_key": public.hex()}
+        sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
+        self._update(change, key.name, sealed=sealed, **values)
+        if not key.parent:
+            _record(change, "key.payer_changed", key, **values)
 
     def revoke(self, name: str) -> ApiKey:
         """Revokes an API key and its children. Running calls are allowed to finish.
@@ -313,14 +325,14 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        found = self._select(name=name) if name.isprintable() else []
+        found = self.select(name=name) if name.isprintable() else []
         if not found:
             raise NotFound(f"API key {name} not found.")
         return found[0]
 
     def all(self) -> list[ApiKey]:
         """Returns all API keys, in order of creation."""
-        return self._select()
+        return self.select()
 
     def page(self, after: str, size: int) -> list[ApiKey]:
         """Returns the API keys whose names follow `after`."""
@@ -329,7 +341,7 @@ class ApiKeys:
 
     def is_spend_key_used(self, key: ApiKey) -> bool:
         """Whether an API key that is not revoked has the same SPEND key."""
-        return bool(self._select(spend_key=key.spend_key, revoked_at=0))
+        return bool(self.select(spend_key=key.spend_key, revoked_at=0))
 
     def signer(self, key: ApiKey) -> Signer | None:
         """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
@@ -367,7 +379,7 @@ class ApiKeys:
         rows = self.database.rows(API_KEYS, *conditions, revoked_at=0, **equal)
         return [*map(_with_payer, self.database.decrypted(API_KEYS, rows))]
 
-    def _select(self, **equal: Any) -> list[ApiKey]:  # noqa: ANN401
+    def select(self, **equal: Any) -> list[ApiKey]:  # noqa: ANN401
         rows = self.database.rows(API_KEYS, **equal)
         return [_key_of(row) for row in sorted(rows, key=lambda each: each["position"])]
 
@@ -395,19 +407,39 @@ class ApiKeys:
                 )
             self._update(change, name, **values)
             self._update_children(change, key, **values)
+            if key.member == MAIN and "revoked_at" not in values:
+                self._update_members(change, key, self.get(name))
             if new := {x: value for x, value in values.items() if value != getattr(key, x)}:
                 action = "key.revoked" if "revoked_at" in new else "key.changed"
                 _record(change, action, key, before={x: getattr(key, x) for x in new}, after=new)
         return self.get(name)
 
-    def _insert(
+    def _update_members(self, change: WriteTransaction, old: ApiKey, new: ApiKey) -> None:
+        """What a member has inherited from the main key follows that. The rest only narrows."""
+        rows, lifted = (
+            self.database.rows(API_KEYS, account=old.account, revoked_at=0),
+            Restrictions(),
+        )
+        for row in (each for each in rows if each["member"] and each["name"] != old.name):
+            own = _key_of(row)
+            same = {x: none for x, none in lifted if getattr(own, x) == getattr(old, x)}
+            values = inherit(replace(own, **same), new)
+            self.database.put(change, API_KEYS, [row], revision=change.revision, **values)
+
+    def insert(
         self, change: WriteTransaction, keys: Iterable[tuple[ApiKey, Signer | None]]
     ) -> None:
-        cipher, rows = self.database.cipher(change), []
+        cipher, rows, keys = self.database.cipher(change), [], [*keys]
+        accounts = {key.account for key, _ in keys}
+        known = {x: row for x in accounts for row in self.database.rows(CUSTOMERS, account=x)}
         for index, (key, signer) in enumerate(keys):
+            state = known[key.account]["state"] if key.account in known else ""
+            if state not in {"", "paused"}:
+                raise closed_error(known[key.account]["name"])
             row = asdict(key) | {
+                "is_paused": bool(state),
                 "spend_key": signer.public_key.hex() if signer else "",
-                "tag": MACHINE.random_bytes(_TAG_BYTES).hex(),
+                "tag": (key.member and key.tag) or MACHINE.random_bytes(_TAG_BYTES).hex(),
                 "position": change.revision << 24 | index,
                 "revision": change.revision,
             }
@@ -416,7 +448,7 @@ class ApiKeys:
             _record(change, "key.created", _key_of(row), **given)
         self.database.put(change, API_KEYS, rows)
         first = {row["account"]: row for row in reversed(rows)}  # its name becomes the customer's
-        new = [x for id_, x in first.items() if not self.database.rows(CUSTOMERS, account=id_)]
+        new = [x for id_, x in first.items() if id_ not in known]
         self.database.put(change, CUSTOMERS, new)
         for row in new:
             audit_log.record(change, "customer.created", row["name"], account=row["account"])
@@ -445,11 +477,7 @@ class ApiKeys:
         """
         if not path.exists():  # another process was faster
             return
-        try:
-            entries = [(each, ApiKey(**each)) for each in read_json(path)["keys"]]
-        except (KeyError, TypeError) as error:
-            raise ConfigurationError(f"{path} is not a valid API key file.") from error
-        folder, moved, left = path.with_name(_OLD_DIRECTORY), [], []
+        entries, moved, left = old_key_files.read(path, ApiKey), [], []
         with self.database.change(is_bulk=True) as change:
             known = {each.name: each.hash for each in self.all()}
             hashes = {*known.values()}
@@ -459,20 +487,12 @@ class ApiKeys:
                 try:
                     if key.name in known:
                         raise _name_taken_error(key.name)
-                    moved.append((key, _old_signer(folder, key)))
+                    moved.append((key, old_key_files.signer(path, entry)))
                 except (ConfigurationError, ValueError) as error:
                     _LOG.error("The API key %s stays in %s, unused: %s", key.name, path, error)
                     left.append(entry)
-            self._insert(change, moved)
-        needed = {each.get("spend_key") for each in left}
-        for file in {key.spend_key for _, key in entries if key.spend_key} - needed:
-            (folder / Path(file).name).unlink(missing_ok=True)
-        if left:
-            write_text(path, json.dumps({"keys": left}, indent=2) + "\n", mode=0o600)
-        else:
-            path.unlink()
-            with suppress(OSError):
-                folder.rmdir()
+            self.insert(change, moved)
+        old_key_files.keep_only(path, [entry for entry, _ in entries], left)
 
 
 def hash_of(secret: str) -> str:
@@ -481,6 +501,22 @@ def hash_of(secret: str) -> str:
 
 def _record(change: WriteTransaction, action: str, key: ApiKey, /, **details: object) -> None:
     audit_log.record(change, action, key.name, account=key.account, tag=key.tag, **details)
+
+
+def inherit(own: ApiKey, main: ApiKey) -> dict[str, Any]:
+    """Returns a member's restrictions within those of its team's main key, and its discount."""
+    values: dict[str, Any] = {"discount": main.discount}
+    for name in ("models", "providers", "regions"):
+        mine, teams = getattr(own, name), getattr(main, name)
+        common = tuple(x for x in mine if x in teams) or ("none",)  # an empty list allows all
+        values[name] = common if mine and teams else mine or teams
+    for name in ("expires_at", "rate_limit"):
+        values[name] = min(filter(None, (getattr(own, name), getattr(main, name))), default=0)
+    return values | {"max_price": main.max_price or own.max_price}
+
+
+def closed_error(customer: str) -> Rejected:
+    return Rejected("The customer %(name)s is closed.", name=customer)
 
 
 def _plain(price: object) -> object:
@@ -495,7 +531,7 @@ def _mandates_of(payer: Payer) -> dict[str, Any]:
     }
 
 
-def _new_secret() -> str:
+def new_secret() -> str:
     return PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
 
 
@@ -526,7 +562,7 @@ def _key_of(row: Row) -> ApiKey:
     values = {each.name: row[each.name] for each in fields(ApiKey)}
     values["mandates"] = [*map(tuple, values["mandates"])]
     lists = {name: tuple(value) for name, value in values.items() if type(value) is list}
-    return ApiKey(**values | lists)
+    return ApiKey(**values | lists | {x: bool(values[x]) for x in ("is_lead", "is_paused")})
 
 
 def _with_payer(decrypted: tuple[Any, bytes]) -> tuple[ApiKey, Payer]:
@@ -548,9 +584,3 @@ def _payer(key: ApiKey, seed: bytes) -> Payer:
         ),
         bytes.fromhex(key.tag),
     )
-
-
-def _old_signer(folder: Path, key: ApiKey) -> Signer | None:
-    if not key.spend_key or (key.revoked_at and not (folder / key.spend_key).exists()):
-        return None
-    return read_key_file(folder / key.spend_key).signer(PrincipalId(bytes.fromhex(key.principal)))

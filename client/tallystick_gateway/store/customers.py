@@ -2,19 +2,139 @@
 
 import re
 from collections.abc import Iterable
+from dataclasses import asdict, dataclass, fields, replace
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from sqlalchemy import or_
 
 from tallystick import AccountId, InvalidArgument
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.store.api_keys import ApiKeys
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.errors import AlreadyTaken, NotFound
+from tallystick_gateway.store import audit_log
+from tallystick_gateway.store.api_keys import ApiKeys, closed_error
+from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
 _IDS_PER_QUERY: Final = 500
 _HAS_SPEND_KEY: Final = API_KEYS.c.spend_key != ""
+PAUSED: Final = "paused"
+CLOSING: Final = "closing"
+CLOSED: Final = "closed"
+
+
+@dataclass(frozen=True, slots=True)
+class Customer:
+    """A customer, which is also a team. Ids and keys are in hexadecimal.
+
+    Attributes:
+        account: The account that pays.
+        principal: That account's owner.
+        name: Its name in commands and URLs.
+        display_name: Its name on pages, in any script; empty for `name`.
+        contact: How the seller reaches it.
+        state: Empty while it is active, or `PAUSED`, `CLOSING` or `CLOSED`.
+        is_managed: Whether the gateway has its OWNER key.
+        team_key: The public SPEND key that has the team's limit, if there is one.
+        zone: The time zone of its budgets.
+        default_budget: That of new members, as JSON.
+        takeover: The code of a takeover that awaits the seller's approval.
+    """
+
+    account: str
+    principal: str
+    name: str
+    display_name: str = ""
+    contact: str = ""
+    state: str = ""
+    is_managed: bool = False
+    team_key: str = ""
+    zone: str = "UTC"
+    default_budget: str = ""
+    takeover: str = ""
+
+    @property
+    def id(self) -> AccountId:
+        return AccountId(bytes.fromhex(self.account))
+
+    @property
+    def title(self) -> str:
+        return self.display_name or self.name
+
+    @property
+    def is_open(self) -> bool:
+        return self.state in {"", PAUSED}
+
+
+def find(database: Database, account: str) -> Customer | None:
+    return next(map(_customer_of, database.rows(CUSTOMERS, account=account)), None)
+
+
+def get(database: Database, customer: str) -> Customer:
+    """Returns a customer by its name, its display name or its account's id."""
+    account = account_of(database, customer)
+    if found := account and find(database, account.hex()):
+        return found
+    raise NotFound(f"Customer {customer[:64]!r} not found. Expected a name or account id.")
+
+
+def managed(database: Database) -> list[Customer]:
+    return [*map(_customer_of, database.rows(CUSTOMERS, is_managed=1))]
+
+
+def require_free(keys: ApiKeys, name: str) -> None:
+    if keys.database.rows(CUSTOMERS, name=name) or keys.select(name=name, revoked_at=0):
+        raise AlreadyTaken("A customer or an API key is already named %(name)s.", "name", name=name)
+
+
+def require_open(customer: Customer) -> None:
+    if not customer.is_open:
+        raise closed_error(customer.name)
+
+
+def save(
+    database: Database,
+    change: WriteTransaction,
+    customer: Customer,
+    action: str,
+    **values: Any,  # noqa: ANN401 - fields of `Customer`
+) -> Customer:
+    """Stores a new customer, or changes some fields. An `action` goes into the audit log."""
+    new = replace(find(database, customer.account) or customer, **values)
+    database.put(change, CUSTOMERS, [asdict(new)])
+    if action:
+        audit_log.record(change, f"customer.{action}", new.name, account=new.account, **values)
+    return new
+
+
+def update(database: Database, customer: Customer, action: str, **values: object) -> Customer:
+    with database.change(is_quiet=True) as change:
+        return save(database, change, customer, action, **values)
+
+
+def adopt_team_key(database: Database, customer: Customer, key: str) -> Customer:
+    """Stores a team's key, unless a concurrent request was faster."""
+    with database.change(is_quiet=True) as change:
+        known = find(database, customer.account) or customer
+        return save(database, change, customer, "", team_key=known.team_key or key)
+
+
+def set_state(keys: ApiKeys, customer: Customer, state: str) -> Customer:
+    """Changes a customer's state, and pauses, resumes or revokes its API keys to match."""
+    database, account = keys.database, customer.account
+    with database.change(is_bulk=True) as change:
+        known = find(database, account) or customer
+        if known.state == state or (known.state, state) == (CLOSED, CLOSING):
+            return known
+        if state in {CLOSING, CLOSED}:
+            for key in keys.select(account=account, parent="", revoked_at=0):
+                keys.revoke(key.name)
+        elif known.is_managed and not known.is_open:
+            raise closed_error(known.name)
+        rows = database.rows(API_KEYS, account=account, revoked_at=0)
+        database.put(change, API_KEYS, rows, revision=change.revision, is_paused=bool(state))
+        action = {"": "resumed"}.get(state, state)
+        return save(database, change, known, action, state=state)
 
 
 def page(
@@ -40,7 +160,7 @@ def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
     ids, found = (each.hex() for each in accounts), dict[bytes, str]()
     while part := [*islice(ids, _IDS_PER_QUERY)]:
         rows = database.rows(CUSTOMERS, CUSTOMERS.c.account.in_(part))
-        found |= {bytes.fromhex(row["account"]): row["name"] for row in rows}
+        found |= {bytes.fromhex(row["account"]): _customer_of(row).title for row in rows}
     return found
 
 
@@ -57,6 +177,8 @@ def account_of(database: Database, customer: str) -> AccountId | None:
     if re.fullmatch("[0-9a-fA-F]{32}", customer):
         return AccountId(bytes.fromhex(customer))
     found = accounts_named(database, customer) if customer.isprintable() else []
+    if customer and customer.isprintable() and not found:
+        found = [_customer_of(x).id for x in database.rows(CUSTOMERS, display_name=customer)]
     if len(found) > 1:
         raise InvalidArgument(f"Several customers are named {customer}. Pass the account's id.")
     return found[0] if found else None
@@ -66,3 +188,8 @@ def spenders(keys: ApiKeys, accounts: Iterable[bytes]) -> list[Payer]:
     """Returns the payers of these accounts' unrevoked parent keys that have a SPEND key."""
     is_wanted = API_KEYS.c.account.in_([each.hex() for each in accounts])
     return [payer for _, payer in keys.find(is_wanted, _HAS_SPEND_KEY, API_KEYS.c.parent == "")]
+
+
+def _customer_of(row: Row) -> Customer:
+    values = {each.name: row[each.name] for each in fields(Customer)}
+    return Customer(**values | {"is_managed": bool(row["is_managed"])})

@@ -77,6 +77,12 @@ class Logins:
                 self._database.put(change, LOGINS, unless_ended, expires_at=until)
         return Login(Role(row["role"]), row["subject"])
 
+    def move(self, secret: str, subject: str) -> None:
+        """Keeps one session alive whose API key was rotated."""
+        with self._database.change(is_quiet=True) as change:
+            rows = self._database.rows(LOGINS, hash=hash_of(secret))
+            self._database.put(change, LOGINS, rows, subject=subject)
+
     def end(self, secret: str) -> None:
         self._delete(LOGINS.c.hash == hash_of(secret))
 

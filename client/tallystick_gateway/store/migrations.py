@@ -116,6 +116,25 @@ INSERT INTO x402_claims SELECT substr(name, 9), count, expires_at FROM leases
 DROP TABLE leases
 """
 _VERSION_5: Final = """
+ALTER TABLE api_keys ADD member TEXT NOT NULL DEFAULT '';
+ALTER TABLE api_keys ADD is_lead INTEGER NOT NULL DEFAULT '0';
+ALTER TABLE api_keys ADD is_paused INTEGER NOT NULL DEFAULT '0';
+ALTER TABLE customers ADD display_name TEXT NOT NULL DEFAULT '';
+ALTER TABLE customers ADD contact TEXT NOT NULL DEFAULT '';
+ALTER TABLE customers ADD state TEXT NOT NULL DEFAULT '';
+ALTER TABLE customers ADD team_key TEXT NOT NULL DEFAULT '';
+ALTER TABLE customers ADD default_budget TEXT NOT NULL DEFAULT '';
+ALTER TABLE customers ADD takeover TEXT NOT NULL DEFAULT '';
+ALTER TABLE customers ADD is_managed INTEGER NOT NULL DEFAULT '0';
+ALTER TABLE customers ADD zone TEXT NOT NULL DEFAULT 'UTC';
+CREATE TABLE owner_keys (account TEXT NOT NULL PRIMARY KEY, sealed {bytes} NOT NULL, mac {bytes});
+CREATE TABLE members (
+    account TEXT NOT NULL, identity TEXT NOT NULL, tag TEXT NOT NULL, first_key TEXT NOT NULL,
+    sealed {bytes} NOT NULL, mac {bytes}, PRIMARY KEY (account, identity));
+CREATE TABLE withdrawals (
+    account TEXT NOT NULL, id TEXT NOT NULL, kind TEXT NOT NULL, requested TEXT NOT NULL,
+    amount TEXT NOT NULL, created_at BIGINT NOT NULL, envelope {bytes} NOT NULL, mac {bytes},
+    PRIMARY KEY (account, id));
 CREATE TABLE audit_log (
     number BIGINT NOT NULL PRIMARY KEY, time BIGINT NOT NULL, id TEXT NOT NULL, actor TEXT NOT NULL,
     action TEXT NOT NULL, subject TEXT NOT NULL, details TEXT NOT NULL, once TEXT NOT NULL,

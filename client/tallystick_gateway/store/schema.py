@@ -75,12 +75,38 @@ API_KEYS: Final = _define_bound_table(
     Column("parent", Text, nullable=False, server_default="", index=True),
     Column("label", Text, nullable=False, server_default=""),
     Column("max_price", Text, nullable=False, server_default=""),
+    Column("member", Text, nullable=False, server_default=""),
+    *(Column(x, Integer, nullable=False, server_default="0") for x in ("is_lead", "is_paused")),
 )
 CUSTOMERS: Final = _define_bound_table(
     "customers",
     Column("account", Text, primary_key=True),
     Column("principal", Text, nullable=False),
     Column("name", Text, nullable=False, index=True),
+    *(
+        Column(each, Text, nullable=False, server_default="")
+        for each in ("display_name", "contact", "state", "team_key", "default_budget", "takeover")
+    ),
+    Column("is_managed", Integer, nullable=False, server_default="0"),
+    Column("zone", Text, nullable=False, server_default="UTC"),
+)
+OWNER_KEYS: Final = _define_bound_table(
+    "owner_keys",
+    Column("account", Text, primary_key=True),
+    Column("sealed", LargeBinary, nullable=False),
+)
+MEMBERS: Final = _define_bound_table(
+    "members",
+    *(Column(each, Text, primary_key=True) for each in ("account", "identity")),
+    *(Column(each, Text, nullable=False) for each in ("tag", "first_key")),
+    Column("sealed", LargeBinary, nullable=False),
+)
+WITHDRAWALS: Final = _define_bound_table(
+    "withdrawals",
+    *(Column(each, Text, primary_key=True) for each in ("account", "id")),
+    *(Column(each, Text, nullable=False) for each in ("kind", "requested", "amount")),
+    Column("created_at", BigInteger, nullable=False),
+    Column("envelope", LargeBinary, nullable=False),
 )
 # `totals` caches the running totals of the commission, which can be derived from the ledger.
 PROVIDERS: Final = _define_bound_table(

@@ -11,12 +11,12 @@ from tests.gateway.store.test_database import ACCOUNT, PAYER, ROUTE
 from tests.gateway.top_up.conftest import SECRET, database, server  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 
-from tallystick import ConfigurationError
+from tallystick import ConfigurationError, SigningKey
 from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired
-from tallystick_gateway.store import customers, schema, uncharged_calls
+from tallystick_gateway.store import customers, members, schema, uncharged_calls, withdrawals
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.admission import claim_payment
 from tallystick_gateway.store.changes import changes_since
@@ -50,6 +50,10 @@ def store(database):  # noqa: F811
     ProviderStore(database).add(LAB, {"price": 1})
     Payments(database).record("bank", "1", ACCOUNT, 7, "")
     database.write_document("note", [1])
+    members.claim(database, [members.Member("cd", "ann", "ab", "ef", bytes(32))], ())
+    withdrawals.begin(database, withdrawals.Withdrawal("cd", "1", "return", "1", "1", 1, b"e"))
+    with database.change() as change:
+        members.save_owner(database, change, "cd", SigningKey(bytes(32)))
     AdminTokens(database).create("shop", ["all"])
     transfer = CachedTransfer("ab", "f", "cd", "1", 1, 1)
     FloatCache(database, "f").advance(FloatCursor(), FloatCursor(1), [transfer], [], is_last=True)

@@ -1,0 +1,244 @@
+"""The custody seed, from which the OWNER keys of managed customers are derived by index.
+
+The database has the seed, encrypted, and the seller keeps a copy offline. Each index is used once:
+it is counted before its key is registered, and the ledger refuses a key that it already knows.
+"""
+
+import asyncio
+import hmac
+from asyncio import to_thread
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tallystick import (
+    AccessDenied,
+    AccountFlags,
+    AccountRow,
+    AlreadyExists,
+    AsyncClient,
+    KeyRefused,
+    KeyRow,
+    KeyStatus,
+    MandateRow,
+    RecordRefused,
+    Scope,
+    Signer,
+    SigningKey,
+    UnknownKey,
+)
+from tallystick.building import _key_records as key_records
+from tallystick.environment import MACHINE
+from tallystick.texts.text_files import read_text, write_text
+from tallystick_gateway.customers import budgets
+from tallystick_gateway.customers.teams import Teams
+from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.store import audit_log, customers, members
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.database import Database
+
+_DOCUMENT: Final = "custody"
+_PREFIX: Final = "tallystick-custody-"
+_READS_AT_ONCE: Final = 20
+GAP: Final = 1_000  # unused indexes in a row after which a recovery stops
+
+
+def owner_key(seed: bytes, index: int) -> SigningKey:
+    return SigningKey(hmac.digest(seed, b"tallystick/gateway/custody/%d" % index, "sha256"))
+
+
+def needs_copy(database: Database) -> bool:
+    """Whether the seed is in use, but has never been exported."""
+    return not (database.read_document(_DOCUMENT) or {"is_exported": True})["is_exported"]
+
+
+def export_seed(database: Database, path: Path) -> None:
+    """Writes the seed to a new file, with a checksum against mistakes in a handwritten copy."""
+    database.update_document(_DOCUMENT, lambda old: old, _new_document())
+    seed = database.read_document(_DOCUMENT)["seed"]
+    write_seed(path, bytes.fromhex(seed))
+    database.update_document(
+        _DOCUMENT, lambda old: old | {"is_exported": old["seed"] == seed}, None
+    )
+    audit_log.notify(database, "custody.exported", "custody seed", "")
+
+
+def write_seed(path: Path, seed: bytes) -> None:
+    write_text(path, f"{_PREFIX}{seed.hex()}{_checksum(seed).hex()}\n", mode=0o600, replace=False)
+
+
+def read_seed(path: Path) -> bytes:
+    text = "".join(read_text(path).lower().split())
+    with suppress(ValueError):
+        data = bytes.fromhex(text.removeprefix(_PREFIX))
+        if data[32:] == _checksum(data[:32]):
+            return data[:32]
+    raise ConfigurationError(
+        f"{path} is not a custody seed, or has a typing error.",
+        advice="Pass the file from `tallystick gateway custody export`.",
+    )
+
+
+async def register(client: AsyncClient, database: Database, registrar: Signer) -> Signer:
+    """Registers a principal with the OWNER key of the next unused index."""
+    await client.status()  # an outage must not use up indexes, whose gap would end a recovery
+    while True:
+        key, index = await _next_key(client, database)
+        try:
+            return Signer(key, (await client.principals.register(key, signer=registrar)).id)
+        except AlreadyExists:  # revoked, and the database is from before that
+            continue
+        except (KeyRefused, UnknownKey):
+            await to_thread(_give_back, database, index)
+            raise
+
+
+async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Customer, int]]:
+    """Adds the funded accounts of a seed that the database lacks, and returns them with their
+    balances. Their old SPEND keys are revoked, and their limits stay.
+    """
+    client, database, unit = teams.client, teams.database, await teams.unit()
+    found, end = [], 0
+    async for index, owner in _scan(client, seed, gap):
+        end = index + 1
+        for row in [each async for each in client.rows(AccountRow, signer=owner)]:
+            account = row.account.hex()
+            known = await to_thread(customers.find, database, account)
+            is_used = row.credits_posted and AccountFlags.CLOSED not in row.flags
+            stored = await to_thread(members.owner_seeds, database, account)
+            if row.unit != unit or not (is_used or known) or stored[:1] == [owner.key.seed]:
+                continue
+            customer = known or await _recovered(teams, owner, account)
+            await to_thread(_save, database, customer, owner.key, "recovered")
+            found.append((customer, row.available))
+
+    def advance(old: dict[str, object]) -> object:
+        is_same = old["seed"] == seed.hex()
+        if is_same or not old["next"]:  # otherwise both seeds are in use
+            return _new_document(seed) | {"next": max(end, int(str(old["next"])))}
+        return old
+
+    await to_thread(database.update_document, _DOCUMENT, advance, _new_document(seed))
+    return found
+
+
+async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
+    """Moves all managed customers to a new seed, and revokes everything that a thief of the old
+    database could use. Returns their number, and the names of those whose OWNER key a thief has
+    replaced. It is safe to repeat.
+    """
+    database, count, lost = teams.database, 0, []
+    new = _new_document(seed)
+    await to_thread(
+        database.update_document, _DOCUMENT, lambda x: x if x["seed"] == seed.hex() else new, new
+    )
+    for customer in await to_thread(customers.managed, database):
+        try:
+            await _replace_keys(teams, customer)
+            count += 1
+        except (AccessDenied, UnknownKey, RecordRefused):
+            lost.append(customer.name)
+    return count, lost
+
+
+async def _replace_keys(teams: Teams, customer: Customer) -> None:
+    client, database = teams.client, teams.database
+    old, *pending = map(
+        SigningKey, await to_thread(members.owner_seeds, database, customer.account)
+    )
+    new = pending[0] if pending else (await _next_key(client, database))[0]
+    await to_thread(_save, database, customer, old, "", new)
+    owner = members.signer_of(customer, new.seed)
+    with suppress(AlreadyExists, KeyRefused, UnknownKey):  # an earlier attempt has done it
+        await client.keys.add(new, Scope.OWNER, signer=members.signer_of(customer, old.seed))
+    if recovery := await client.keys.pending_recovery(signer=owner):
+        await client.keys.veto(recovery.key, signer=owner)
+    await to_thread(_save, database, customer, new, "rekeyed")
+    kept = {new.public_key, bytes.fromhex(customer.team_key)}
+    for member in (await to_thread(members.of_team, database, customer.account)).values():
+        kept.add(await teams.replace_spend_key(customer, owner, member))
+    await _revoke_others(client, owner, kept)
+    for mandate in [each async for each in client.rows(MandateRow, signer=owner)]:
+        if mandate.payer_account == customer.id and not mandate.is_over(client.now_ns()):
+            await client.mandates.end(mandate.mandate, signer=owner)
+
+
+async def _revoke_others(client: AsyncClient, owner: Signer, kept: set[bytes]) -> None:
+    """Repeats until none is left, because another OWNER key can add keys until it is revoked."""
+    while others := [
+        key_records.revoke_key(row.key, owner.principal)
+        for row in reversed(await client.keys(signer=owner))  # a revocation includes newer keys
+        if row.status is KeyStatus.ACTIVE and row.key not in kept
+    ]:
+        await budgets.send(client, owner, others)
+
+
+async def _recovered(teams: Teams, owner: Signer, account: str) -> Customer:
+    """The team's key is the oldest SPEND key. The members' keys were lost with the database."""
+    client = teams.client
+    team_key = next(x.key for x in await client.keys(signer=owner) if x.scope is Scope.SPEND)
+    await _revoke_others(client, owner, {owner.public_key, team_key})
+    rows, zone = await client.limits(signer=owner), budgets.UTC
+    await budgets.send(
+        client, owner, [key_records.end_limit(x) for x in rows if x.subject != team_key]
+    )
+    for row in (each for each in rows if any(each.zone)):
+        zone = await budgets.zone_name(client, row)
+    name, principal = f"recovered-{account[:12]}", owner.principal.hex()
+    return Customer(account, principal, name, team_key=team_key.hex(), zone=zone, is_managed=True)
+
+
+async def _scan(client: AsyncClient, seed: bytes, gap: int) -> AsyncIterator[tuple[int, Signer]]:
+    start, end = 0, gap
+    while start < end:
+        indexes = range(start, start := start + _READS_AT_ONCE)
+        owners = await asyncio.gather(*(_owner_of(client, owner_key(seed, x)) for x in indexes))
+        for index, owner in zip(indexes, owners, strict=True):
+            if owner is not None:
+                end = index + 1 + gap
+                yield index, owner
+
+
+async def _owner_of(client: AsyncClient, key: SigningKey) -> Signer | None:
+    with suppress(AccessDenied):
+        if row := (await client.rows.get(KeyRow, [key.public_key], signer=key))[0]:
+            return Signer(key, row.principal)
+    return None
+
+
+async def _next_key(client: AsyncClient, database: Database) -> tuple[SigningKey, int]:
+    """Counts indexes until the ledger does not know one's key as active."""
+    seen: list[tuple[bytes, int]] = []
+
+    def advance(old: dict[str, object]) -> object:
+        seen.append((bytes.fromhex(str(old["seed"])), int(str(old["next"]))))
+        return old | {"next": seen[-1][1] + 1}
+
+    while True:
+        await to_thread(database.update_document, _DOCUMENT, advance, _new_document())
+        if await _owner_of(client, key := owner_key(*seen[-1])) is None:
+            return key, seen[-1][1]
+
+
+def _give_back(database: Database, index: int) -> None:
+    database.update_document(
+        _DOCUMENT, lambda old: old | {"next": index} if old["next"] == index + 1 else old, None
+    )
+
+
+def _save(
+    database: Database, customer: Customer, key: SigningKey, action: str, *more: SigningKey
+) -> None:
+    with database.change() as change:
+        customers.save(database, change, customer, action, is_managed=True)
+        members.save_owner(database, change, customer.account, key, *more)
+
+
+def _new_document(seed: bytes | None = None) -> dict[str, object]:
+    """A seed that is passed comes from a file, so it has a copy."""
+    return {"seed": (seed or MACHINE.random_bytes(32)).hex(), "next": 0, "is_exported": bool(seed)}
+
+
+def _checksum(seed: bytes) -> bytes:
+    return hmac.digest(seed, b"tallystick/gateway/custody/checksum", "sha256")[:4]

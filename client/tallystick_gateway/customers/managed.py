@@ -1,0 +1,312 @@
+"""What a seller does to a customer, from adding it to closing it. Moving its money needs its OWNER
+key, which the gateway has if the customer is managed.
+"""
+
+import hashlib
+import re
+import unicodedata
+from asyncio import to_thread
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from tallystick import (
+    AccessDenied,
+    AccountFlags,
+    AccountId,
+    AccountRow,
+    InvalidArgument,
+    KeyFile,
+    KeyRefused,
+    KeyRow,
+    KeyStatus,
+    LedgerId,
+    PrincipalId,
+    RecordRefused,
+    ReferenceUsed,
+    Scope,
+    Signer,
+    SigningKey,
+    TooLate,
+    Transfer,
+    UnknownKey,
+    reference_number,
+)
+from tallystick.building import _key_records as key_records
+from tallystick.environment import MACHINE
+from tallystick.profile import load_signer
+from tallystick.texts.address_book import require_name
+from tallystick_gateway import limits
+from tallystick_gateway.customers import budgets, custody
+from tallystick_gateway.customers.budgets import UTC, Budget
+from tallystick_gateway.customers.teams import NewMember, Teams, clean, new_key, new_member
+from tallystick_gateway.errors import Rejected
+from tallystick_gateway.store import customers, members, withdrawals
+from tallystick_gateway.store.api_keys import MAIN, Restrictions
+from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED, Customer
+from tallystick_gateway.store.withdrawals import Withdrawal
+
+RETURN: Final = "return"
+CHARGEBACK: Final = "chargeback"
+
+
+@dataclass(frozen=True, slots=True)
+class CustomerDetails:
+    """A customer to add.
+
+    Attributes:
+        name: For commands and URLs. Text that is no valid name becomes the display name, and the
+            name is derived from it.
+        display_name: In any script.
+        contact: Such as an e-mail address.
+        limit: For all of its keys together.
+        zone: The time zone of its days and months. By default the console's, if the ledger has it.
+        restrictions: Those of its main API key, which its members inherit.
+    """
+
+    name: str
+    display_name: str = ""
+    contact: str = ""
+    limit: Budget = field(default_factory=dict)
+    zone: str = ""
+    restrictions: Restrictions = field(default_factory=Restrictions)
+
+
+class Customers(Teams):
+    async def create(
+        self,
+        details: CustomerDetails,
+        registrar: Signer | None = None,
+        hand_over: Callable[[KeyFile], None] | None = None,
+    ) -> tuple[Customer, str]:
+        """Registers a customer with an account, and returns it with its main API key.
+
+        It is managed, unless `hand_over` takes its OWNER key. `registrar` defaults to the setting
+        `register_key`. After an error, call this again: nobody knows the account that is left.
+        """
+        client, registrar = self.client, registrar or self._registrar()
+        name, shown = split_name(details.name, details.display_name)
+        contact = clean(details.contact, "contact", limits.MAX_IDENTITY_CHARACTERS)
+        await to_thread(customers.require_free, self.keys, name)
+        unit, zone = await self.unit(), await self._zone(details.zone)
+        if hand_over:
+            key = SigningKey(MACHINE.random_bytes(32))
+            owner = Signer(key, (await client.principals.register(key, signer=registrar)).id)
+        else:
+            owner = await custody.register(client, self.database, registrar)
+        draft, team_key = client.draft(owner), SigningKey(MACHINE.random_bytes(32))
+        account = draft.add_creating(key_records.open_account(unit))
+        customer = Customer(
+            *(account.hex(), owner.principal.hex(), name, shown, contact),
+            is_managed=not hand_over,
+            team_key=team_key.public_key.hex(),
+            zone=zone,
+        )
+        member = new_member(customer, MAIN)
+        spender = SigningKey(member.seed)
+        for record in (
+            budgets.add_key(client, owner, team_key),
+            *budgets.limit_records(client, customer.team_key, unit, zone, details.limit, ()),
+            budgets.add_key(client, owner, spender),
+            key_records.delegate(spender.public_key, team_key.public_key),
+        ):
+            draft.add(record)
+        (await client.submit(draft.seal(atomic=True), signer=owner)).require_ok()
+        if hand_over:
+            hand_over(KeyFile(owner.key, owner.principal, name))
+        main = NewMember(MAIN, name=name, restrictions=details.restrictions, is_lead=True)
+        row = member, new_key(customer, main, None), budgets.describe(self.amounts, details.limit)
+        kept = None if hand_over else owner.key
+        (secret,) = await to_thread(
+            members.issue, self.keys, customer, [row], is_new_customer=True, owner=kept
+        )
+        return customer, secret
+
+    async def account(self, customer: Customer) -> AccountRow | None:
+        """Returns a customer's account, if the gateway has a key that can read it."""
+        for reader in await self.readers(customer):
+            with suppress(AccessDenied):
+                return await self.client.accounts.get(customer.id, signer=reader)
+        return None
+
+    async def rename(self, customer: Customer, display_name: str, contact: str) -> Customer:
+        values = {
+            "display_name": clean(display_name, "display_name", limits.MAX_NAME_CHARACTERS),
+            "contact": clean(contact, "contact", limits.MAX_IDENTITY_CHARACTERS),
+        }
+        return await to_thread(customers.update, self.database, customer, "changed", **values)
+
+    async def pause(self, customer: Customer, *, is_paused: bool = True) -> Customer:
+        """Refuses new calls with all of a customer's keys, or allows them again."""
+        return await to_thread(customers.set_state, self.keys, customer, PAUSED * is_paused)
+
+    async def replace_key(self, customer: Customer) -> tuple[str, str]:
+        """Gives a customer a new main API key, also after a revocation. Returns its name and its
+        secret.
+        """
+        key = await self.key_of(customer, MAIN)
+        if key is None and not customer.is_managed:
+            own = await to_thread(self.keys.select, account=customer.account, parent="", member="")
+            key = next((each for each in own if not each.revoked_at), None)
+        if key and not key.revoked_at:
+            return key.name, await to_thread(self.keys.rotate, key.name)
+        is_taken = await to_thread(self.keys.select, name=customer.name, revoked_at=0)
+        rows = (await self.state(customer)).budgets.get(MAIN, {})
+        budget = {name: row.amount for name, row in rows.items()}
+        main = NewMember(MAIN, budget, "" if is_taken else customer.name, is_lead=True)
+        return (await self.add(customer, [main]))[0]
+
+    async def withdraw(
+        self, customer: Customer, kind: str, withdrawal_id: str, amount: int | None = None
+    ) -> Withdrawal:
+        """Moves a managed customer's credit back to the float, or else to the gateway's account,
+        once for each id. A chargeback takes as much of the amount as is available. A return without
+        an amount takes everything.
+        """
+        if not re.fullmatch(r"[!-~]{1,128}", withdrawal_id):
+            raise Rejected("An ID has 1 to 128 ASCII characters, without spaces.", "id")
+        owner = await self.owner(customer)
+        known = await self._complete_withdrawals(customer, owner)
+        if withdrawal_id not in known:
+            new = await self._sign_withdrawal(customer, kind, withdrawal_id, amount)
+            await to_thread(withdrawals.begin, self.database, new)
+            known = await self._complete_withdrawals(customer, owner, raising=withdrawal_id)
+        done = known[withdrawal_id]
+        if done.kind != kind or (amount is not None and str(amount) != done.requested):
+            raise Rejected("This ID was already used with another amount.", "id")
+        return done
+
+    async def close(self, customer: Customer) -> Customer:
+        """Revokes all of a customer's API keys. For a managed customer, it also returns the unused
+        credit and closes the account, permanently. It is safe to repeat.
+        """
+        state = CLOSING if customer.is_managed else CLOSED
+        customer = await to_thread(customers.set_state, self.keys, customer, state)
+        if customer.state == CLOSED:
+            return customer
+        owner = await self.owner(customer)
+        await self._complete_withdrawals(customer, owner)
+        row = await self.account(customer)
+        if row and row.debits_pending:
+            raise Rejected("Its keys are revoked, but calls are running. Close it again later.")
+        if row and row.credits_posted > row.debits_posted:
+            await self.withdraw(customer, RETURN, f"close-{row.credits_posted}-{row.debits_posted}")
+        if row and AccountFlags.CLOSED not in row.flags:
+            await self.client.accounts.close(customer.id, signer=owner)
+        return await to_thread(customers.set_state, self.keys, customer, CLOSED)
+
+    async def request_takeover(self, customer: Customer, code: str) -> None:
+        """Stores the result of `takeover_code` for the seller's approval."""
+        code = self._read_code(customer, code).hex()
+        await to_thread(
+            customers.update, self.database, customer, "takeover_requested", takeover=code
+        )
+
+    async def approve_takeover(self, customer: Customer, code: str) -> Customer:
+        """Makes the key in a code the customer's only OWNER key. Its API keys keep working."""
+        consent, owner = self._read_code(customer, code), await self.owner(customer)
+        key = consent[:32]
+        with suppress(KeyRefused, UnknownKey, AccessDenied):  # an earlier attempt may have done it
+            await self._complete_withdrawals(customer, owner)
+            added = key_records.add_key(consent, owner.principal, Scope.OWNER)
+            await budgets.send(
+                self.client,
+                owner,
+                [added, key_records.revoke_key(owner.public_key, owner.principal)],
+            )
+            return await to_thread(members.release, self.database, customer, key.hex())
+        for member in (await to_thread(members.of_team, self.database, customer.account)).values():
+            with suppress(AccessDenied):
+                reader = members.signer_of(customer, member.seed)
+                (row,) = await self.client.rows.get(KeyRow, [key], signer=reader)
+                if row and (row.scope, row.status) == (Scope.OWNER, KeyStatus.ACTIVE):
+                    return await to_thread(members.release, self.database, customer, key.hex())
+        raise Rejected("Another key has already taken over this account.", "code")
+
+    def _read_code(self, customer: Customer, code: str) -> bytes:
+        customers.require_open(customer)
+        code, principal = "".join(code.lower().split()), bytes.fromhex(customer.principal)
+        if customer.is_managed and re.fullmatch("[0-9a-f]{192}", code):
+            consent = bytes.fromhex(code)
+            if key_records.is_consent(consent, self.client.ledger_id, PrincipalId(principal)):
+                return consent
+        raise Rejected("This is not a takeover code for this account.", "code")
+
+    async def _sign_withdrawal(
+        self, customer: Customer, kind: str, withdrawal_id: str, requested: int | None
+    ) -> Withdrawal:
+        row, top_up = await self.account(customer), self.settings.top_up
+        available = max(0, row.available - row.credit_limit) if row else 0
+        requested = available if requested is None else requested
+        amount = min(requested, available)
+        if not amount or (kind == RETURN and amount < requested):
+            most = self.amounts.format(available)
+            raise Rejected("Expected more than 0, and %(most)s is available.", "amount", most=most)
+        own = None if top_up else await self.client.accounts.get(self.settings.account)
+        payee = own.account if own else AccountId(bytes.fromhex(top_up.account if top_up else ""))
+        draft = self.client.draft(await self.owner(customer))
+        reference = reference_number(f"withdrawal {withdrawal_id}")  # for a restored database
+        draft.add(Transfer(customer.id, payee, amount, reference, unique=True))
+        values = kind, str(requested), str(amount), self.database.now_s(), draft.seal().envelope
+        return Withdrawal(customer.account, withdrawal_id, *values)
+
+    async def _complete_withdrawals(
+        self, customer: Customer, owner: Signer, raising: str = ""
+    ) -> dict[str, Withdrawal]:
+        """Sends the pending ones, and returns all. It deletes those that the ledger refuses."""
+        database = self.database
+        for each in (await to_thread(withdrawals.of_account, database, customer.account)).values():
+            if not each.envelope:
+                continue
+            try:
+                with suppress(ReferenceUsed):
+                    (await self.client.submit(each.envelope, signer=owner)).require_ok()
+            except (TooLate, RecordRefused):
+                await to_thread(withdrawals.end, database, each, customer.name, is_committed=False)
+                if each.id == raising:
+                    raise
+            else:
+                await to_thread(withdrawals.end, database, each, customer.name, is_committed=True)
+        known = await to_thread(withdrawals.of_account, database, customer.account)
+        if raising and raising not in known:  # a concurrent request saw the refusal
+            raise Rejected("The balance has changed. Try again.", "amount")
+        return known
+
+    def _registrar(self) -> Signer:
+        if self.settings.register_key is None:
+            raise Rejected("Adding customers needs register_key in the gateway's settings.")
+        return load_signer(self.settings.file(self.settings.register_key), self.client.genesis)
+
+    async def _zone(self, wanted: str) -> str:
+        zone = wanted or (self.settings.console.time_zone if self.settings.console else UTC)
+        if await budgets.is_published(self.client, zone):
+            return zone
+        if wanted:
+            raise Rejected(
+                "The ledger has no time zone %(zone)s. An operator adds it with `tallystick zone "
+                "publish`.",
+                "zone",
+                zone=wanted[:64],
+            )
+        return UTC
+
+
+def split_name(text: str, display_name: str = "") -> tuple[str, str]:
+    """Returns a customer's name and display name, such as `acme-gmbh` and `Acme GmbH`."""
+    shown = clean(display_name, "display_name", limits.MAX_NAME_CHARACTERS)
+    text = clean(text, "name", limits.MAX_NAME_CHARACTERS)
+    if not text:
+        raise Rejected("A customer needs a name.", "name")
+    with suppress(InvalidArgument):
+        return require_name(text), shown
+    plain = "".join(x for x in unicodedata.normalize("NFKD", text) if not unicodedata.combining(x))
+    with suppress(InvalidArgument):
+        if plain.isascii():
+            return require_name("-".join(re.findall("[a-z0-9]+", plain.lower()))), shown or text
+    return f"customer-{hashlib.sha256(text.encode()).hexdigest()[:8]}", shown or text
+
+
+def takeover_code(key: SigningKey, ledger: LedgerId, principal: PrincipalId) -> str:
+    """Returns a public key with its consent to become a principal's key. It is not secret."""
+    return key_records.consent(key, ledger, principal).hex()

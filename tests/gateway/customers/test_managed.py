@@ -1,0 +1,167 @@
+"""Managed customers: their money, their end, their takeover, and the custody seed."""
+
+import pytest
+
+from tallystick import KeyStatus, Scope, Signer, SigningKey
+from tallystick_gateway import ApiKeys, Gateway
+from tallystick_gateway.customers import custody
+from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.managed import (
+    CHARGEBACK,
+    RETURN,
+    Customers,
+    split_name,
+    takeover_code,
+)
+from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
+from tallystick_gateway.store import maintenance, members, withdrawals
+from tallystick_gateway.store.database import Database
+
+pytestmark = pytest.mark.asyncio
+
+
+def crash(*_, **__):
+    raise ZeroDivisionError
+
+
+def lose_database(seller, backup=None) -> None:
+    old, directory = seller.service, seller.place.directory
+    old.database.close()
+    for file in (*directory.glob("gateway.*"), *([] if backup else [directory / "secret"])):
+        file.unlink()
+    if backup:
+        maintenance.restore(Database(directory), backup)
+    seller.service = Customers(old.client, ApiKeys(directory), seller.settings)
+
+
+async def test_names_in_any_script(seller):
+    assert split_name("Müller & Söhne GmbH") == ("muller-sohne-gmbh", "Müller & Söhne GmbH")
+    assert split_name("ann@example.com")[0] == "ann-example-com"
+    customer, _ = await seller.team("市场部", 0, contact="li@example.cn")
+    assert await seller.service.customer("市场部") == customer
+    with pytest.raises(NameTaken):
+        await seller.team("市场部")
+    for bad in ("", "a\x00b", "x" * 121):
+        with pytest.raises(Rejected) as raised:
+            await seller.team(bad)
+        assert raised.value.field == "name"
+    with pytest.raises(Rejected, match="no time zone Mars"):
+        await seller.team("far", zone="Mars")
+
+
+async def test_seller_replaces_a_revoked_key_and_pauses(seller):
+    service, (team, _) = seller.service, await seller.team()
+    await Administration(service.client, service.keys, seller.settings).revoke("acme")
+    name, key = await service.replace_key(team)
+    await service.pause(team)
+    ((_, later),) = await service.add(team, [NewMember("later")])
+    async with Gateway(seller.settings) as gateway:
+        for each in (key, later):
+            assert (await seller.chat(gateway, each)).error == (403, "customer_paused")
+    await service.pause(team, is_paused=False)
+    async with Gateway(seller.settings) as gateway:
+        assert (name, (await seller.chat(gateway, key)).status) == ("acme", 200)
+
+
+async def test_withdrawals_happen_once_across_a_crash_and_a_restore(seller, monkeypatch, tmp_path):
+    service, (team, _) = seller.service, await seller.team(money=1_000, limit={"daily": 1})
+    maintenance.back_up(service.database, tmp_path / "backup")
+    with monkeypatch.context() as patch:
+        patch.setattr(withdrawals, "end", crash)
+        with pytest.raises(ZeroDivisionError):
+            await service.withdraw(team, RETURN, "r-1", 300)
+    assert (await service.withdraw(team, RETURN, "r-1", 300)).amount == "300"
+    for arguments in (("r-1", 301), ("r-2", 701), ("r 3", 1)):
+        with pytest.raises(Rejected):
+            await service.withdraw(team, RETURN, *arguments)
+    lose_database(seller, tmp_path / "backup")
+    await seller.service.withdraw(team, RETURN, "r-1", 300)
+    assert (await seller.service.withdraw(team, CHARGEBACK, "dp_1", 900)).amount == "700"
+    assert seller.place.earned == 1_000
+
+
+async def test_closing_returns_the_credit_and_can_be_repeated(seller, monkeypatch):
+    service, (team, key) = seller.service, await seller.team(money=1_000)
+    with monkeypatch.context() as patch:
+        patch.setattr(withdrawals, "end", crash)
+        with pytest.raises(ZeroDivisionError):
+            await service.close(team)
+    assert service.keys.payer(key) is None
+    for _ in range(2):
+        assert (await service.close(team)).state == "closed"
+    assert seller.place.earned == 1_000
+    for reopen in (service.replace_key(team), service.pause(team, is_paused=False)):
+        with pytest.raises(Rejected, match="is closed"):
+            await reopen
+
+
+async def test_takeover_leaves_only_the_customers_owner_key(seller, monkeypatch):
+    service, (team, key), own = seller.service, await seller.team(), SigningKey(b"o" * 32)
+    other, _ = await seller.team("other")
+    principal = (await service.owner(team)).principal
+    code = takeover_code(own, service.client.ledger_id, principal)
+    for customer, bad in ((other, code), (team, code[:-2]), (team, "0" * 192)):
+        with pytest.raises(Rejected, match="not a takeover code"):
+            await service.request_takeover(customer, bad)
+    with monkeypatch.context() as patch:
+        patch.setattr(members, "release", crash)
+        with pytest.raises(ZeroDivisionError):
+            await service.approve_takeover(team, code)
+    team = await service.approve_takeover(team, code)
+    rows = await service.client.keys(signer=Signer(own, principal))
+    owners = [x.key for x in rows if (x.scope, x.status) == (Scope.OWNER, KeyStatus.ACTIVE)]
+    assert owners == [own.public_key]
+    with pytest.raises(Rejected, match="does not hold"):
+        await service.withdraw(team, RETURN, "r", 1)
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, key)).status == 200
+
+
+async def test_recovery_after_the_database_and_its_secret_are_lost(seller, tmp_path):
+    custody.export_seed(seller.service.database, file := tmp_path / "custody.txt")
+    teams = [(await seller.team(f"c{x}", x * 100, limit={"monthly": 999}))[0] for x in range(4)]
+    await seller.service.add(teams[3], [NewMember("ann", {"daily": 5})])
+    lose_database(seller)
+    found = await custody.recover(seller.service, custody.read_seed(file), gap=20)
+    assert [(x.account, y) for x, y in found] == [(teams[x].account, x * 100) for x in (1, 2, 3)]
+    assert await custody.recover(seller.service, custody.read_seed(file), gap=20) == []
+    team = found[2][0]
+    _, key = await seller.service.replace_key(team)
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, key)).status == 200
+    assert await seller.used(team) == seller.place.earned
+    new, _ = await seller.team("new")
+    assert new.principal not in {each.principal for each in teams}
+    file.write_text(file.read_text().replace("-custody-", "-custody-00")[:-3])
+    with pytest.raises(ConfigurationError, match="typing error"):
+        custody.read_seed(file)
+
+
+async def test_restore_gives_no_registered_index_to_a_new_customer(seller, tmp_path):
+    await seller.team("first")
+    maintenance.back_up(seller.service.database, tmp_path / "backup")
+    lost, (gone, _) = (await seller.team("lost"))[0], await seller.team("gone")
+    ids = seller.service.client.ledger_id, (await seller.service.owner(gone)).principal
+    await seller.service.approve_takeover(gone, takeover_code(SigningKey(b"o" * 32), *ids))
+    lose_database(seller, tmp_path / "backup")
+    new, _ = await seller.team("lost", 0)
+    assert new.principal not in {lost.principal, gone.principal}
+    assert (await seller.service.account(new)).available == 0
+
+
+async def test_new_seed_revokes_all_that_a_thief_has(seller):
+    service, client = seller.service, seller.service.client
+    (team, _), (taken, _) = await seller.team(), await seller.team("taken")
+    ((_, key),) = await service.add(team, [NewMember("ann", {"monthly": 500})])
+    thief = await service.owner(team)
+    await client.keys.add(SigningKey(b"t" * 32), Scope.OWNER, signer=thief)
+    await client.keys.rotate(SigningKey(b"u" * 32), signer=await service.owner(taken))
+    stolen = {row.key.hex() for row in await client.keys(signer=thief)} - {team.team_key}
+    for _ in range(2):
+        assert await custody.replace_seed(service, b"n" * 32) == (1, ["taken"])
+    rows = await client.keys(signer=await service.owner(team))
+    assert not stolen & {x.key.hex() for x in rows if x.status is KeyStatus.ACTIVE}
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, key)).status == 200
+    assert await seller.used(team, "ann") == seller.place.earned

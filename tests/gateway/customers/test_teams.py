@@ -1,0 +1,110 @@
+"""Members' budgets, which the ledger enforces, and what must not reset them."""
+
+import asyncio
+
+import pytest
+
+from tallystick import KeyStatus
+from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
+from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.store import members
+
+pytestmark = pytest.mark.asyncio
+ANN = "ann@example.com"
+
+
+async def add(seller, team, identity=ANN, **budget) -> str:
+    return (await seller.service.add(team, [NewMember(identity, budget)]))[0][1]
+
+
+async def spend_all(seller, gateway, key: str):
+    while (reply := await seller.chat(gateway, key)).status == 200:
+        pass
+    assert reply.error == (402, "limit_reached")
+    return reply
+
+
+async def test_nothing_resets_what_a_member_has_spent(seller):
+    service, (team, _) = seller.service, await seller.team(limit={"monthly": 5_000})
+    key = await add(seller, team, "Ann@Example.com", monthly=500)
+    async with Gateway(seller.settings) as gateway:
+        await spend_all(seller, gateway, key)
+        used, first = await seller.used(team, ANN), await service.key_of(team, ANN)
+        assert 0 < used == seller.place.earned == await seller.used(team) <= 500
+
+        async def readd() -> str:
+            await service.remove(team, ANN)
+            return await add(seller, team, monthly=500)
+
+        async def revoke() -> str:
+            await Administration(service.client, service.keys, seller.settings).revoke(first.name)
+            rows = await service.client.keys(signer=await service.owner(team))
+            assert {x.key.hex(): x.status for x in rows}[first.spend_key] is KeyStatus.REVOKED
+            return await add(seller, team, monthly=500)
+
+        for renew in (lambda: service.rotate(team, ANN), readd, revoke, readd):
+            key = await renew()
+            assert (await seller.chat(gateway, key)).error == (402, "limit_reached")
+        for amount in (None, 1, 1_000):
+            await service.set_budget(team, ANN, {"monthly": amount})
+        assert await seller.used(team, ANN) == used
+        assert (await service.key_of(team, ANN)).tag == first.tag
+        assert (await seller.chat(gateway, key, max_tokens=4)).status == 200
+
+
+async def test_members_get_the_default_budget_and_the_teams_restrictions(seller):
+    service = seller.service
+    team, _ = await seller.team(restrictions=Restrictions(models=("a", "b"), rate_limit=9))
+    await service.set_default_budget(team, {"daily": 7})
+    team = await service.customer("acme")
+    await service.add(
+        team, [NewMember("x"), NewMember("y", restrictions=Restrictions(models=["b"]))]
+    )
+    with pytest.raises(Rejected, match="may not call the model c"):
+        await service.add(team, [NewMember("z", restrictions=Restrictions(models=["c"]))])
+    state = await service.state(team)
+    assert (state.budgets["x"]["daily"].amount, state.keys["x"].rate_limit) == (7, 9)
+    service.keys.restrict("acme", Restrictions(models=("a", "c")))
+    service.keys.set_discount("acme", 100)
+    keys = (await service.state(team)).keys
+    assert [(keys[x].models, keys[x].discount) for x in "xy"] == [
+        (("a", "c"), 100),
+        (("none",), 100),
+    ]
+
+
+async def test_crash_before_the_keys_are_stored_adds_nobody_and_wastes_no_key(seller, monkeypatch):
+    service, (team, _) = seller.service, await seller.team()
+    new = [NewMember(f"m{x}", {"total": 5}) for x in range(3)]
+    with monkeypatch.context() as patch:
+        patch.setattr(ApiKeys, "insert", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            await service.add(team, new)
+    assert [*(await service.state(team)).keys] == ["*"]
+    assert len(await service.add(team, new)) == 3
+    assert len(await service.client.keys(signer=await service.owner(team))) == 3 + 3
+
+
+async def test_concurrent_first_logins_create_one_key(seller):
+    team, _ = await seller.team()
+    results = await asyncio.gather(*(add(seller, team) for _ in range(4)), return_exceptions=True)
+    assert sorted(isinstance(each, NameTaken) for each in results) == [False, True, True, True]
+    async with Gateway(seller.settings) as gateway:
+        (key,) = (each for each in results if isinstance(each, str))
+        assert (await seller.chat(gateway, key)).status == 200
+
+
+async def test_full_team_forgets_only_members_whose_spending_no_longer_counts(seller, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_TEAM_MEMBERS", 2)
+    service, (team, _) = seller.service, await seller.team()
+    key, _ = await add(seller, team, monthly=500), await add(seller, team, "idle", monthly=500)
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, key)).status == 200
+    for each in (ANN, "idle"):
+        await service.remove(team, each)
+    await add(seller, team, "new")
+    with pytest.raises(Rejected, match="at most 2 members"):
+        await add(seller, team, "one too many")
+    assert {*members.of_team(service.database, team.account)} == {"*", ANN, "new"}
