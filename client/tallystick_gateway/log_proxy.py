@@ -20,7 +20,8 @@ from aiohttp import web
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis import APIS
-from tallystick_gateway.apis.json_codec import Json, as_object
+from tallystick_gateway.apis.base import generated_text
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
 
@@ -45,22 +46,31 @@ _DISCONNECTED: Final = 499  # as in nginx
 
 @dataclass(slots=True)
 class _Call:
-    """What a response has shown so far. `reports` are its `usage` objects, up to one too many for
-    one per choice.
+    """What a response has shown so far. `choices` are the indexes in it, because servers read the
+    request's number in many ways. `outputs` is the sum of the output counts in its `reports`.
     """
 
-    choices: int = 1
+    has_several_prompts: bool = False
     status: int = _DISCONNECTED
     events: int = 0
     counted_events: int = 0
+    has_output: bool = False
+    is_llama: bool = False
+    choices: set[str] = field(default_factory=set)
     usage: Json = field(default_factory=dict)
-    reports: list[Json] = field(default_factory=list)
+    reports: int = 0
+    outputs: int = 0
+    first_report: Json = field(default_factory=dict)
 
     def read(self, data: bytes) -> None:
         """Reads an event or a whole body, of any API."""
-        if b'"usage"' not in data and b'"error"' not in data and b'"tokens"' not in data:
-            return
         outer = _parse(data)
+        choices, delta = objects_in(outer.get("choices")), outer.get("delta")
+        self.choices |= {str(each.get("index", 0)) for each in choices}
+        self.is_llama |= "timings" in outer
+        self.has_output = self.has_output or bool(
+            generated_text([choices, delta], "text") or as_object(delta).get("partial_json")
+        )
         body = as_object(outer.get("response") or outer.get("message")) or outer
         if self.status == _DISCONNECTED and (body.get("error") or outer.get("type") == "error"):
             self.status = 502
@@ -68,21 +78,24 @@ class _Call:
         if usage := _numbers(found):
             # Anthropic's last event leaves out the prompt, or has zeros for it.
             self.usage |= {name: x for name, x in usage.items() if x or name not in self.usage}
-            self.counted_events = self.events
-            if len(self.reports) <= self.choices:
-                self.reports.append(usage)
+            self.counted_events, self.reports = self.events, self.reports + 1
+            self.outputs += x if type(x := usage.get("completion_tokens")) is int else 0
+            self.first_report = self.first_report or usage
 
     def counts(self) -> Json | None:
-        usage = self.usage
-        if 1 < len(self.reports) == self.choices:  # llama.cpp reports each choice by itself
-            outputs = (each.get("completion_tokens") for each in self.reports)
-            total = sum(each for each in outputs if type(each) is int)
-            usage = self.reports[0] | {"completion_tokens": total, "total_tokens": None}
+        """Returns the call's usage, without the output if the server has counted only a part."""
+        usage, has_several = self.usage, len(self.choices) > 1
+        is_partial = self.status != 200 and (has_several or self.counted_events < self.events)
+        if has_several and self.reports == len(self.choices):  # llama.cpp reports each by itself
+            usage = self.first_report | {"completion_tokens": self.outputs, "total_tokens": None}
+            is_partial |= self.has_several_prompts
+        else:  # without a stream, it reports only the first
+            is_partial |= has_several and self.is_llama
         if not any(usage.get(name) for name in ("prompt_tokens", "input_tokens", "total_tokens")):
             return usage if usage.get("cache_read_input_tokens") else None
         # What the server does not report, the hub cannot know either.
         usage = {"cached_tokens": 0, "reasoning_tokens": 0} | usage
-        if self.status == _DISCONNECTED and self.counted_events < self.events:  # outdated counts
+        if is_partial:
             return {name: count for name, count in usage.items() if name not in _OUTPUT}
         return usage if "output_tokens" in usage else {"completion_tokens": 0} | usage
 
@@ -99,7 +112,8 @@ class _Proxy:
         if path in _FREE:
             return await self._relay(request, data, _Call())
         body = _parse(data)
-        call = _Call(n if type(n := body.get("n")) is int else 1)
+        prompts = body.get("prompt")
+        call = _Call(type(prompts) is list and len(prompts) > 1 and {*map(type, prompts)} != {int})
         try:
             return await self._relay(request, data, call)
         finally:
@@ -109,7 +123,7 @@ class _Proxy:
                 "path": path,
                 "model": model[:_MAX_TEXT] if type(model := body.get("model")) is str else None,
                 "status": call.status,
-                "events": 0 if call.status >= 500 else call.events,
+                "events": call.events if call.has_output or call.status < 500 else 0,
                 "usage": call.counts(),
             }
             self._append(json.dumps(line))

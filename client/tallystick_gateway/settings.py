@@ -123,7 +123,10 @@ Name = Annotated[str, AfterValidator(_name)]
 # Settings that belong to one server or to the whole model, and those that belong to one provider.
 _NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
 # A route without an upstream needs one of these.
-_FOR_JOINED: Final = frozenset({"order", "tokenizer", "hidden_reasoning", "max_price"})
+_FOR_JOINED: Final = frozenset(
+    {"order", "tokenizer", "hidden_reasoning", "max_price", "template_tokens"}
+    | {"recount", "recount_tolerance"}
+)
 _OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as", "wait_for_usage"})
 
 

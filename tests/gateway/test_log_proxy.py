@@ -6,6 +6,8 @@ from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 from tests.gateway import fake_model
 from tests.gateway.conftest import INPUT, OUTPUT
 
@@ -109,3 +111,59 @@ async def test_a_gateway_behind_the_proxy_charges_what_is_logged(place, tmp_path
     requests = read_request_log(tmp_path / "log")
     assert len({each.hold for each in requests} - {b""}) == 2
     assert place.earned == sum(INPUT * x + OUTPUT * y for x, y in map(counts, requests)) > 0
+
+
+async def logged(tmp_path, events, **fields):
+    """Returns the log's line for a response, which is a list of events or a body."""
+
+    async def respond(_):
+        if type(events) is dict:
+            return web.json_response(events)
+        text = "".join(f"data: {json.dumps(each)}\n\n" for each in events)
+        return web.Response(text=text, content_type="text/event-stream")
+
+    app = web.Application()
+    app.add_routes([web.post("/v1/completions", respond)])
+    async with (
+        TestServer(app) as server,
+        proxied(f"{server.make_url('/v1')}", tmp_path / "log") as x,
+    ):
+        await (await x.post("/v1/completions", json=fields)).read()
+    return read_request_log(tmp_path / "log")[-1]
+
+
+ERROR, USAGE = {"error": {"message": "x"}}, {"usage": {"prompt_tokens": 7, "completion_tokens": 9}}
+CHOICES = [{"index": index, "text": "word"} for index in range(3)]
+
+
+@pytest.mark.parametrize(
+    ("event", "is_owed"),
+    [
+        ({"choices": [{"delta": {"role": "assistant", "content": ""}}]}, False),
+        ({"type": "response.created", "response": {"reasoning": {"summary": "auto"}}}, False),
+        ({"choices": [{"delta": {"content": "word"}}]}, True),
+        ({"type": "response.output_text.delta", "delta": "word"}, True),
+        ({"type": "content_block_delta", "delta": {"partial_json": "{"}}, True),
+    ],
+)
+async def test_a_stream_that_fails_after_output_is_owed(tmp_path, event, is_owed):
+    assert (await logged(tmp_path, [event, ERROR])).is_owed is is_owed
+
+
+@pytest.mark.parametrize("fields", [{"n_cmpl": 3}, {"n": 3.0}, {"n": 8, "n_cmpl": 3}])
+async def test_choices_are_added_up_however_the_hub_asks_for_them(tmp_path, fields):
+    events = [{"choices": [each]} | USAGE for each in CHOICES]
+    assert counts(await logged(tmp_path, events, **fields)) == (7, 27)
+
+
+@pytest.mark.parametrize(
+    ("response", "fields"),
+    [
+        ({"choices": CHOICES, "timings": {}} | USAGE, {"n": 3}),
+        ([{"choices": [each]} | USAGE for each in CHOICES], {"prompt": ["a", "b", "c"]}),
+        ([*({"choices": [each]} | USAGE for each in CHOICES * 2), ERROR], {"n": 3}),
+    ],
+)
+async def test_the_count_of_one_choice_is_not_logged_as_the_calls(tmp_path, response, fields):
+    request = await logged(tmp_path, response, **fields)
+    assert (request.is_owed, request.has_output_count) == (True, False)

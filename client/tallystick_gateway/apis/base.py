@@ -270,7 +270,9 @@ class Api(ABC):
             if route.joined and not route.hidden_reasoning:
                 _keep_reasoning_visible(builder, fields)
         self.complete(request, given)
-        request.size_bytes += len(dumps(fields)) - builder.media_bytes
+        # A provider chooses the model's name on its server, and must not be paid for its length.
+        sized = fields | {"model": model} if route.joined else fields
+        request.size_bytes += len(dumps(sized)) - builder.media_bytes
         return request
 
     def complete(self, request: Request, given: Json) -> None:
@@ -328,13 +330,17 @@ def model_not_found(model: str) -> ApiError:
 
 
 def _keep_reasoning_visible(builder: RequestBuilder, fields: Json) -> None:
-    """Drops the options that hide reasoning, or the provider would reason unpaid."""
-    for owner, prefix, name, hiding in (
-        (fields, "", "include_reasoning", False),
-        (as_object(fields.get("reasoning")), "reasoning.", "exclude", True),
-        (as_object(fields.get("thinking")), "thinking.", "display", "omitted"),
+    """Drops the options that hide reasoning, or the provider would reason unpaid. Servers also
+    read text such as "false" as a boolean.
+    """
+    reasoning, thinking = (as_object(fields.get(x)) for x in ("reasoning", "thinking"))
+    for owner, prefix, name, hides in (
+        (fields, "", "include_reasoning", fields.get("include_reasoning") is not True),
+        (fields, "", "reasoning_format", fields.get("reasoning_format") == "hidden"),
+        (reasoning, "reasoning.", "exclude", reasoning.get("exclude") is not False),
+        (thinking, "thinking.", "display", thinking.get("display") == "omitted"),
     ):
-        if name in owner and owner[name] == hiding:
+        if name in owner and hides:
             del owner[name]
             builder.drop(prefix + name)
 

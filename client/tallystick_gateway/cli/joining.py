@@ -320,8 +320,8 @@ def authorize(
         active = joining.active_keys(client, client.signer)
         key = read_key_file(state).key if state.exists() else None
         if new_key or key is None or key.public_key not in active:
-            if key and key.public_key in active:
-                client.keys.revoke(key.public_key)
+            if key:
+                joining.revoke_with_successors(client, key, client.signer)
             key = new_key_file(MACHINE.random_bytes(32)).key
             write_key_file(state, KeyFile(key, client.principal, name), replace=True)
             client.keys.add(key, Scope.SPEND)

@@ -44,7 +44,6 @@ def add_provider(
     shared.keys_in(directory)
     settings, principal = Settings.load(directory), joined.signer(joined.meter_key).principal
     book = Options(profile=settings.profile).book()
-    shared.require_party(book, joined.name, principal)
     found = administer(
         directory,
         lambda x: x.add_provider(joined, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),

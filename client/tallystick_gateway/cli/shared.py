@@ -32,6 +32,7 @@ from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.hub.acceptance import require_party
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 from tallystick_gateway.store.providers import Id
@@ -105,16 +106,6 @@ class SpendKeyFile(Section):
         raise ConfigurationError(
             f"The key in that file {problem}.",
             advice="Ask its owner to run `tallystick gateway authorize` again.",
-        )
-
-
-def require_party(book: AddressBook, name: str, principal: PrincipalId) -> None:
-    """Refuses a file whose sender is not the party that was invited under this name."""
-    if book.principals.get(name, principal) != principal:
-        raise InvalidArgument(
-            f"The file is not from the principal that is known as {name}.",
-            advice=f"If it is from the right party, run `tallystick principal add {name} "
-            f"{principal.hex()} --replace`.",
         )
 
 

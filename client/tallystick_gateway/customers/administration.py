@@ -27,7 +27,9 @@ from tallystick import (
     UnknownKey,
 )
 from tallystick.environment import MACHINE
+from tallystick.profile import find_profile
 from tallystick.statements.commission import fee_rate
+from tallystick.texts.address_book import load_book
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
 from tallystick_gateway.apis.json_codec import Json
@@ -36,7 +38,7 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import FULL_PRICE
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
-from tallystick_gateway.hub.acceptance import OfferReview, review
+from tallystick_gateway.hub.acceptance import OfferReview, require_party, review
 from tallystick_gateway.hub.terms import Terms, read_offer
 from tallystick_gateway.settings import Settings, commission_rate
 from tallystick_gateway.store import customers
@@ -196,6 +198,8 @@ class Administration:
         if own is None or file.name == self._settings.name:
             raise NameTaken(f"The name {file.name} belongs to the gateway's own provider.")
         signer = file.signer(file.meter_key)
+        if profile := find_profile(self._settings.profile):
+            require_party(load_book(profile.parent), file.name, signer.principal)
         for seed, scope in ((file.meter_key, Scope.METER), (file.price_key, Scope.PRICE)):
             if seed and await self._scope_of(file.signer(seed), signer) is not scope:
                 raise _cannot_add_error(

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from tallystick import AsyncClient, InvalidArgument, UnitId
+from tallystick import AsyncClient, InvalidArgument, PrincipalId, UnitId
+from tallystick.texts.address_book import AddressBook
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.hub.terms import Terms, read_offer
@@ -28,6 +29,16 @@ class OfferReview:
     hidden_reasoning: bool
     models: list[Json]
     warnings: list[str]
+
+
+def require_party(book: AddressBook, name: str, principal: PrincipalId) -> None:
+    """Refuses a file whose sender is not the party that was invited under this name."""
+    if book.principals.get(name, principal) != principal:
+        raise InvalidArgument(
+            f"The file is not from the principal that is known as {name}.",
+            advice=f"If it is from the right party, run `tallystick principal add {name} "
+            f"{principal.hex()} --replace`.",
+        )
 
 
 async def review(

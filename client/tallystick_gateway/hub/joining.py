@@ -110,8 +110,8 @@ def join_hub(
     file = validate_settings(ProviderFile, content, "The options")
     file.require_printable()
     lines = register_prices(client, routes, unit, owner)
-    if not shares_price_key and price.public_key in active:
-        client.keys.revoke(price.public_key, signer=owner)
+    for seed in {*filter(None, old)} - {file.meter_key, file.price_key}:
+        revoke_with_successors(client, file.signer(seed).key, owner)
     if lines and not shares_price_key:
         sold = [*routes.items(), *(previous.routes.items() if previous else ())]
         _publish_prices(client, unit, lines, {x.sold_as or model for model, x in sold}, owner)
@@ -131,6 +131,13 @@ def join_hub(
 
 def active_keys(client: Client, owner: Signer) -> set[bytes]:
     return {x.key for x in client.keys(signer=owner) if x.status is KeyStatus.ACTIVE}
+
+
+def revoke_with_successors(client: Client, key: SigningKey, owner: Signer) -> None:
+    """Revokes a key even if it is revoked already: the hub may have rotated it to another one."""
+    if any(each.key == key.public_key for each in client.keys(signer=owner)):
+        with suppress(KeyRefused):
+            client.keys.revoke(key.public_key, signer=owner)
 
 
 def _kept_or_new(seed: str | None, active: Container[bytes]) -> SigningKey:
@@ -174,6 +181,8 @@ def _give_mandate(
     rows = client.mandates(signer=owner)
     old = [x for x in rows if (x.payer_account, x.payee) == (account, hub) and any(x.card)]
     live = [x for x in old if not x.is_over(now_ns)]
+    if is_default and old:
+        cap = max(old, key=lambda each: each.created_at_ns).cap
     if card is None:
         for row in live:
             client.mandates.end(row.mandate, signer=owner)
@@ -212,8 +221,7 @@ def leave_hub(client: Client, file: ProviderFile, *, owner: Signer) -> int:
     if owner.principal.hex() != file.principal:
         raise InvalidArgument(f"The signing key does not belong to the provider {file.name}.")
     for seed in filter(None, (file.meter_key, file.price_key)):
-        with suppress(KeyRefused):
-            client.keys.revoke(file.signer(seed).public_key, signer=owner)
+        revoke_with_successors(client, file.signer(seed).key, owner)
     for row in client.mandates(signer=owner):
         if row.payer_account == file.account_id and not row.is_over(client.now_ns()):
             client.mandates.end(row.mandate, signer=owner)

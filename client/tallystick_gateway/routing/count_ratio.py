@@ -1,13 +1,17 @@
 """Tracks by how much a provider's token counts for one model exceed the hub's, weighted by price.
 
 A customer can choose prompts for which an honest count looks too high. So the customer with the
-highest ratio is left out of the one that applies to the others.
+highest ratio is left out of the one that applies to the others. Anybody can pay by x402,
+also a customer with an API key, so those calls are shown but do not affect routing.
 """
 
 import time
 from dataclasses import dataclass
+from typing import Final
 
 from tallystick_gateway import limits
+
+BY_X402: Final = b""  # in place of a customer
 
 
 @dataclass(slots=True)
@@ -48,8 +52,9 @@ class CountRatio:
         if not self._customers:
             return 1.0
         if (now := time.monotonic()) > self._valid_until:
-            self._shared, self._valid_until = _mean(self._current()[:-1]) or 1.0, now + 60
-        own = self._customers.get(customer)
+            keyed = [x for x in self._current() if x is not self._customers.get(BY_X402)]
+            self._shared, self._valid_until = _mean(keyed[:-1]) or 1.0, now + 60
+        own = None if customer == BY_X402 else self._customers.get(customer)
         return max(self._shared, _mean([own] if own and now < own.expires_at else []) or 1.0)
 
     @property

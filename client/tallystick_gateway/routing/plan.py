@@ -23,6 +23,7 @@ from tallystick_gateway.billing.payer import ANONYMOUS, Payer
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.errors import ApiError, drop_frames
 from tallystick_gateway.routing.catalog import Catalog, Upstream
+from tallystick_gateway.routing.count_ratio import BY_X402
 from tallystick_gateway.routing.preferences import FIELD, read_preferences
 from tallystick_gateway.settings import Route
 
@@ -57,7 +58,7 @@ class Caller:
     @property
     def counted_as(self) -> bytes:
         """Identifies the caller in a `CountRatio`. x402 callers can be anybody, so they are one."""
-        return b"" if self.key is None else self.principal
+        return BY_X402 if self.key is None else self.principal
 
     def may_call(self, model: str) -> bool:
         return self.key is None or not self.key.models or model in self.key.models

@@ -12,6 +12,7 @@ from tests.client.cluster_profile import cluster_in
 from tallystick import (
     Client,
     ConfigurationError,
+    InvalidArgument,
     KeyRefused,
     LimitOf,
     Scope,
@@ -24,6 +25,7 @@ from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_console.pages.prices import _other_prices
 from tallystick_console.web import signed_links
 from tallystick_gateway import ApiKeys, Route, Settings
+from tallystick_gateway.cli.shared import SpendKeyFile, administer
 from tallystick_gateway.hub.joining import register_prices
 from tallystick_gateway.store.providers import ProviderFile
 from tallystick_ledger.records import Account, AccountOperation
@@ -347,3 +349,39 @@ def test_only_a_providers_owner_key_logs_in_once_at_one_hub(at):
 def test_the_price_page_omits_implied_prices():
     prices = {"input": 1, "output": 4, "cache_read_video": 1, "reasoning": 4, "input_audio": 9}
     assert _other_prices(prices) == [("input_audio", 9)]
+
+
+def test_replacing_a_spend_key_revokes_what_the_hub_has_rotated_it_to(at):
+    at("lab", f"{AUTHORIZE} 20USD")
+    signer = SpendKeyFile.load(Path("lab.spend.json")).signer
+    with at.client("hub", key=signer) as hub:
+        hub.keys.rotate(new_key())
+    at("lab", f"{AUTHORIZE} 1USD --new-key")
+    with at.client("lab") as lab:
+        assert active_scopes(lab) == [Scope.OWNER, Scope.SPEND]
+
+
+def test_joining_again_revokes_what_the_hub_has_rotated_its_keys_to(at):
+    at("lab", f"{JOIN} input=1,output=4 --share-price-key")
+    for seed in (at.file.meter_key, at.file.price_key):
+        with at.client("hub", key=at.file.signer(seed)) as hub:
+            hub.keys.rotate(new_key())
+    at("lab", f"{JOIN} input=1,output=4")
+    with at.client("lab") as lab:
+        assert active_scopes(lab) == [Scope.OWNER, Scope.METER]
+
+
+def test_joining_again_keeps_the_cap_of_an_ended_mandate(at):
+    at("lab", f"{JOIN} input=1,output=4 --max-commission 7")
+    with at.client("lab") as lab:
+        lab.mandates.end(lab.mandates()[0].mandate)
+        at("lab", f"{JOIN} input=1,output=4")
+        assert [each.cap for each in lab.mandates()] == [7 * 10**9] * 2
+
+
+def test_the_admin_api_too_refuses_another_invitees_name(at):
+    at("lab", f"{JOIN} input=1,output=4")
+    at("hub", "gateway invite rival")
+    file = at.file.model_copy(update={"name": "rival"})
+    with pytest.raises(InvalidArgument, match="known as rival"):
+        administer(Path("gateway"), lambda each: each.add_provider(file))

@@ -323,3 +323,35 @@ def test_an_unusable_template_is_logged_and_does_not_stop_the_hub(tmp_path, conf
     (tmp_path / "tokenizer_config.json").write_text(config)
     assert ChatTemplate.load("m", tmp_path.joinpath) is None
     assert "unusable" in caplog.text
+
+
+def test_a_long_model_name_on_the_server_does_not_raise_the_bound():
+    tracker = read("chat/completions", [delta(content="a"), usage(60_000, 1)], model="m" * 60_000)
+    assert tracker.prompt_tokens <= HELLO_BOUND
+
+
+@pytest.mark.parametrize(
+    "hiding",
+    [
+        {"include_reasoning": "false"},
+        {"reasoning": {"exclude": "true"}},
+        {"reasoning_format": "hidden"},
+    ],
+)
+def test_other_ways_to_hide_reasoning_are_dropped_too(hiding):
+    route = ROUTE.with_limits(JoinedLimits(100), {"hidden_reasoning": False})
+    request = CHAT.parse({"model": "m", "messages": HELLO} | hiding, {"m": route})
+    assert not any(request.fields.get(name) for name in hiding)
+
+
+def test_paying_by_x402_raises_no_ratio():
+    ratio, by_x402 = CountRatio(), b""
+    for _ in range(10):
+        ratio.add(b"evil", 200, 100)
+        ratio.add(by_x402, 200, 100)
+    assert (ratio.for_customer(b"new"), ratio.for_customer(by_x402), ratio.shown) == (1, 1, 2)
+
+
+@pytest.mark.parametrize("rule", [{"template_tokens": 4_096}, {"recount_tolerance": 9}])
+def test_a_route_with_only_a_rule_for_providers_needs_no_upstream(rule):
+    assert not Route(max_output=100, **rule).upstream
