@@ -233,7 +233,8 @@ test-external: build
 
 # Tests the gateway with llama-server and client libraries. The first run downloads them and models.
 .PHONY: test-real
-test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs
+test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
+		$(REAL)/schemathesis/.stamp
 	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/real.xml) $(PYTEST_FLAGS)
 
@@ -251,6 +252,12 @@ $(REAL)/venv/.stamp: tests/real/requirements.txt constraints.txt
 	@"$(PYTHON)" -m venv $(@D)
 	@$(@D)/bin/pip install --quiet -c constraints.txt --upgrade pip
 	@$(@D)/bin/pip install --quiet --no-compile -c constraints.txt -r $<
+	@touch $@
+
+$(REAL)/schemathesis/.stamp:
+	@echo "==> schemathesis"
+	@"$(PYTHON)" -m venv $(@D)
+	@$(@D)/bin/pip install --quiet --no-compile schemathesis==4.32.5
 	@touch $@
 
 $(REAL)/%.gguf: tests/real/convert.py | $(REAL)/venv/.stamp

@@ -76,6 +76,7 @@ services:
     environment:
       <<: *database
       TALLYSTICK_GATEWAY_ADMIN_TOKEN: ${TALLYSTICK_GATEWAY_ADMIN_TOKEN:-}
+      TALLYSTICK_GATEWAY_WEBHOOK_SECRET: ${TALLYSTICK_GATEWAY_WEBHOOK_SECRET:-}
       TALLYSTICK_STRIPE_WEBHOOK_SECRET: ${TALLYSTICK_STRIPE_WEBHOOK_SECRET:-}
     extra_hosts: ["host.docker.internal:host-gateway"]
     healthcheck:

@@ -9,12 +9,14 @@ script, and `tests/project/test_generated_tables.py` fails if a table is out of 
 """
 
 import inspect
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum, IntFlag
 from pathlib import Path
 from typing import Final
 
+from tallystick_gateway.http import openapi
 from tallystick_ledger import records, state_rows
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.binary_layout import Field, Layout
@@ -22,6 +24,7 @@ from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.clients.access import RULES, AccessRule, TokenRequirement
 
 PAGES: Final = tuple(sorted(Path(__file__).parent.rglob("*.md")))
+OPENAPI: Final = Path(__file__).parent / "reference" / "openapi.json"
 MARKED: Final = re.compile(
     r"(<!-- `make layouts` writes the table of ([a-z ]+)\. -->\n).*?(<!-- End of the table)",
     re.DOTALL,
@@ -30,7 +33,8 @@ _LISTED: Final = re.compile(r"^    (\w+): (.+(?:\n {8}.+)*)", re.MULTILINE)
 
 
 def main() -> None:
-    """Updates the generated tables in every documentation page."""
+    """Updates the generated tables in every documentation page, and the OpenAPI file."""
+    OPENAPI.write_text(json.dumps(openapi.describe(), indent=1) + "\n", encoding="utf-8")
     for page in PAGES:
         page.write_text(current(page.read_text("utf-8")), encoding="utf-8")
 

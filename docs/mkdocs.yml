@@ -64,6 +64,8 @@ nav:
       - guides/marketplace.md
       - guides/console.md
       - guides/top-up.md
+      - guides/admin-api.md
+      - guides/audit-log.md
       - guides/metering.md
       - guides/sdk.md
       - guides/payments.md

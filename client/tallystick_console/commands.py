@@ -14,6 +14,7 @@ from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.report_period import ZoneOption
 from tallystick.texts.settings_files import validate_settings
 from tallystick_console.web import signed_links
+from tallystick_gateway.cli.audit import act_as_user
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
 from tallystick_gateway.customers.logins import origin_of, staff_login
 from tallystick_gateway.settings import Console, Settings
@@ -22,6 +23,7 @@ from tallystick_gateway.store.lost_calls import read_lost_calls
 from tallystick_gateway.store.providers import ProviderFile
 
 app = typer.Typer(no_args_is_help=True, help="Log in to a gateway's web console.")
+app.callback()(act_as_user)
 
 
 class _StaffRole(StrEnum):
@@ -32,6 +34,7 @@ class _StaffRole(StrEnum):
 
 _Role = Annotated[_StaffRole, typer.Argument(help="Whose pages to open.")]
 _Provider = Annotated[str, typer.Argument(help="The provider's name, for the role provider.")]
+_Person = Annotated[str, typer.Option(help="Whose login it is, for the audit log.")]
 
 
 @app.command()
@@ -42,11 +45,13 @@ def link(
     minutes: Annotated[
         int, typer.Option(min=1, max=7 * 24 * 60, help="How long the link stays valid.")
     ] = LINK_LIFE_S // 60,
+    person: _Person = "",
     as_json: JsonOption = False,
 ) -> None:
     """Print a link that logs in once. Customers need none: they paste their API key."""
     database, settings = keys_in(directory).database, Settings.load(directory)
-    origin, login = origin_of(settings), staff_login(database, settings, Role(role), provider)
+    origin = origin_of(settings)
+    login = staff_login(database, settings, Role(role), provider, person)
     url = Logins(database).create_link(origin, login, minutes * 60)
     if as_json:
         Report({"url": url}, url).print(as_json=True)
@@ -79,11 +84,12 @@ def logout(
     role: _Role,
     provider: _Provider = "",
     directory: Directory = DIRECTORY,
+    person: _Person = "",
     as_json: JsonOption = False,
 ) -> None:
     """End all sessions and unused links of a role. For a customer, rotate or revoke its key."""
     database, settings = keys_in(directory).database, Settings.load(directory)
-    count = Logins(database).end_all(staff_login(database, settings, Role(role), provider))
+    count = Logins(database).end_all(staff_login(database, settings, Role(role), provider, person))
     Report({"ended": count}, f"Ended {counted(count, 'login')}.").print(as_json=as_json)
 
 

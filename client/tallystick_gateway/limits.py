@@ -300,3 +300,22 @@ RELOAD_EVERY_S: Final = 0.5
 MAX_OPAQUE_BYTES: Final = 4_096
 # New objects between two garbage collections. Python's 700 cost an eighth of a short call's time.
 GC_THRESHOLD: Final = 20_000
+
+# --- The audit log, its webhook and the admin API
+
+# A larger detail of an entry, such as a provider's prices for many models, is left out.
+MAX_AUDIT_DETAIL_BYTES: Final = 16 << 10
+# The timeout of a delivery. The sender's lease lasts three times as long.
+WEBHOOK_TIMEOUT_S: Final = 10
+WEBHOOK_POLL_S: Final = 1.0
+WEBHOOK_MAX_RETRY_S: Final = 60.0
+# The pauses between rounds of alerts and between customers, so that their number slows no calls.
+ALERTS_EVERY_S: Final = 30.0
+ALERT_PAUSE_S: Final = 0.05
+# How many of a customer's SPEND keys are tried, in case it has revoked some on the ledger.
+ALERT_READERS: Final = 5
+# Requests that arrive within this time share one read of the admin tokens.
+ADMIN_TOKEN_BATCH_S: Final = 0.01
+MAX_LOGGED_REFUSALS_PER_MINUTE: Final = 5
+MAX_IDLE_ADMIN_CONNECTIONS: Final = 256
+MAX_PERSON_CHARACTERS: Final = 254  # as an e-mail address

@@ -55,6 +55,7 @@ class Metrics:
         self.top_ups_pending = self._gauge("top_ups_pending", "Payments that await their credit")
         self.top_up_wait = self._gauge("top_up_wait_seconds", "Age of the oldest pending payment")
         self.top_ups_failed = self._gauge("top_ups_failed", "Payments that need a person")
+        self.webhook_wait = self._gauge("webhook_wait_seconds", "Age of the oldest unsent entry")
         self.providers_removed = self._gauge("providers_removed", "By the hub, in the last day")
         self.restored_at = self._gauge("restore_timestamp_seconds", "The last restore decision")
         self.hold = Histogram(

@@ -43,6 +43,7 @@ from tallystick.texts.amounts import parse_amount
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.webhook_settings import Webhook
 
 FILE_NAME: Final = "gateway.toml"
 _METERS: Final = {meter.label: meter for meter in Meter}
@@ -403,6 +404,7 @@ class Settings(Section):
         price_key: The file of its PRICE key, for routes with `prices`.
         x402: Whether callers without an API key can pay for each call with x402.
         listen: The address for clients. Put a TLS proxy in front of anything but 127.0.0.1.
+        admin_listen: The admin API's own address; None to serve it at `listen`.
         metrics: The address for Prometheus; None for no metrics.
         cors_origins: The origins whose web pages may call the gateway; `*` for all.
         max_body_bytes: The largest request.
@@ -425,6 +427,7 @@ class Settings(Section):
         register_key: The file of a REGISTER key, with which the admin API adds customers.
         console: The web console; None for no console.
         top_up: The float that credits outside payments; None for no top-ups.
+        webhook: The receiver of alerts; None for no webhook.
     """
 
     directory: Path
@@ -436,6 +439,7 @@ class Settings(Section):
     price_key: Path | None = None
     x402: bool = False
     listen: Address = "127.0.0.1:8080"
+    admin_listen: Address | None = None
     metrics: Address | None = None
     cors_origins: tuple[str, ...] = ("*",)
     max_body_bytes: int = Field(default=8 << 20, gt=0, le=1 << 30)
@@ -455,6 +459,7 @@ class Settings(Section):
     register_key: Path | None = None
     console: Console | None = None
     top_up: TopUp | None = None
+    webhook: Webhook | None = None
 
     @model_validator(mode="after")
     def _is_complete(self) -> Self:

@@ -10,6 +10,7 @@ import pkgutil
 import re
 import typing
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from importlib.util import find_spec
 from inspect import signature
@@ -48,6 +49,36 @@ def entries() -> Entries:
         if find_spec(re.split("[.:]", path)[0]) is not None:
             yield from _settings(name, pkgutil.resolve_name(path))
     yield from _routes()
+    with suppress(ImportError, AttributeError):  # releases up to 0.4.0 have none
+        yield from http_entries(pkgutil.resolve_name("tallystick_gateway.http.openapi:describe")())
+
+
+def http_entries(document: dict) -> Entries:
+    """Each operation's scope, parameters and JSON keys, with their types."""
+
+    def words(schema: dict, at: str, seen: tuple[str, ...] = ()) -> Iterator[str]:
+        if (name := schema.get("$ref", "").rpartition("/")[2]) and name not in seen:
+            yield from words(document["components"]["schemas"][name], at, (*seen, name))
+        if "type" in schema:
+            yield f"{at}:{schema['type']}"
+            yield from (f"{at}={each}" for each in schema.get("enum", ()))
+        if at == "request":
+            yield from (f"!{each}" for each in schema.get("required", ()))
+        inner = [(x, at) for x in schema.get("anyOf", ())]
+        inner += [(x, f"{at}.{key}") for key, x in schema.get("properties", {}).items()]
+        inner += [(schema.get(x), f"{at}[]") for x in ("items", "additionalProperties")]
+        for each, place in inner:
+            yield from words(each, place, seen) if isinstance(each, dict) else ()
+
+    for path, methods in document["paths"].items():
+        for method, each in methods.items():
+            found = {f"{x['in']}:{x['name']}" for x in each["parameters"]}
+            found |= {f"scope:{x}" for x in each["security"][0].get("adminToken", ())}
+            parts = {"request": each.get("requestBody", {}), "response": each["responses"]["200"]}
+            for at, part in parts.items():
+                for content in part.get("content", {}).values():
+                    found |= {*words(content["schema"], at)}
+            yield f"http {method.upper()} {path}", " ".join(sorted(found))
 
 
 def _routes() -> Entries:

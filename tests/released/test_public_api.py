@@ -45,6 +45,14 @@ def test_every_module_in_a_snapshot_is_declared_public(version):
     assert not modules - scope.DECLARED, "Add these to tests/released/scope.py."
 
 
+def test_the_first_openapi_description_still_holds(current):
+    assert not [
+        f"{key} {found}"
+        for key, value in snapshot.read("openapi").items()
+        if (found := problem(key, value, current))
+    ]
+
+
 def test_every_declared_module_exists_at_that_path():
     assert not [x for x in scope.DECLARED if _ALIASES.resolve(x) != x or not find_spec(x)]
 
@@ -76,6 +84,9 @@ def test_a_module_that_is_not_declared_stays_out_of_the_next_snapshot(monkeypatc
         ("route gateway /v1/data", ""),
         ("route gateway /v1/balance", "POST"),
         ("route bridge /hold", ""),
+        ("http GET /v1/balance", "response.available:integer"),
+        ("http GET /admin/v1/keys", "response.data[].colour:string"),
+        ("http POST /admin/v1/codes", "request.amount:string"),
     ],
 )
 def test_a_breaking_change_is_detected(key, released, current):

@@ -98,9 +98,9 @@ CLIENT_LAYERS: Final = {
         client statements marketplace cli
     """,
     "tallystick_gateway": """
-        limits errors refusals settings background price_lists isolation billing metrics apis asgi
-        upstreams store api_keys hub routing customers top_up calls monitoring setup http runtime
-        litellm_hook demo_model log_proxy cli
+        limits errors refusals webhook_settings settings background price_lists isolation billing
+        metrics apis asgi upstreams store api_keys hub routing customers top_up revocations calls
+        monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,
     "tallystick_console": "limits errors web reports console pages auditor commands __main__",
 }

@@ -4,6 +4,7 @@ from typing import Final
 
 from tallystick_console.pages import (
     account,
+    audit_log,
     call,
     calls,
     customers,
@@ -17,4 +18,5 @@ from tallystick_console.pages import (
 )
 
 _MODULES: Final = (account, revenue, invoice, calls, call, customers, keys, top_up, operator_page)
-ALL_PAGES: Final = [page for module in (*_MODULES, lost_calls, prices) for page in module.PAGES]
+_LAST: Final = (lost_calls, audit_log, prices)
+ALL_PAGES: Final = [page for module in (*_MODULES, *_LAST) for page in module.PAGES]

@@ -35,6 +35,7 @@ from tallystick_console.pages.summaries import visible_charges
 from tallystick_console.reports.call_details import CallDetails, CallReader
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Role
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
 
@@ -120,6 +121,7 @@ def dispute(console: ConsoleContext, visit: PageRequest) -> Response:
             signer=signer,
             deadline_s=limits.WRITE_DEADLINE_S,
         )
+    _record(console, "call.disputed", charge, amount)
     return visit.redirect(f"/calls/{charge.sequence}", done="disputed")
 
 
@@ -150,6 +152,7 @@ def refund(console: ConsoleContext, visit: PageRequest) -> Response:
                 signer=_reader(console, visit, charge).signer,
                 deadline_s=limits.WRITE_DEADLINE_S,
             )
+            _record(console, "call.refunded", charge, amount)
         except ReferenceUsed:
             done = "repeated"
     console.follower.refresh(limits.LEDGER_DEADLINE_S)
@@ -167,6 +170,7 @@ def answer(console: ConsoleContext, visit: PageRequest) -> Response:
         console.ledger.disputes.answer(
             sequence, amount, signer=reader.signer, deadline_s=limits.WRITE_DEADLINE_S
         )
+    _record(console, "dispute.answered", reader.charge, amount)
     console.follower.refresh(limits.LEDGER_DEADLINE_S)
     return visit.redirect(f"/calls/{sequence}", done="refunded" if amount else "rejected")
 
@@ -225,6 +229,11 @@ def _reader(console: ConsoleContext, visit: PageRequest, charge: Charge) -> Call
     if reader.entry is None:  # a restore has lost it, and its number may now be somebody else's
         raise visit.not_found()
     return reader
+
+
+def _record(console: ConsoleContext, action: str, charge: Charge, amount: int) -> None:
+    details = {"account": charge.customer.hex(), "minor_units": str(amount)}
+    audit_log.notify(console.database, action, str(charge.sequence), "", **details)
 
 
 def _refundable_amount(charge: Charge) -> int:

@@ -30,9 +30,10 @@ from tallystick.errors import AccessDenied
 from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
-from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, PageRequest, Site
+from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, PageRequest, Site, Viewer
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.isolation.fairness import RateLimit
+from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.logins import CONSOLE_PATH
 
 _LOG: Final = logging.getLogger("tallystick.console")
@@ -190,7 +191,8 @@ class ConsoleApp:
 
     def _respond(self, page: Page[Any], visit: PageRequest) -> Response:
         try:
-            return page.handler(self._context, visit)
+            with acting_as(_actor(visit.viewer)):
+                return page.handler(self._context, visit)
         except TallystickError as error:
             if page.form_page is None:
                 raise
@@ -232,6 +234,13 @@ async def read_body(visit: PageRequest, limit: int) -> bytes:
         if len(body) > limit:
             raise PageError(visit.gettext("The request is too large."), 413)
     return body
+
+
+def _actor(viewer: Viewer | None) -> str:
+    if viewer is None:
+        return "visitor"
+    name = viewer.key.name if viewer.key else viewer.name
+    return ":".join(filter(None, (viewer.role, name, viewer.login.person)))
 
 
 def _require_same_origin(visit: PageRequest) -> None:

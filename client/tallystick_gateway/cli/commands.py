@@ -15,7 +15,7 @@ from tallystick.profile import find_profile, load_signer
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_text, read_toml, write_text
 from tallystick_gateway import setup
-from tallystick_gateway.cli import database, hub, joining, keys, providers, shared
+from tallystick_gateway.cli import audit, database, hub, joining, keys, providers, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.runtime import replicas
@@ -46,6 +46,7 @@ _ProviderName = Annotated[
 class _InitOptions(Section):
     listen: Address | None
     metrics: Address | None
+    admin_listen: Address | None = None
     name: Name = "default"
 
 
@@ -174,12 +175,16 @@ def run(
     metrics: Annotated[
         str | None, typer.Option(help="Overrides the address for Prometheus.")
     ] = None,
+    admin_listen: Annotated[
+        str | None, typer.Option(help="Overrides the admin API's own address.")
+    ] = None,
 ) -> None:
     """Run the gateway until Ctrl-C or SIGTERM. With TALLYSTICK_GATEWAY_DATABASE, an empty directory
     becomes a replica.
     """
     logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
-    given = validate_settings(_InitOptions, {"listen": listen, "metrics": metrics}, "The options")
+    addresses = {"listen": listen, "metrics": metrics, "admin_listen": admin_listen}
+    given = validate_settings(_InitOptions, addresses, "The options")
     replicas.prepare(directory)
     changes = given.model_dump(exclude_unset=True, exclude_none=True)
     settings = Settings.load(directory).model_copy(update=changes)
@@ -211,5 +216,6 @@ def _print_ready(url: str) -> None:
     typer.echo(f"Serving at {url}. Ctrl-C stops it.")
 
 
-for _group in (keys.app, hub.app, joining.app, providers.app, database.app):
+app.callback()(audit.act_as_user)
+for _group in (keys.app, hub.app, joining.app, providers.app, database.app, audit.app):
     app.registered_commands += _group.registered_commands

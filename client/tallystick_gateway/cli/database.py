@@ -41,7 +41,7 @@ def backup(
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Back up the API keys, customers, providers, top-ups and uncharged calls, at any time."""
+    """Back up the API keys, customers, providers, top-ups and the audit log, at any time."""
     maintenance.back_up(keys_in(directory).database, file)
     headline = f"Wrote {file}. A restore also needs the database's secret: keep that elsewhere."
     Report({"file": str(file)}, headline).print(as_json=as_json)
@@ -57,7 +57,7 @@ def restore(
 ) -> None:
     """Restore a backup into an empty database."""
     maintenance.restore(Database(directory), file)
-    headline = f"Restored {file}. Revoke or rotate again the keys that you changed since."
+    headline = f"Restored {file}. Next, run `tallystick gateway repeat-revocations EXPORT`."
     Report({"file": str(file)}, headline).print(as_json=as_json)
 
 

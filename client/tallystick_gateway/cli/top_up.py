@@ -17,6 +17,7 @@ from tallystick.statements.csv_files import write_rows
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import format_instant, parse_instant
+from tallystick_gateway.cli.audit import act_as_user
 from tallystick_gateway.cli.shared import (
     DIRECTORY,
     NS_PER_S,
@@ -42,7 +43,7 @@ _Source = Annotated[str, typer.Option(help="Who took the payment, such as alipay
 _Verify = Annotated[bool, typer.Option("--verify", help="First check all credited payments.")]
 _Note = Annotated[str, typer.Option(help="A note for your own records.")]
 
-app = typer.Typer(no_args_is_help=True)
+app = typer.Typer(no_args_is_help=True, callback=act_as_user)
 
 
 def _run(directory: Path, work: Callable[[TopUps], Awaitable[_T]]) -> _T:

@@ -1,5 +1,6 @@
 """Where the console is, and which of its logins a seller can hand out."""
 
+from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NotFound
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
@@ -22,12 +23,18 @@ def origin_of(settings: Settings) -> str:
     return settings.console.url or f"http://{host}:{port}"
 
 
-def staff_login(database: Database, settings: Settings, role: Role, provider: str = "") -> Login:
+def staff_login(
+    database: Database, settings: Settings, role: Role, provider: str = "", person: str = ""
+) -> Login:
     """Returns the login of the seller, the operator, or the provider with this name.
 
     Raises:
-        ConfigurationError: The role has no links, or the provider does not exist.
+        ConfigurationError: The role has no links, the provider does not exist, or `person` is no
+            name.
     """
+    if not person.isprintable() or len(person) > limits.MAX_PERSON_CHARACTERS:
+        most = limits.MAX_PERSON_CHARACTERS
+        raise ConfigurationError(f"Invalid person. Expected at most {most} printable characters.")
     if role not in {Role.SELLER, Role.OPERATOR, Role.PROVIDER}:
         raise ConfigurationError(f"Invalid role: {role}. Expected seller, operator or provider.")
     if (role is Role.PROVIDER) != bool(provider):
@@ -35,7 +42,7 @@ def staff_login(database: Database, settings: Settings, role: Role, provider: st
             "A provider name is required for the role `provider`, and not allowed for other roles."
         )
     if not provider:
-        return Login(role)
+        return Login(role, "", person)
     joined = {
         x.file.name: x.file.account for x in ProviderStore(database).all() if not x.is_removed
     }
@@ -45,7 +52,7 @@ def staff_login(database: Database, settings: Settings, role: Role, provider: st
             advice="Use the role seller.",
         )
     if provider == settings.name:
-        return Login(role)  # the gateway's own account
+        return Login(role, "", person)  # the gateway's own account
     if provider not in joined:
         raise NotFound(f"Provider {provider} not found.")
-    return Login(role, joined[provider])
+    return Login(role, joined[provider], person)

@@ -1,8 +1,8 @@
-"""The admin API, for a seller's backend. It is off unless the environment has its token."""
+"""The admin API, for a seller's backend. It is off until there is a token."""
 
 import asyncio
-import hmac
 from dataclasses import asdict
+from functools import partial
 from typing import Final, Literal
 
 from pydantic import StrictInt
@@ -10,7 +10,7 @@ from pydantic import StrictInt
 from tallystick import AsyncClient, InvalidArgument, RecordRefused, Refused, TallystickError
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick_gateway import refusals
-from tallystick_gateway.api_keys import ApiKeys, hash_of
+from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -27,6 +27,7 @@ from tallystick_gateway.errors import (
     NotFound,
 )
 from tallystick_gateway.http import admin_customers
+from tallystick_gateway.http.admin_auth import AdminAuthenticator
 from tallystick_gateway.http.admin_routes import (
     PAGED,
     AdminCall,
@@ -40,6 +41,8 @@ from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.admin_tokens import AdminScope
+from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.audit_log import Entry
 from tallystick_gateway.store.encryption import from_environment
 from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
@@ -69,6 +72,7 @@ class NewCodes(Section):
 class NewLink(Section):
     role: Role
     provider: Name | None = None
+    person: str = ""
 
 
 class Named(Reply):
@@ -88,6 +92,7 @@ class Provider(Named):
     region: str | None
     state: Literal["active", "suspended", "removed"]
     upstreams: dict[str, str]
+    hidden_reasoning: bool
     unit: str
     routed: str | None
     collected: str | None
@@ -127,12 +132,15 @@ class Link(Reply):
 
 class AdminApi:
     def __init__(
-        self, client: AsyncClient, keys: ApiKeys, catalog: Catalog, amounts: AmountFormat
+        self,
+        client: AsyncClient,
+        keys: ApiKeys,
+        database: AsyncDatabase,
+        catalog: Catalog,
+        amounts: AmountFormat,
     ) -> None:
-        """Raises ConfigurationError if the token is too short."""
-        token = from_environment(TOKEN_VARIABLE)
-        self.is_enabled = bool(token)
-        self._token_hash = hash_of(token)
+        """Raises ConfigurationError if the environment's token is too short."""
+        self._authenticator = AdminAuthenticator(database, from_environment(TOKEN_VARIABLE))
         self._client = client
         self._keys = keys
         self._catalog = catalog
@@ -140,16 +148,13 @@ class AdminApi:
 
     async def serve(self, route: AdminRoute | None, exchange: Exchange, *names: str) -> None:
         """Checks the token, and sends what an endpoint returns. `route` is None if none matches."""
-        scheme, _, token = exchange.headers.get("authorization", "").partition(" ")
-        is_valid = hmac.compare_digest(hash_of(token.strip()), self._token_hash)
-        if not (self.is_enabled and is_valid and scheme.lower() == "bearer"):
-            raise ApiError(401, "invalid_admin_token", "This admin token is not valid.")
+        token = await self._authenticator.authorize(exchange, route.scope if route else None)
         if route is None:
             known = ", ".join(f"{x.method} {x.path}".replace("{name}", "NAME") for x in ROUTES)
             raise ApiError(404, "unknown_url", f"Unknown method or path. Expected {known}.")
         exchange.responder.headers["cache-control"] = "no-store"
         try:
-            with exchange.keep_open(), audit_log.acting_as("token:environment"):
+            with exchange.keep_open(), audit_log.acting_as(f"token:{token.name}"):
                 body = await self._call(route, exchange, names)
         except (ApiError, DatabaseUnavailable):
             raise
@@ -222,11 +227,19 @@ async def add_codes(call: AdminCall, given: NewCodes) -> Json:
 async def add_link(call: AdminCall, given: NewLink) -> Json:
     """Creates a one-time login link for the console."""
     database, origin = call.database, origin_of(call.settings)
-    arguments = database, call.settings, given.role, given.provider or ""
+    arguments = database, call.settings, given.role, given.provider or "", given.person
     login = await asyncio.to_thread(staff_login, *arguments)
     expires_at = database.now_s() + LINK_LIFE_S
     url = await asyncio.to_thread(Logins(database).create_link, origin, login)
     return {"url": url, "expires_at": expires_at}
+
+
+@ROUTES.add("GET /audit-log", AdminScope.AUDIT_READ, PageOf[Entry], (*PAGED, "search"))
+async def list_audit_log(call: AdminCall) -> Json:
+    """Lists the audit log's entries, oldest first. An entry's number is a valid cursor."""
+    after, search = call.exchange.number("cursor", 0, 2**63 - 1), call.text("search")
+    read = partial(audit_log.page, call.database, call.limit, after=after, search=search)
+    return call.page([*map(dict, await asyncio.to_thread(read))], "number")
 
 
 def _api_error(error: TallystickError) -> ApiError:

@@ -49,7 +49,7 @@ class AdminRoute:
     path: str
     scope: AdminScope
     request: type[Section] | None
-    response: type[Reply]
+    response: type[BaseModel]
     query: tuple[str, ...]
     endpoint: Callable[..., Awaitable[Json]]
 

@@ -9,6 +9,7 @@ from tallystick_gateway.apis import APIS
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.pipeline import Pipeline
 from tallystick_gateway.errors import ApiError
+from tallystick_gateway.http import openapi
 from tallystick_gateway.http.admin import ROUTES, AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy
 from tallystick_gateway.http.count_tokens import TokenCounter
@@ -52,9 +53,9 @@ def route_table(
         HttpRoute(_GET, "/v1/calls/{receipt}/receipt", customer.receipt),
         HttpRoute(_READ, "/health", status.health),
         HttpRoute(_READ, "/ready", status.ready),
+        HttpRoute(_READ, openapi.PATH, openapi.serve),
+        *_admin_routes(admin),
     ]
-    if admin.is_enabled:
-        routes += _admin_routes(admin)
     if stripe is not None:
         routes.append(HttpRoute(_POST, f"{CONSOLE_PATH}/stripe", stripe.receive))
     if console is not None:
@@ -71,6 +72,12 @@ def _admin_routes(admin: AdminApi) -> list[HttpRoute]:
         *(HttpRoute((x.method,), x.path, partial(admin.serve, x)) for x in ROUTES),
         HttpRoute(_ANY, "/admin/{rest}", partial(admin.serve, None)),
     ]
+
+
+def split_admin(routes: Sequence[HttpRoute]) -> tuple[list[HttpRoute], list[HttpRoute]]:
+    """Returns the routes of the public listener, and those of the admin API's own."""
+    own = [each for each in routes if each.path.startswith(("/admin/", openapi.PATH))]
+    return [each for each in routes if not each.path.startswith("/admin/")], own
 
 
 class Dispatcher:

@@ -8,6 +8,7 @@ from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.errors import ApiError, ConfigurationError
 from tallystick_gateway.http.console_proxy import BODY_TIMEOUT_S
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.top_up import TopUps
 
 
@@ -23,7 +24,7 @@ class StripeEvents:
         body = await exchange.body(limits.MAX_CONSOLE_BODY_BYTES, BODY_TIMEOUT_S)
         signature = exchange.headers.get("stripe-signature", "")
         try:
-            with exchange.keep_open(is_call=False):
+            with exchange.keep_open(is_call=False), acting_as("stripe"):
                 status, content = await self._receive(
                     self._top_ups(), self._settings, body, signature
                 )

@@ -23,7 +23,7 @@ from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
 from tallystick_gateway.routing.catalog import Catalog
-from tallystick_gateway.store import status
+from tallystick_gateway.store import audit_log, outbox, status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.payments import backlog
 
@@ -79,6 +79,7 @@ class Watchdog:
             "top-ups": self._check_top_ups,
             "removed providers": self._check_removals,
             "the providers' prices and counts": self._check_offers,
+            "the webhook": self._check_webhook,
             "restores": self._check_restores,
             "the gateway's expiries": partial(self._scan, scan.gateway_expiries),
             "the customers' expiries": partial(self._scan, scan.customer_expiries),
@@ -193,8 +194,20 @@ class Watchdog:
             if (ratio := each.ratio.shown or 1) > 1 + each.route.recount_tolerance / 100:
                 rest = f"{ratio:.2f} times the tokens that the hub counts."
                 found.note(f"{subject} reports for {model}", rest)
+                once = f"{model} {self._client.now_ns() // DAY_NS}"
+                alert = self._database.blocking, "alert.inflated_counts", provider.name, once
+                await self._database.run(
+                    partial(audit_log.notify, *alert, model=model, ratio=ratio)
+                )
         for name, count in unaccepted.items():
             self._metrics.unaccepted.labels(name).set(count)
+
+    async def _check_webhook(self, found: CheckResults) -> None:
+        if self._catalog.settings.webhook:
+            wait_s = await self._database.run(partial(outbox.wait_s, self._database.blocking))
+            self._metrics.webhook_wait.set(wait_s)
+            if wait_s > _PENDING_S:
+                found.note("The webhook", f"is {wait_s // 60:,} minutes behind. The log says why.")
 
     async def _check_restores(self, found: CheckResults) -> None:
         if restore := await restore_since(self._client, 0):

@@ -39,9 +39,11 @@ from tallystick_gateway.hub.acceptance import load_members
 from tallystick_gateway.hub.monitor import ProviderMonitor
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.budgets import WorkerBudgets
+from tallystick_gateway.monitoring.alerts import Alerts
 from tallystick_gateway.monitoring.expiry_scan import ExpiryScan
 from tallystick_gateway.monitoring.publisher import StatusPublisher
 from tallystick_gateway.monitoring.watchdog import Watchdog
+from tallystick_gateway.monitoring.webhook import WebhookSender
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.runtime import replicas
@@ -131,7 +133,7 @@ class Components:
             ModelsApi(authenticator, catalog, upstreams, ledger, amounts, budgets),
             CustomerApi(authenticator, self.client, self.providers, amounts, budgets.slots),
             StatusApi(catalog, upstreams, ledger, self.holds.journal, self.database, budgets),
-            AdminApi(self.client, self.keys, catalog, amounts),
+            AdminApi(self.client, self.keys, self.database, catalog, amounts),
             StripeEvents(lambda: self.top_ups, settings) if has_stripe else None,
             console,
         )
@@ -218,6 +220,8 @@ async def open_components(
         jobs.append(Watchdog(client, database, providers, parts.catalog, scan, parts.metrics).run)
     if is_main and settings.top_up and upstreams:
         jobs.append(parts.retry_top_ups)
+    if is_main:
+        jobs += _webhook_jobs(stack, parts, settings)
     for job in jobs:
         background.start(stack, job)
     for job, every_s in (
@@ -274,6 +278,22 @@ async def _connect(
     stack.callback(parts.database.close)
     await parts.key_cache.refresh()
     return parts
+
+
+def _webhook_jobs(
+    stack: AsyncExitStack, parts: Components, settings: Settings
+) -> list[background.Job]:
+    if (webhook := settings.webhook) is None:
+        return []
+    sender = WebhookSender(parts.database, webhook)
+    alerts = Alerts(
+        parts.client, parts.database, parts.keys, parts.providers, parts.amounts, webhook
+    )
+    stack.push_async_callback(sender.close)
+    return [
+        sender.run,
+        partial(alerts.run, sender, (lambda: parts.top_ups) if settings.top_up else None),
+    ]
 
 
 async def _prune(database: AsyncDatabase) -> None:

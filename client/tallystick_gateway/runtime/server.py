@@ -31,10 +31,13 @@ from tallystick.texts.settings_files import listen
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.asgi.connection_limits import Connection, IdleConnections
 from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.http.admin_routes import PREFIX
 from tallystick_gateway.http.app import GatewayApp
 from tallystick_gateway.http.console_proxy import ConsoleProxy
+from tallystick_gateway.http.routes import split_admin
 from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.runtime.supervisor import (
+    ADMIN_ADVICE,
     LISTEN_ADVICE,
     StartMessage,
     Supervisor,
@@ -56,6 +59,7 @@ class Gateway:
     Attributes:
         settings: What it was created with.
         url: The base URL for clients, up to `/v1`; empty before the block.
+        admin_url: The same for the admin API, up to `/admin/v1`.
     """
 
     def __init__(
@@ -76,7 +80,7 @@ class Gateway:
             environment: Its clock and randomness. The console's process keeps the system's.
         """
         self.settings = settings
-        self.url = ""
+        self.url = self.admin_url = ""
         self._releases_strangers = releases_strangers
         self._worker = worker
         self._environment = environment
@@ -106,11 +110,15 @@ class Gateway:
             pipeline = parts.create_pipeline(upstreams)
             stack.push_async_callback(pipeline.close)
             routes = parts.create_routes(pipeline, upstreams, proxy)
+            if settings.admin_listen is not None:
+                routes, own = split_admin(routes)
+                self._start_admin(stack, settings.admin_listen, GatewayApp(own, (), parts.metrics))
             application = GatewayApp(routes, settings.cors_origins, parts.metrics)
             idle = IdleConnections(_idle_capacity(self.settings))
             background.start(stack, idle.expire)
             server = _HttpServer(self.settings, application, idle, pipeline.abort_calls)
-            self.url = server.start(worker.socket)
+            origin = server.start(worker.socket, settings.listen, "The gateway", LISTEN_ADVICE)
+            self.url, self.admin_url = f"{origin}/v1", self.admin_url or origin + PREFIX
             stack.push_async_callback(server.stop)
             if console is not None:
                 console.start(self.url)
@@ -119,6 +127,14 @@ class Gateway:
                 notify_ready(stack.enter_context(scraped) if settings.metrics else 0)
             self._stack = stack.pop_all()
         return self
+
+    def _start_admin(self, stack: AsyncExitStack, address: str, app: GatewayApp) -> None:
+        idle = IdleConnections(limits.MAX_IDLE_ADMIN_CONNECTIONS)
+        background.start(stack, idle.expire)
+        server = _HttpServer(self.settings, app, idle, lambda: None)
+        origin = server.start(self._worker.admin_socket, address, "The admin API", ADMIN_ADVICE)
+        self.admin_url = origin + PREFIX
+        stack.push_async_callback(server.stop)
 
     async def __aexit__(
         self,
@@ -243,7 +259,6 @@ class _HttpServer(uvicorn.Server):
             ws="none",
         )
         super().__init__(config)
-        self._address = settings.listen
         self._stop_after_s = settings.stop_after_s
         self._abort_calls = abort_calls
         self._serving: asyncio.Task[None] | None = None
@@ -252,18 +267,18 @@ class _HttpServer(uvicorn.Server):
     def capture_signals(self) -> Iterator[None]:
         yield
 
-    def start(self, inherited: int | None) -> str:
-        """Opens the port unless its socket is `inherited`, and returns the base URL.
+    def start(self, inherited: int | None, address: str, who: str, advice: str) -> str:
+        """Opens the port unless its socket is `inherited`, and returns its URL.
 
         Raises:
             ConfigurationError: The address is in use, or not this machine's.
         """
         if inherited is None:
-            listening, url = listen(self._address, "The gateway", LISTEN_ADVICE)
+            listening, url = listen(address, who, advice)
         else:
             listening, url = socket.socket(fileno=inherited), ""
         self._serving = asyncio.get_running_loop().create_task(self.serve([listening]))
-        return f"{url}/v1"
+        return url
 
     async def stop(self) -> None:
         """Stops accepting calls, and gives running calls a grace period to finish."""

@@ -38,6 +38,7 @@ from tallystick_gateway.store.directory import lock_directory
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 LISTEN_ADVICE: Final = "Choose another address: listen in gateway.toml."
+ADMIN_ADVICE: Final = "Choose another address: admin_listen in gateway.toml."
 LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
 _WORKER_PROGRAM: Final = "from tallystick_gateway.runtime.server import run_worker; run_worker()"
 _CONSOLE_COMMAND: Final = (sys.executable, "-P", "-m", "tallystick_console")
@@ -61,6 +62,7 @@ class Worker:
         is_first: Whether no other worker has started yet.
         file_settings: What `gateway.toml` said when the supervisor started.
         console: The path of the console's socket; empty without a console.
+        admin_socket: Like `socket`, for the admin API's own listener.
     """
 
     index: int = 0
@@ -69,6 +71,7 @@ class Worker:
     is_first: bool = True
     file_settings: Settings | None = None
     console: str = ""
+    admin_socket: int | None = None
 
 
 class StartMessage(BaseModel):
@@ -272,6 +275,12 @@ class Supervisor:
             first = Worker(
                 0, self._count, listening.fileno(), console=console.path if console else ""
             )
+            sockets = [listening]
+            if settings.admin_listen is not None:
+                admin, _ = listen(settings.admin_listen, "The admin API", ADMIN_ADVICE)
+                sockets.append(stack.enter_context(admin))
+                first = replace(first, admin_socket=admin.fileno())
+            inherited = lock, *(each.fileno() for each in sockets[1:])
             with suppress(TallystickError):  # the settings came from Python
                 first = replace(first, file_settings=Settings.load(settings.directory))
             for index in range(self._count):
@@ -284,7 +293,7 @@ class Supervisor:
                 command = sys.executable, "-P", "-c", _WORKER_PROGRAM
                 retire = partial(self._metrics.retire, index)
                 self._workers.append(
-                    _ChildProcess(f"Worker {index}", command, message, retire, (lock,))
+                    _ChildProcess(f"Worker {index}", command, message, retire, inherited)
                 )
 
             def announce() -> None:
@@ -299,7 +308,8 @@ class Supervisor:
             stopped.cancel()
             work.cancel()
             await asyncio.wait([work])
-            listening.close()
+            for each in sockets:
+                each.close()
             await asyncio.gather(*(worker.stop() for worker in self._workers))
             with suppress(asyncio.CancelledError):
                 await work

@@ -79,13 +79,10 @@ class AdminTokens:
             database.put(change, ADMIN_TOKENS, rows, revoked_at=database.now_s())
             audit_log.record(change, "token.revoked", name, **_fingerprint(rows[0]))
 
-    def find(self, secret: str) -> AdminToken | None:
-        rows = self._valid(hash=hash_of(secret)) if secret.startswith(_PREFIX) else []
-        return next(map(_token_of, rows), None)
-
-    def all(self) -> list[AdminToken]:
+    def all(self) -> dict[str, AdminToken]:
+        """Returns the tokens by their hashes, oldest first, including revoked ones."""
         order = ADMIN_TOKENS.c.created_at, ADMIN_TOKENS.c.name
-        return [*map(_token_of, self._database.rows(ADMIN_TOKENS, order=order))]
+        return {x["hash"]: _token_of(x) for x in self._database.rows(ADMIN_TOKENS, order=order)}
 
     def _valid(self, **equal: Any) -> list[Row]:  # noqa: ANN401
         return self._database.rows(ADMIN_TOKENS, revoked_at=0, **equal)

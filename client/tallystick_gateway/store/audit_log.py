@@ -7,19 +7,49 @@ putting back an earlier state of the whole log. All functions block.
 
 import json
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Final
+from typing import Any, Final
+
+from pydantic import BaseModel, ConfigDict, Field
+from sqlalchemy import func, or_, select
 
 from tallystick.environment import MACHINE
+from tallystick_gateway import limits
 from tallystick_gateway.store.database import Database, WriteTransaction
 from tallystick_gateway.store.schema import AUDIT_CURSORS, AUDIT_LOG
 
 _LOG: Final = logging.getLogger("tallystick.audit")
 _ACTOR: Final = ContextVar("actor", default="gateway")
 _HEAD: Final = "head"
+_PAGE_ENTRIES: Final = 500
+
+
+class Entry(BaseModel):
+    """An entry of the audit log. A restore can reuse its `number`, but never its `id`."""
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+    number: int
+    id: str = Field(pattern="^[0-9a-f]{32}$")
+    time: int = Field(ge=0, lt=1 << 36)
+    actor: str
+    action: str
+    subject: str
+    details: dict[str, Any]
+
+    @property
+    def line(self) -> str:
+        return json.dumps(dict(self)) + "\n"
+
+    @property
+    def summary(self) -> str:
+        return " ".join(f"{x}={json.dumps(y, ensure_ascii=False)}" for x, y in self.details.items())
+
+    def text(self, name: str) -> str:
+        return _printable(str(self.details[name]))
 
 
 @contextmanager
@@ -42,19 +72,25 @@ def notify(database: Database, kind: str, subject: str, once: str, /, **details:
 
     Does nothing if `once` is not empty, and an entry has the same `kind`, `subject` and `once`.
     """
-    once = once and json.dumps([kind, subject, once])
-    if once and database.rows(AUDIT_LOG, once=once):  # usually, and without a lock
+    if has(database, kind, subject, once):  # usually, and without a lock
         return False
     with database.change(is_quiet=True) as change:
-        if is_new := not (once and database.rows(AUDIT_LOG, once=once)):
-            _append(change, kind, subject, once, details)
+        if is_new := not has(database, kind, subject, once):
+            _append(change, kind, subject, once and json.dumps([kind, subject, once]), details)
     return is_new
+
+
+def has(database: Database, kind: str, subject: str, once: str) -> bool:
+    return bool(once and database.rows(AUDIT_LOG, once=json.dumps([kind, subject, once])))
 
 
 def _append(
     change: WriteTransaction, action: str, subject: str, once: str, details: dict[str, object]
 ) -> None:
     database = change.database
+    for name, value in details.items():
+        if (size := len(json.dumps(value))) > limits.MAX_AUDIT_DETAIL_BYTES:
+            details[name] = f"({size:,} bytes)"
     row = {
         "number": last_number(database) + 1,
         "id": MACHINE.random_bytes(16).hex(),
@@ -62,7 +98,7 @@ def _append(
         "actor": _printable(_ACTOR.get()),
         "action": action,
         "subject": _printable(subject),
-        "details": json.dumps(details),
+        "details": _printable(json.dumps(details, ensure_ascii=False)),
     }
     database.put(change, AUDIT_LOG, [row], once=once)
     database.put(change, AUDIT_CURSORS, [{"name": _HEAD, "number": row["number"]}])
@@ -79,5 +115,61 @@ def last_number(database: Database) -> int:
     return max(last, int(head[0]["number"])) if head else last + bool(last)
 
 
+def page(
+    database: Database, size: int, *, after: int | None = None, before: int = 0, search: str = ""
+) -> list[Entry]:
+    """Returns the genuine entries that contain a text: those `after` a number oldest first, and
+    otherwise newest first.
+    """
+    log, text = AUDIT_LOG.c, _printable(search)
+    low, high = after or 0, before or 2**63 - 1
+    where = [log.number > low, log.number < high]
+    if text:
+        columns = log.actor, log.action, log.subject, log.details
+        where.append(or_(*(each.icontains(text, autoescape=True) for each in columns)))
+    order = log.number.desc() if after is None else log.number.asc()
+    rows = database.rows(AUDIT_LOG, *where, order=[order], limit=size)
+    found = [Entry(**{**row, "details": json.loads(row["details"])}) for row in rows]
+    return [each for each in found if low < each.number < high]
+
+
+def pages(database: Database) -> Iterator[list[Entry]]:
+    after = 0
+    while found := page(database, _PAGE_ENTRIES, after=after):
+        yield found
+        after = found[-1].number
+
+
+def entries(database: Database) -> Iterator[Entry]:
+    return (entry for each in pages(database) for entry in each)
+
+
+def verify(database: Database, exported: Sequence[Entry] = ()) -> list[str]:
+    """Returns the signs of tampering, also by comparison with an earlier export."""
+    with database.connect(is_bulk=True) as connection:  # first, because the log grows meanwhile
+        stored = connection.scalar(select(func.count()).select_from(AUDIT_LOG)) or 0
+    last, unseen = last_number(database), {each.id for each in exported}
+    gaps, expected, count = [], 1, 0
+    for entry in entries(database):
+        gaps.append((expected, entry.number - 1))
+        expected, count = entry.number + 1, count + 1
+        unseen.discard(entry.id)
+    problems = [
+        f"Altered or removed: {f'entry {x}' if x == y else f'entries {x} to {y}'}."
+        for x, y in (*gaps, (expected, last))
+        if x <= y
+    ]
+    if stored > count:
+        problems.append(f"Forged or altered rows: {stored - count:,}.")
+    if unseen:
+        problems.append(
+            f"Exported entries that were removed, or lost in a restore: {len(unseen):,}."
+        )
+    return problems
+
+
 def _printable(text: str) -> str:
-    return "".join(x if x.isprintable() else ascii(x)[1:-1] for x in text)
+    """Escapes as JSON does, which also keeps JSON valid."""
+    if text.isprintable():
+        return text
+    return "".join(x if x.isprintable() else json.dumps(x)[1:-1] for x in text)

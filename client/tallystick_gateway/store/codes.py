@@ -14,6 +14,7 @@ from sqlalchemy import and_, func, select
 from tallystick import InvalidArgument
 from tallystick.environment import MACHINE
 from tallystick_gateway.errors import CodeExpired, CodeNotFound, NameTaken, NotFound
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row
 from tallystick_gateway.store.payments import NS_PER_S, require_amount, require_id, require_note
@@ -68,6 +69,8 @@ class RedemptionCodes:
                 )
             self._database.put(change, CODE_BATCHES, [batch | times], is_revoked=False)
             self._database.put(change, CODES, ({"hash": _hash(x)} for x in codes), batch=batch_id)
+            given = {"count": count, "minor_units": str(amount), "expires_at": expires_at}
+            audit_log.record(change, "codes.created", batch_id, **given, note=note)
         return codes
 
     def look_up(self, code: str) -> tuple[str, int, str]:
@@ -120,6 +123,8 @@ class RedemptionCodes:
             rows = self._database.rows(CODE_BATCHES, id=batch_id)
             if not self._database.put(change, CODE_BATCHES, rows, is_revoked=True):
                 raise NotFound(f"Batch {batch_id} not found.")
+            if not rows[0]["is_revoked"]:
+                audit_log.record(change, "codes.revoked", batch_id)
 
 
 def new_batch_id() -> str:

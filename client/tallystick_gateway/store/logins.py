@@ -11,8 +11,9 @@ from typing import Final
 from sqlalchemy import ColumnElement
 
 from tallystick.environment import MACHINE
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
-from tallystick_gateway.store.database import Database, Row
+from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import LOGINS
 
 CONSOLE_PATH: Final = "/console"
@@ -33,10 +34,13 @@ class Role(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who is logged in. `subject` is the hash of a customer's API key, or a provider's account."""
+    """Who is logged in. `subject` is the hash of a customer's API key, or a provider's account.
+    `person` is who the audit log names.
+    """
 
     role: Role
     subject: str = ""
+    person: str = ""
 
 
 class Logins:
@@ -54,7 +58,7 @@ class Logins:
         if (row := self._find(secret, is_link=True)) is None:
             return None
         is_first = self._delete(LOGINS.c.hash == row["hash"]) == 1
-        return Login(Role(row["role"]), row["subject"]) if is_first else None
+        return _login_of(row) if is_first else None
 
     def start(self, login: Login) -> str:
         """Starts a session, and returns the secret for its cookie."""
@@ -75,7 +79,7 @@ class Logins:
             with self._database.change(is_quiet=True) as change:
                 unless_ended = self._database.rows(LOGINS, hash=row["hash"])
                 self._database.put(change, LOGINS, unless_ended, expires_at=until)
-        return Login(Role(row["role"]), row["subject"])
+        return _login_of(row)
 
     def move(self, secret: str, subject: str) -> None:
         """Keeps one session alive whose API key was rotated."""
@@ -86,9 +90,16 @@ class Logins:
     def end(self, secret: str) -> None:
         self._delete(LOGINS.c.hash == hash_of(secret))
 
-    def end_all(self, login: Login) -> int:
-        """Deletes all sessions and unused links of a login, and returns their number."""
-        return self._delete(LOGINS.c.role == login.role, LOGINS.c.subject == login.subject)
+    def end_all(self, login: Login, until: int = 2**63 - 1) -> int:
+        """Deletes a login's sessions and unused links, and returns their number. Without a
+        `person`, it deletes everybody's. It spares those that were created after `until`.
+        """
+        where = [LOGINS.c.role == login.role, LOGINS.c.subject == login.subject]
+        where += [LOGINS.c.person == login.person] if login.person else []
+        with self._database.change(is_quiet=True) as change:
+            if count := self._delete(*where, LOGINS.c.created_at <= until):
+                _record(change, "logins.ended", login, count=count)
+        return count
 
     def _delete(self, *where: ColumnElement[bool]) -> int:
         with self._database.change(is_quiet=True) as change:  # or a renewal could undo it
@@ -101,7 +112,20 @@ class Logins:
     def _insert(self, login: Login, life_s: int, *, is_link: bool) -> str:
         secret, now = MACHINE.random_bytes(32).hex(), self._database.now_s()
         row = {"hash": hash_of(secret), "role": login.role.value, "subject": login.subject}
+        row["person"] = login.person
         times = {"created_at": now, "expires_at": now + life_s}
         with self._database.change(is_quiet=True) as change:
             self._database.put(change, LOGINS, [row], is_link=is_link, **times)
+            if is_link:
+                _record(change, "link.created", login, expires_at=now + life_s)
+            elif login.role is not Role.CUSTOMER:
+                _record(change, "login.started", login)
         return secret
+
+
+def _login_of(row: Row) -> Login:
+    return Login(Role(row["role"]), row["subject"], row["person"])
+
+
+def _record(change: WriteTransaction, action: str, login: Login, **details: int) -> None:
+    audit_log.record(change, action, login.role, of=login.subject, person=login.person, **details)

@@ -9,7 +9,7 @@ from typing import Final
 from sqlalchemy import Connection, select
 
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.store import encryption
+from tallystick_gateway.store import audit_log, encryption
 from tallystick_gateway.store.database import BOUND_SUFFIX, SQLITE_FILE, Database
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE, Cipher
 from tallystick_gateway.store.schema import (
@@ -75,10 +75,10 @@ def restore(database: Database, path: Path) -> None:
         if (marker := path.with_suffix(BOUND_SUFFIX)).exists():
             shutil.copyfile(marker, Path(folder, SQLITE_FILE).with_suffix(BOUND_SUFFIX))
         with closing(Database(database.directory, file=Path(folder, SQLITE_FILE))) as copy:
-            _restore(database, copy)
+            _restore(database, copy, path.name)
 
 
-def _restore(database: Database, copy: Database) -> None:
+def _restore(database: Database, copy: Database, name: str) -> None:
     with database.change(is_bulk=True) as change, copy.connect() as source:
         target = change.connection
         refuse_foreign_tables(target, is_new=False)  # release 0.4.0 adopted them
@@ -92,6 +92,8 @@ def _restore(database: Database, copy: Database) -> None:
         _copy(copy, source, target)
         # Past both revisions, so that running gateways notice.
         target.execute(STATE.update().values(revision=STATE.c.revision + change.revision))
+        if _has_secret(database, target.scalar(select(STATE.c.secret_check))):
+            audit_log.record(change, "database.restored", name)
 
 
 def rotate_secret(database: Database) -> int:
@@ -116,9 +118,14 @@ def rotate_secret(database: Database) -> int:
         change.connection.execute(STATE.update().values(secret_check=new.check))
         for table, renewed in genuine.items():
             database.put(change, table, renewed)
+        audit_log.record(change, "secret.rotated", "database")
     if (file := database.directory / SECRET_FILE).exists():
         file.rename(file.with_suffix(".old"))
     return count
+
+
+def _has_secret(database: Database, check: bytes | None) -> bool:
+    return any(each.check == check for each in encryption.ciphers(database.directory))
 
 
 def _copy(database: Database, source: Connection, target: Connection) -> None:
@@ -126,7 +133,7 @@ def _copy(database: Database, source: Connection, target: Connection) -> None:
     state = dict(source.execute(select(STATE)).mappings().one())
     target.execute(STATE.update().values(state))
     check = state["secret_check"]
-    has_secret = any(each.check == check for each in encryption.ciphers(database.directory))
+    has_secret = _has_secret(database, check)
     for table in (*(x for x in BOUND if x not in _NOT_BACKED_UP), UNCHARGED_CALLS):
         target.execute(table.delete())
         verifies = has_secret and table in BOUND

@@ -14,6 +14,7 @@ from sqlalchemy import ColumnElement
 from tallystick import AccountId, InvalidArgument
 from tallystick.building.references import reference_number
 from tallystick_gateway.errors import NotFound
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import CREDITS
 
@@ -136,6 +137,9 @@ class Payments:
             new = {"source": source, "payment_id": payment_id, "note": "", "envelope": b""}
             rows = known or [new | {"created_at_ns": self._database.now_ns(), "sequence": 0}]
             self._database.put(change, CREDITS, rows, **values, note=note or rows[0]["note"])
+            _record(
+                change, "cancelled" if failure == CANCELLED else "recorded", {**rows[0], **values}
+            )
         return True
 
     def get(self, source: str, payment_id: str) -> tuple[Credit, bytes]:
@@ -151,22 +155,32 @@ class Payments:
         same = {"failure": seen.failure, "account": seen.account.hex(), "amount": str(seen.amount)}
         with self._database.change(is_quiet=True) as change:
             rows = self._row_of(seen, sequence=0, envelope=seen_envelope, **same)
-            is_open = seen.failure != CANCELLED
-            return is_open and bool(self._database.put(change, CREDITS, rows, **values))
+            if seen.failure == CANCELLED or not self._database.put(change, CREDITS, rows, **values):
+                return False
+            if (failure := str(values.get("failure", seen.failure))) != seen.failure:
+                action = {CANCELLED: "cancelled", HELD: "held"}.get(failure, "failed")
+                _record(change, action, {**rows[0], **values})
+        return True
+
+    def cancel_again(self, source: str, payment_id: str) -> None:
+        """Repeats a cancellation that a restore has undone. Raises NotFound if there is no need."""
+        is_new = self.record(source, payment_id, NO_ACCOUNT, 0, "", CANCELLED)
+        if not (is_new or self.swap(*self.get(source, payment_id), failure=CANCELLED)):
+            raise NotFound(f"Payment {payment_id} from {source} is not open.")
 
     def complete(self, transferred: Credit) -> None:
         """Records what the ledger has committed."""
         with self._database.change(is_quiet=True) as change:
-            self._database.put(
-                change,
-                CREDITS,
-                self._row_of(transferred, sequence=0),
-                account=transferred.account.hex(),
-                amount=str(transferred.amount),
-                sequence=transferred.sequence,
-                failure="",
-                float_account=transferred.float_account,
-            )
+            values = {
+                "account": transferred.account.hex(),
+                "amount": str(transferred.amount),
+                "sequence": transferred.sequence,
+                "failure": "",
+                "float_account": transferred.float_account,
+            }
+            for row in self._row_of(transferred, sequence=0):
+                self._database.put(change, CREDITS, [row], **values)
+                _record(change, "credited", {**row, **values})
 
     def paid_by(
         self, float_account: str, after: int, last: int = 2**63 - 1, limit: int | None = None
@@ -178,7 +192,9 @@ class Payments:
 
     def reopen(self, change: WriteTransaction, lost: Credit) -> None:
         """Makes a credited payment pending. It keeps its envelope, which may still be valid."""
-        self._database.put(change, CREDITS, self._row_of(lost, sequence=lost.sequence), sequence=0)
+        for row in self._row_of(lost, sequence=lost.sequence):
+            self._database.put(change, CREDITS, [row], sequence=0)
+            _record(change, "reopened", row)
 
     def with_note_ending(self, text: str) -> list[Credit]:
         return [*map(Credit.of, self._rows(CREDITS.c.note.endswith(text, autoescape=True)))]
@@ -202,6 +218,13 @@ class Payments:
     def _row_of(self, credit: Credit, **equal: Any) -> list[Row]:  # noqa: ANN401
         source, payment_id = credit.source, credit.payment_id
         return self._database.rows(CREDITS, source=source, payment_id=payment_id, **equal)
+
+
+def _record(change: WriteTransaction, action: str, row: Row) -> None:
+    details = {name: row[name] for name in ("source", "account", "failure") if row[name]}
+    audit_log.record(
+        change, f"payment.{action}", row["payment_id"], **details, minor_units=row["amount"]
+    )
 
 
 def require_amount(amount: int) -> None:

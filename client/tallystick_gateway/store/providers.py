@@ -20,6 +20,7 @@ from tallystick.texts.text_files import read_json
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Name, Route
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database, Row
 from tallystick_gateway.store.schema import LOGINS, PROVIDERS
 
@@ -190,6 +191,8 @@ class ProviderStore:
             row |= {"sealed": sealed, "is_removed": False, "revision": change.revision}
             new = {"is_suspended": False, "totals": {}, "position": change.revision}
             self._database.put(change, PROVIDERS, self._rows(file.account) or [new], **row)
+            given = {"account": file.account, "models": [*file.routes], "terms": terms}
+            audit_log.record(change, "provider.added", file.name, **given)
 
     def update_terms(self, account: str, update: Callable[[Any], Any]) -> None:
         """Replaces a provider's terms with what `update` makes of them, atomically.
@@ -201,7 +204,10 @@ class ProviderStore:
             known = next((x for x in self.all() if x.file.account == account), None)
             if known is None:
                 raise NotFound(f"Provider with the account {account} not found.")
-            content = _encode(known.file, update(known.terms))
+            content = _encode(known.file, terms := update(known.terms))
+            if terms != known.terms:
+                given = {"account": account, "before": known.terms, "after": terms}
+                audit_log.record(change, "provider.terms_changed", known.file.name, **given)
             row = {"account": account, "name": known.file.name}
             sealed = self._database.cipher(change).encrypt(content, row)
             rows = self._rows(account)
@@ -224,6 +230,7 @@ class ProviderStore:
             self._database.put(change, PROVIDERS, rows, is_removed=True, revision=change.revision)
             removed = [each["account"] for each in rows]
             change.connection.execute(LOGINS.delete().where(LOGINS.c.subject.in_(removed)))
+            audit_log.record(change, "provider.removed", name, account=removed[0])
 
     def record(self, account: str, totals: Totals, arrears: int, *, is_suspended: bool) -> None:
         """Stores the result of a collection of the commission."""
@@ -233,6 +240,8 @@ class ProviderStore:
             for row in self._rows(account):
                 if row["is_suspended"] != is_suspended:
                     values |= {"is_suspended": is_suspended, "revision": change.revision}
+                    action = "provider.suspended" if is_suspended else "provider.reinstated"
+                    audit_log.record(change, action, row["name"], account=account)
                 self._database.put(change, PROVIDERS, [row], **values)
 
     def _rows(self, account: str) -> list[Row]:

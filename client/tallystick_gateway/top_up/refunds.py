@@ -6,6 +6,7 @@ A refund names only the PaymentIntent, whose id is in its payment's note.
 import re
 from typing import Final
 
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import CANCELLED, HELD, Credit
 
@@ -22,9 +23,14 @@ def intent_of(credit: Credit) -> str:
 def record(database: Database, intent: str, refunded: int, disputed: int, *, is_full: bool) -> None:
     """Records the totals so far. The order of the calls does not matter."""
     new = {"refunded": refunded, "disputed": disputed, "is_full": is_full}
-    database.update_document(
-        f"refund {intent}", lambda old: old | {x: max(old[x], new[x]) for x in new}, _NONE
-    )
+    with database.change() as change:
+        old = database.read_document(f"refund {intent}") or _NONE
+        new = {name: max(old[name], value) for name, value in new.items()}
+        database.write_document(f"refund {intent}", old | new)
+        if old | new != old:
+            audit_log.record(change, "payment.refunded", intent, **new)
+        if disputed > old["disputed"]:
+            audit_log.record(change, "alert.chargeback", intent, disputed=disputed)
 
 
 def has_any(database: Database, intent: str) -> bool:
@@ -33,7 +39,9 @@ def has_any(database: Database, intent: str) -> bool:
 
 def mark_reviewed(database: Database, intent: str) -> None:
     """Lets a payment be credited despite its partial refunds and disputes so far."""
-    database.update_document(f"refund {intent}", lambda x: x | {"reviewed": _total(x)}, _NONE)
+    with database.change() as change:
+        database.update_document(f"refund {intent}", lambda x: x | {"reviewed": _total(x)}, _NONE)
+        audit_log.record(change, "payment.reviewed", intent)
 
 
 def failure_of(database: Database, intent: str) -> str:

@@ -66,6 +66,8 @@ ALLOWED = {
     "GET /codes": {"seller"},
     "POST /codes": {"seller"},
     "POST /codes/revoke": {"seller"},
+    "GET /audit-log": {"seller"},
+    "GET /audit-log.jsonl": {"seller"},
     "GET /health": {"operator"},
     "GET /lost-calls": {"operator"},
 }

@@ -1,0 +1,144 @@
+"""The admin API: each route with each scope, its entries in the audit log, and its listener."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
+from tests.gateway.replica_processes import replica
+
+from tallystick_cluster.layout import free_addresses
+from tallystick_gateway import limits
+from tallystick_gateway.http import openapi
+from tallystick_gateway.http.admin import ROUTES, TOKEN_VARIABLE
+from tallystick_gateway.http.admin_routes import PREFIX
+from tallystick_gateway.settings import FILE_NAME, as_toml
+from tallystick_gateway.store import audit_log
+from tallystick_gateway.store.admin_tokens import AdminScope, AdminTokens
+
+# ruff: noqa: F811 - fixtures
+
+# A valid request for each route, in a working order: the route, the name in its path, its body or a
+# function of the shop that returns it, and the action that it must record.
+CASES = [
+    ("POST /customers", "", {"name": "ann", "daily_limit": "1"}, "customer.created"),
+    ("GET /customers", "", None, ""),
+    ("POST /keys", "", {"name": "two", "like": "ann"}, "key.created"),
+    ("GET /keys", "", None, ""),
+    ("GET /keys/{name}", "two", None, ""),
+    ("PATCH /keys/{name}", "two", {"discount": "5"}, "key.changed"),
+    ("POST /keys/{name}/rotate", "two", None, "key.rotated"),
+    ("DELETE /keys/{name}", "two", None, "key.revoked"),
+    ("DELETE /providers/{name}", "lab-a", None, "provider.removed"),
+    (
+        "POST /providers",
+        "",
+        lambda x: json.loads(x.hub.labs["lab-a"].file.encode()),
+        "provider.added",
+    ),
+    ("GET /providers", "", None, ""),
+    (
+        "POST /credits",
+        "",
+        {"source": "bank", "payment_id": "1", "account": "ann", "amount": "2"},
+        "payment.credited",
+    ),
+    ("GET /credits", "", None, ""),
+    ("POST /codes", "", {"amount": "1"}, "codes.created"),
+    ("POST /links", "", {"role": "seller", "person": "李安"}, "link.created"),
+    ("GET /audit-log", "", None, ""),
+]
+BY_LINE = {f"{x.method} {x.path.removeprefix(PREFIX)}": x for x in ROUTES}
+
+
+def test_each_route_has_a_case_and_each_change_an_action():
+    assert {line for line, *_ in CASES} == {*BY_LINE}
+    for line, _, _, action in CASES:
+        assert line.startswith("GET") == (not action) == BY_LINE[line].scope.endswith(":read"), line
+
+
+def test_the_documented_description_is_current(repository_root: Path):
+    documented = (repository_root / "docs/reference/openapi.json").read_text()
+    assert json.loads(documented) == openapi.describe(), "Run `python docs/generate.py`."
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_each_route_needs_its_scope_and_records_its_change(shop):
+    database = shop.keys.database
+    tokens = {x: AdminTokens(database).create(x.replace(":", "-"), [x]) for x in AdminScope}
+    secrets = [*tokens.values(), TOKEN, shop.hub.labs["lab-a"].file.meter_key]
+    await fill_float(shop)
+    await shop.start()
+    for line, name, given, action in CASES:
+        route, body = BY_LINE[line], given(shop) if callable(given) else given
+        request = f"{route.method} {re.sub('{[a-z]+}', name, route.path)}"
+        before = audit_log.last_number(database)
+        assert (await shop.send("", request, body)).status == 401
+        for token in (y for x, y in tokens.items() if x != route.scope):
+            assert (await shop.send(token, request, body)).error == (403, "insufficient_scope")
+        assert audit_log.last_number(database) == before
+        reply = await shop.send(tokens[route.scope], request, body)
+        assert reply.status == 200, (line, reply.text)
+        route.response.model_validate_json(reply.text, strict=True)
+        new = audit_log.page(database, 1_000, after=before)
+        wanted = {(action, f"token:{route.scope.replace(':', '-')}")} if action else set()
+        assert wanted <= {(x.action, x.actor) for x in new}, line
+        assert action or not new
+        secrets += re.findall(r"(?:sk-tally-|link#)(\w+)", reply.text) + reply.json.get("codes", [])
+    exported = "".join(each.line for each in audit_log.entries(database))
+    assert not [each for each in secrets if each in exported]
+    assert audit_log.verify(database) == []
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_the_customer_api_matches_its_description(shop):
+    await fill_float(shop)
+    await shop.start()
+    made = await shop.send(TOKEN, f"POST {PREFIX}/customers", {"name": "ann", "daily_limit": "1"})
+    await shop.hub.client.units.issue("USD", made.json["account"], 10**6, signer=shop.hub.issuer)
+    receipt = await shop.receipt(key := made.json["api_key"])
+    for each in (x for x in openapi.operations() if not x.scope):
+        reply = await shop.send(key, f"GET {each.path.format(receipt=receipt)}")
+        assert reply.status == 200
+        assert each.response is None or each.response.model_validate_json(reply.text, strict=True)
+    openapi.Error.model_validate_json((await shop.send("", "GET /v1/balance")).text)
+    assert (await shop.send("", "GET /openapi.json")).json == openapi.describe()
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_a_token_works_at_once_until_it_is_revoked(shop, monkeypatch, caplog):
+    monkeypatch.delenv(TOKEN_VARIABLE)
+    await shop.start()
+    tokens, request = AdminTokens(shop.keys.database), f"GET {PREFIX}/keys"
+    assert (await shop.send("", request)).error == (404, "unknown_url")
+    token = tokens.create("backend", ["all"])
+    assert (await shop.send(token, request)).status == 200
+    tokens.revoke("backend")
+    tokens.create("backend", ["all"])
+    for wrong in (token, "", *(f"wrong{x}" for x in range(20))):
+        assert (await shop.send(wrong, request)).error == (401, "invalid_admin_token")
+    assert caplog.text.count("Refused the admin") == limits.MAX_LOGGED_REFUSALS_PER_MINUTE
+    assert "with the token backend" in caplog.text
+    assert token not in caplog.text
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+@pytest.mark.parametrize("workers", [1, 2])
+async def test_with_its_own_listener_the_public_port_does_not_serve_it(shop, workers):
+    (address,) = free_addresses(1)
+    settings = shop.settings.model_copy(update={"admin_listen": address, "console": None})
+    (settings.directory / FILE_NAME).write_text(as_toml(settings))
+    async with replica(settings.directory, workers) as running:
+        if workers > 1:
+            await running.kill_workers(0, 1)
+        for shop.url, statuses in (
+            (f"http://{address}", [200, 404, 200]),
+            (running.url.removesuffix("/v1"), [404, 200, 200]),
+        ):
+            paths = f"{PREFIX}/keys", "/health", "/openapi.json"
+            assert [(await shop.send(TOKEN, f"GET {x}")).status for x in paths] == statuses

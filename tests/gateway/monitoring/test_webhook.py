@@ -1,0 +1,133 @@
+"""The webhook and its alerts, with a real node and a receiver that checks the signatures."""
+
+import asyncio
+import base64
+import sys
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+import pytest
+import pytest_asyncio
+import standardwebhooks
+from aiohttp import web
+from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
+from tests.gateway.replica_processes import replica, until
+
+from tallystick import ConfigurationError, LimitOf, Scope, Signer, SigningKey
+from tallystick_cluster.layout import free_addresses
+from tallystick_gateway import limits
+from tallystick_gateway.settings import FILE_NAME, as_toml
+from tallystick_gateway.store import audit_log
+from tallystick_gateway.webhook_settings import SECRET_VARIABLE, Webhook, read_secret
+
+# ruff: noqa: F811 - fixtures
+SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
+_SHORT_LEASE = (
+    "from tallystick_gateway import limits; limits.WEBHOOK_TIMEOUT_S = 2; "
+    "from tallystick.cli import main; main()"
+)
+
+
+@dataclass
+class Receiver:
+    """`attempts` are all requests, and `taken` those that it has acknowledged."""
+
+    address: str
+    status: int = 200
+    attempts: list[dict] = field(default_factory=list)
+    taken: list[dict] = field(default_factory=list)
+    is_answering: asyncio.Event = field(default_factory=asyncio.Event)
+
+    async def listen(self, stack) -> None:
+        async def receive(request):
+            event = standardwebhooks.Webhook(SECRET).verify(await request.read(), request.headers)
+            assert event["data"]["id"] == request.headers["webhook-id"]
+            self.attempts.append(event)
+            await self.is_answering.wait()
+            self.taken += [event] * (self.status == 200)
+            return web.Response(status=self.status, headers={"location": "/elsewhere"})
+
+        runner = web.ServerRunner(web.Server(receive, handler_cancellation=True))
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, *self.address.split(":")).start()
+
+    def of(self, kind: str) -> list[dict]:
+        return [x["data"]["details"] for x in self.taken if x["type"] == f"alert.{kind}"]
+
+
+@pytest_asyncio.fixture
+async def receiver(monkeypatch):
+    monkeypatch.setenv(SECRET_VARIABLE, SECRET)
+    return Receiver(*free_addresses(1))
+
+
+@pytest.mark.parametrize("secret", ["", "whsec_", "whsec_c2hvcnQ=", "not base64!" * 9, "é" * 44])
+def test_an_invalid_secret_is_refused(monkeypatch, secret):
+    monkeypatch.setenv(SECRET_VARIABLE, secret)
+    with pytest.raises(ConfigurationError, match=SECRET_VARIABLE):
+        read_secret()
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_events_arrive_in_order_despite_a_receiver_that_is_down_and_a_kill(shop, receiver):
+    webhook = Webhook(url=f"http://{receiver.address}/hook?token=hidden", events=("test.*",))
+    settings = shop.settings.model_copy(update={"webhook": webhook, "console": None})
+    (settings.directory / FILE_NAME).write_text(as_toml(settings))
+    for number in range(5):
+        audit_log.notify(shop.keys.database, "test.sent", str(number), "")
+        audit_log.notify(shop.keys.database, "other", "", "")
+    start = partial(replica, settings.directory, 1, [sys.executable, "-c", _SHORT_LEASE])
+    async with start() as running:
+        await until(lambda: "The webhook did not take" in running.log)
+        receiver.status = 307
+        receiver.is_answering.set()
+        await receiver.listen(shop.hub.stack)
+        await until(lambda: "status 307" in running.log)
+        receiver.is_answering.clear()
+        seen = len(receiver.attempts)
+        await until(lambda: receiver.attempts[seen:])
+        assert "hidden" not in running.log
+        running.kill()
+    async with start():
+        receiver.status = 200
+        receiver.is_answering.set()
+        await until(lambda: receiver.taken[4:])
+    assert "".join(x["data"]["subject"] for x in receiver.taken) == "01234"
+    assert len({x["data"]["id"] for x in receiver.attempts}) == 5
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
+    monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
+    monkeypatch.setattr(limits, "WEBHOOK_POLL_S", 0.1)
+    client, issuer = shop.hub.client, shop.hub.issuer
+    receiver.is_answering.set()
+    await receiver.listen(shop.hub.stack)
+    _, payer = await shop.hub.customer("owner", money=2_000)
+    spender = Signer(SigningKey(bytes(32)), payer.principal)
+    await client.keys.add(spender.key, Scope.SPEND, signer=payer.signer)
+    key = shop.keys.make("ann", replace(payer, signer=spender))
+    await shop.hub.customer("idle", money=0)
+    of_key = LimitOf.key(spender.public_key)
+    await client.limits.set(of_key, "USD", 1_055, signer=payer.signer)  # two calls are 80 %
+    await shop.start(webhook=Webhook(url=f"http://{receiver.address}", low_balance="0.0000012"))
+
+    async def some_rounds():
+        await asyncio.sleep(1)
+        return [len(receiver.of(x)) for x in ("budget", "low_balance", "dispute", "float_empty")]
+
+    receipt = await shop.receipt(key, provider="lab-a")
+    await until(lambda: receiver.of("float_empty"))
+    assert await some_rounds() == [0, 0, 0, 1]
+    await shop.receipt(key, provider="lab-a")
+    await client.disputes.open(receipt, 5, signer=payer.signer)
+    await until(lambda: receiver.taken[3:])
+    assert await some_rounds() == [1, 1, 1, 1]
+    budget, low, dispute = (receiver.of(x)[0] for x in ("budget", "low_balance", "dispute"))
+    assert (budget["keys"], budget["used"], budget["window"]) == (["ann"], "0.000000844", "day")
+    assert (low["balance"], dispute["receipt"]) == ("0.000001156", receipt)
+    await client.units.issue("USD", payer.account, 1, signer=issuer)
+    await until(lambda: receiver.of("low_balance")[1:])
