@@ -10,10 +10,11 @@ from typing import Final
 from tallystick import InvalidArgument
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.errors import NotFound
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, customers
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.audit_log import Entry
 from tallystick_gateway.store.codes import RedemptionCodes
+from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.providers import ProviderStore
@@ -40,6 +41,16 @@ def _remove_provider(keys: ApiKeys, entry: Entry) -> None:
     store.remove(files[0].name if files else "", *files)
 
 
+def _stop_customer(keys: ApiKeys, entry: Entry) -> None:
+    customer, state = (
+        customers.get(keys.database, entry.text("account")),
+        entry.action.split(".")[1],
+    )
+    if customer.state in {state, CLOSED} or (customer.state, state) == (CLOSING, PAUSED):
+        raise NotFound(entry.subject)
+    customers.set_state(keys, customer, state)
+
+
 def _end_logins(keys: ApiKeys, entry: Entry) -> None:
     login = Login(Role(entry.subject), entry.text("of"), entry.text("person"))
     if not Logins(keys.database).end_all(login, until=entry.time):
@@ -59,6 +70,7 @@ def _refund(keys: ApiKeys, entry: Entry) -> None:
 _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     "key.revoked": lambda keys, x: keys.revoke(_key(keys, x).name),
     "key.rotated": _rotate,
+    **{f"customer.{state}": _stop_customer for state in (PAUSED, CLOSING, CLOSED)},
     "codes.revoked": lambda keys, x: RedemptionCodes(keys.database).revoke(x.subject),
     "token.revoked": lambda k, x: AdminTokens(k.database).revoke(x.subject, x.text("fingerprint")),
     "provider.removed": _remove_provider,
@@ -66,8 +78,11 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     "payment.cancelled": _cancel,
     "payment.refunded": _refund,
 }
-# An action, and the earlier one on the same account that it undoes.
-_UNDOES: Final = {"provider.added": "provider.removed"}
+# An action, and the earlier ones on the same account that it undoes.
+_UNDOES: Final = {
+    "provider.added": ["provider.removed"],
+    "customer.resumed": ["customer.paused", "customer.closed"],
+}
 
 
 def repeat(keys: ApiKeys, exported: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
@@ -81,9 +96,9 @@ def repeat(keys: ApiKeys, exported: Sequence[Entry]) -> tuple[list[Entry], list[
     known = {each.id for each in audit_log.entries(database)}
     lost = [*{each.id: each for each in exported if each.id not in known}.values()]
     undone = {
-        (_UNDOES[x.action], str(x.details.get("account"))): index
+        (action, str(x.details.get("account"))): index
         for index, x in enumerate(lost)
-        if x.action in _UNDOES
+        for action in _UNDOES.get(x.action, ())
     }
     with database.change(is_bulk=True):
         for index, entry in enumerate(lost):

@@ -8,6 +8,7 @@ from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  
 
 from tallystick_gateway import limits
 
+# ruff: noqa: F811 - fixtures
 pytestmark = pytest.mark.real
 _CHECKS = "not_a_server_error,content_type_conformance,response_schema_conformance"
 # Without these, nearly all generated names would be unknown.
@@ -20,7 +21,7 @@ values = ["ann", "lab-a"]
 
 
 @pytest.mark.parametrize("tag", ["admin", "customer"])
-async def test_no_request_causes_a_server_error(shop, tag, repository_root, tmp_path, monkeypatch):  # noqa: F811
+async def test_no_request_causes_a_server_error(shop, tag, repository_root, tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "MAX_READS_PER_MINUTE", 10**6)
     key, _ = await shop.hub.customer("ann")
     await fill_float(shop)

@@ -135,8 +135,8 @@ def operations() -> list[Operation]:
 @cache
 def describe() -> Json:
     models = {x for each in operations() for x in (each.request, each.response, Error) if x}
-    inputs = [(each, "validation") for each in sorted(models, key=lambda x: x.__name__)]
-    found, top = models_json_schema(inputs, ref_template="#/components/schemas/{model}")  # type: ignore[arg-type]
+    inputs: list[Any] = [(each, "validation") for each in sorted(models, key=lambda x: x.__name__)]
+    found, top = models_json_schema(inputs, ref_template="#/components/schemas/{model}")
     requests = {each.request.__name__ for each in operations() if each.request}
     for name, schema in top["$defs"].items():
         if name not in requests and schema.get("additionalProperties") is False:

@@ -13,14 +13,14 @@ from tallystick import (
     AccessDenied,
     AsyncClient,
     InvalidArgument,
+    LimitOf,
     LimitRow,
-    LimitTarget,
     Signer,
     TallystickError,
 )
 from tallystick.statements._expiries import DAY_NS
 from tallystick_gateway import background, limits
-from tallystick_gateway.api_keys import ApiKey, ApiKeys
+from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ConfigurationError
@@ -76,18 +76,16 @@ class Alerts:
             for account, name in page:
                 self._after = account
                 spenders = await run(partial(budget_scan.spenders, keys, account))
-                for key, _ in spenders[: limits.ALERT_READERS]:
+                for key in spenders[: limits.ALERT_READERS]:
                     with suppress(AccessDenied, ConfigurationError):  # it has been revoked
                         payer = await run(partial(keys.payer_of, key.name))
                         if payer.signer:
-                            await self._check_customer(name, payer, payer.signer, spenders)
+                            await self._check_customer(name, payer, payer.signer)
                         break
                 await asyncio.sleep(limits.ALERT_PAUSE_S)
         self._after = ""
 
-    async def _check_customer(
-        self, name: str, payer: Payer, signer: Signer, spenders: list[tuple[ApiKey, str]]
-    ) -> None:
+    async def _check_customer(self, name: str, payer: Payer, signer: Signer) -> None:
         if (account := await self._client.accounts.get(payer.account, signer=signer)) is None:
             return
         id_, funds = account.account.hex(), account.available + account.debits_pending
@@ -95,15 +93,15 @@ class Alerts:
             once, balance = f"{id_} {account.credits_posted}", self._amounts.decimal(funds)
             await self._alert("low_balance", name, once, account=id_, balance=balance)
         rows, now_ns = await self._client.limits(signer=signer), self._client.now_ns()
-        for row in (each for each in rows if each.unit == account.unit):
-            if 100 * row.used_at(now_ns) < BUDGET_PERCENT * max(1, row.amount):
-                continue
-            if row.target is LimitTarget.KEY:
-                names = [key.name for key, subject in spenders if subject == row.subject.hex()]
-                if names:
-                    await self._alert_budget(name, id_, row, names)
-            elif row.subject in {account.account + bytes(16), account.owner + bytes(16)}:
-                await self._alert_budget(name, id_, row, [])
+        rows = [x for x in rows if x.unit == account.unit]
+        rows = [x for x in rows if 100 * x.used_at(now_ns) >= BUDGET_PERCENT * max(1, x.amount)]
+        if not rows:
+            return
+        subjects = await self._database.run(partial(budget_scan.limited, self._keys, id_))
+        for each in (LimitOf.account(account.account), LimitOf.principal(account.owner)):
+            subjects[each.subject.hex()] = []
+        for row in (each for each in rows if each.subject.hex() in subjects):
+            await self._alert_budget(name, id_, row, subjects[row.subject.hex()])
 
     async def _alert_budget(self, name: str, account: str, row: LimitRow, keys: list[str]) -> None:
         await self._alert(

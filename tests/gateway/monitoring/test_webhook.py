@@ -106,14 +106,14 @@ async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
     client, issuer = shop.hub.client, shop.hub.issuer
     receiver.is_answering.set()
     await receiver.listen(shop.hub.stack)
-    _, payer = await shop.hub.customer("owner", money=2_000)
+    _, payer = await shop.hub.customer("owner")
     spender = Signer(SigningKey(bytes(32)), payer.principal)
     await client.keys.add(spender.key, Scope.SPEND, signer=payer.signer)
     key = shop.keys.make("ann", replace(payer, signer=spender))
     await shop.hub.customer("idle", money=0)
     of_key = LimitOf.key(spender.public_key)
-    await client.limits.set(of_key, "USD", 1_055, signer=payer.signer)  # two calls are 80 %
-    await shop.start(webhook=Webhook(url=f"http://{receiver.address}", low_balance="0.0000012"))
+    await client.limits.set(of_key, "USD", 10**6, signer=payer.signer)
+    await shop.start(webhook=Webhook(url=f"http://{receiver.address}", low_balance="0.0000992"))
 
     async def some_rounds():
         await asyncio.sleep(1)
@@ -124,10 +124,14 @@ async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
     assert await some_rounds() == [0, 0, 0, 1]
     await shop.receipt(key, provider="lab-a")
     await client.disputes.open(receipt, 5, signer=payer.signer)
+    await client.limits.set(of_key, "USD", 1_056, signer=payer.signer)
+    await until(lambda: receiver.taken[2:])
+    assert await some_rounds() == [0, 1, 1, 1]
+    await client.limits.set(of_key, "USD", 1_055, signer=payer.signer)  # two calls are 80 %
     await until(lambda: receiver.taken[3:])
     assert await some_rounds() == [1, 1, 1, 1]
     budget, low, dispute = (receiver.of(x)[0] for x in ("budget", "low_balance", "dispute"))
     assert (budget["keys"], budget["used"], budget["window"]) == (["ann"], "0.000000844", "day")
-    assert (low["balance"], dispute["receipt"]) == ("0.000001156", receipt)
+    assert (low["balance"], dispute["receipt"]) == ("0.000099156", receipt)
     await client.units.issue("USD", payer.account, 1, signer=issuer)
     await until(lambda: receiver.of("low_balance")[1:])

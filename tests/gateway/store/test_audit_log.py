@@ -10,9 +10,10 @@ from tests.gateway.top_up.conftest import SECRET, database, server  # noqa: F401
 from typer.testing import CliRunner
 
 from tallystick import ConfigurationError, InvalidArgument
+from tallystick_gateway import revocations
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired, NameTaken
-from tallystick_gateway.store import audit_log, outbox
+from tallystick_gateway.store import audit_log, customers, outbox
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -164,6 +165,20 @@ def test_revocations_since_the_backup_are_repeated_once(store, tmp_path, monkeyp
     renewed = keys(new).rotate("rotated")
     assert run(new, "repeat-revocations", file)["repeated"] == []
     assert keys(new).payer(renewed)
+
+
+@pytest.mark.parametrize(
+    "states", [["paused"], ["paused", ""], ["paused", "", "paused"], ["closed"]]
+)
+def test_a_customer_gets_its_last_state_again(store, tmp_path, monkeypatch, states):
+    back_up(store, tmp_path / "backup")
+    for state in states:
+        customers.set_state(keys(store), customers.get(store, "ann"), state)
+    monkeypatch.delenv(URL_VARIABLE, raising=False)
+    restore(new := Database(tmp_path / "new"), tmp_path / "backup")
+    revocations.repeat(keys(new), [*audit_log.entries(store)])
+    assert customers.get(new, "ann").state == states[-1]
+    assert keys(new).get("ann").is_paused == (states[-1] == "paused")
 
 
 def test_a_persons_logins_end_alone_and_again_after_the_database_goes_back(store, tmp_path):
