@@ -14,7 +14,7 @@ from anyio.from_thread import start_blocking_portal
 from huggingface_hub import hf_hub_download
 from tests.gateway import processes
 from tests.real import calls
-from tests.real.llama import total_usage, wait_for
+from tests.real.llama import Usage, total_usage, wait_for
 from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano
 
 from tallystick import Client, Signer, SigningKey
@@ -123,12 +123,13 @@ def test_an_honest_server_is_never_underpaid_even_if_the_hub_charges_its_count(l
             api = calls.CONVERSATION_APIS[number % 3]
             body = varied_request(rng, api)
             response = calls.post(shop.url, api, body, shop.api_key)
-            tasks, charge = llama.take_tasks(), shop.take_charge()
+            usage, charge = total_usage(llama.take_tasks()), shop.take_charge()
             if "error" in str(calls.documents(response)[-1])[:40]:  # llama.cpp's own parser
                 wrong.append((api, body, "failed", response.text[-300:]))
-            elif charge != cost_nano(total_usage(tasks)):
-                wrong.append((api, body, total_usage(tasks), response.text[-700:]))
-        assert not wrong
+            # llama.cpp can omit the prompt's count. An estimate has no cache discount.
+            elif charge not in {cost_nano(usage), cost_nano(Usage(usage.prompt, 0, usage.output))}:
+                wrong.append((api, body, usage, response.text[-700:]))
+        assert not wrong, "\n".join(map(str, wrong))
         assert shown_ratio(home, "lab") <= 1.03
 
 

@@ -92,17 +92,14 @@ class Recount:
         return {group: tokens for group, tokens in counted.items() if tokens is not None}
 
     def _count_prompt(self) -> int | None:
-        request, prompt, template = self.request, self.request.prompt, self.tokenizer.template
+        request, prompt = self.request, self.request.prompt
         if prompt.images or prompt.files or request.size_bytes > limits.MAX_ENCODED_BYTES:
             return None
         if request.api.path in {"completions", "embeddings"}:
             return self.content_tokens + _SPECIAL_TOKENS * prompt.messages
-        if template is None or prompt.messages > limits.MAX_RECOUNTED_MESSAGES:
-            return None
-        if (text := template.render(request)) is None:
-            return None
+        tokens = self.tokenizer.count_prompt(request)
         # A server may escape the names of special tokens, or render tools that the template omits.
-        return max(self.tokenizer.count_one(text), self.content_tokens)
+        return tokens and max(tokens, self.content_tokens)
 
     def _count_output(self, *, has_reasoning: bool) -> int | None:
         request, tracker = self.request, self.tracker
@@ -111,7 +108,8 @@ class Recount:
             return None
         texts = [each.decode("utf-8", "replace") for each in tracker.texts.values()]
         tokens = sum(map(self.tokenizer.count_one, texts))
-        tokens += request.choices * (1 + _REASONING_TAGS * tracker.shows_reasoning)  # the end token
+        tokens += request.choices * (tokens != request.output_bound)  # the end token
+        tokens += request.choices * _REASONING_TAGS * tracker.shows_reasoning
         if tracker.tool_calls:
             tokens += limits.TOOL_CALL_TOKENS * len(tracker.tool_calls)
             tokens += limits.ARGUMENT_TOKENS * sum(each.count('":') for each in texts)

@@ -4,7 +4,7 @@ itself.
 It uses the first of these that works:
 
 1. the server's tokenizer with its chat template: `/apply-template` and `/tokenize` (llama.cpp),
-   `/tokenize` with messages (vLLM), or `/v1/messages/count_tokens`;
+   `/tokenize` with messages (vLLM), or `/v1/messages/count_tokens`; or else the route's;
 2. the route's tokenizer, or the server's `/tokenize`, on the text alone;
 3. the same request with a cap of one token, for the prompt;
 4. the fixed rates in `limits.py`.
@@ -116,7 +116,7 @@ class Estimator:
             is_text = not (prompt.extras or has_media or self._has_long_labels or is_opaque)
             steps.insert(len(steps) if is_text else 0, self._prompt_by_probe)
         if not has_media:
-            steps.insert(0, self._prompt_by_template)
+            steps[:0] = self._prompt_by_template, self._prompt_by_own_template
         for step in steps:
             tokens = await step()
             if tokens and tokens <= new_tracker(request).max_prompt_tokens:
@@ -138,6 +138,10 @@ class Estimator:
                 name: request.fields[name] for name in _TEMPLATE_FIELDS if name in request.fields
             }
         return _token_count(await self._post("/tokenize", body))
+
+    async def _prompt_by_own_template(self) -> int | None:
+        tokenizer = self._tokenizer
+        return tokenizer and await asyncio.to_thread(tokenizer.count_prompt, self._request)
 
     async def _rendered_prompt(self) -> str | None:
         """Returns the prompt in the server's chat template, unless it is implausibly long."""

@@ -10,6 +10,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
+from tallystick_gateway import limits
+from tallystick_gateway.apis.base import Request
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.upstreams.chat_template import ChatTemplate
 
@@ -21,10 +23,8 @@ _PATH_PREFIXES: Final = ("/", ".", "~")
 
 
 class Tokenizer:
-    """`template` is None if the model has no usable chat template."""
-
     def __init__(self, encoder: "CompiledTokenizer", template: ChatTemplate | None) -> None:
-        self.template = template
+        self._template = template
         self._encoder = encoder
 
     @classmethod
@@ -73,6 +73,14 @@ class Tokenizer:
         return await asyncio.to_thread(
             sum, (self.count_one(x, special_as_text=special_as_text) for x in texts)
         )
+
+    def count_prompt(self, request: Request) -> int | None:
+        """Returns the tokens of a prompt in the chat template, if it can be rendered. It blocks."""
+        is_large = request.size_bytes > limits.MAX_ENCODED_BYTES
+        if is_large or request.prompt.messages > limits.MAX_RECOUNTED_MESSAGES:
+            return None
+        text = self._template and self._template.render(request)
+        return self.count_one(text) if text else None
 
     def count_one(self, text: str, *, special_as_text: bool = False) -> int:
         """Like `count`, but it blocks."""
