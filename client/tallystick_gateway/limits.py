@@ -143,6 +143,12 @@ WORKER_STATUS_LIFE_S: Final = 60
 # rarely written unless it changes.
 CATALOG_REFRESH_S: Final = 15.0
 CATALOG_STATUS_LIFE_S: Final = 1_200
+# Failed requests are kept for a week. One account cannot push out those of the others, unless the
+# table is full. Requests without a valid API key count as one account.
+FAILURE_LIFE_S: Final = 7 * 86_400
+MAX_FAILURES: Final = 100_000
+MAX_FAILURES_EACH: Final = 1_000
+MAX_FAILURES_EACH_MINUTE: Final = 120  # of one worker
 # The uncharged calls that are kept for the operator. The log has all of them.
 MAX_UNCHARGED: Final = 1_000
 

@@ -171,6 +171,7 @@ class Route(Section):
         hidden_reasoning: Whether joined providers are paid for reasoning that they do not send.
             None: as the hub has accepted each provider.
         template_tokens: The tokens that a joined provider's chat template may add to a prompt.
+        forward_trace: Whether to send the client's `traceparent` and `tracestate` to the server.
         max_price: The highest `input` and `output` prices at which the model is sold.
         image_tokens: The most tokens of one image; 0 for a model that takes no images.
         file_tokens: The tokens to hold for a request's PDFs; 0 to refuse PDFs. They also need
@@ -206,6 +207,7 @@ class Route(Section):
     recount_tolerance: float = Field(default=5, ge=0, le=100)
     hidden_reasoning: bool | None = None
     template_tokens: int = Field(default=1_024, ge=0, le=1_000_000)
+    forward_trace: bool = False
     max_price: dict[Literal["input", "output"], _Amount] = Field(default_factory=dict)
     image_tokens: int = Field(default=0, ge=0, le=1_000_000)
     file_tokens: int = Field(default=100_000, ge=0, le=1_000_000)

@@ -12,11 +12,17 @@ from tallystick_console.pages import (
     keys,
     lost_calls,
     operator_page,
+    own_prices,
     prices,
+    providers,
+    requests,
     revenue,
+    statement,
     top_up,
 )
 
-_MODULES: Final = (account, revenue, invoice, calls, call, customers, keys, top_up, operator_page)
-_LAST: Final = (lost_calls, audit_log, prices)
-ALL_PAGES: Final = [page for module in (*_MODULES, *_LAST) for page in module.PAGES]
+_MODULES: Final = (
+    *(account, revenue, invoice, statement, calls, call, requests, customers, keys, top_up),
+    *(providers, own_prices, operator_page, lost_calls, audit_log, prices),
+)
+ALL_PAGES: Final = [page for module in _MODULES for page in module.PAGES]

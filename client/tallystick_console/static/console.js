@@ -54,3 +54,17 @@ document.querySelectorAll("table").forEach(arrange);
 for (const details of document.querySelectorAll("details:has(table)")) {
   details.addEventListener("toggle", () => arrange(details.querySelector("table")));
 }
+
+// A file is read into its text field, so that forms need only one encoding.
+for (const field of document.querySelectorAll("textarea[data-file]")) {
+  const picker = Object.assign(document.createElement("input"), { type: "file" });
+  picker.accept = field.dataset.file;
+  picker.ariaLabel = field.closest("label").firstChild.textContent;
+  picker.addEventListener("change", async () => (field.value = await picker.files[0].text()));
+  field.after(picker);
+}
+
+for (const button of document.querySelectorAll("[data-print]")) {
+  button.hidden = false;
+  button.addEventListener("click", () => print());
+}

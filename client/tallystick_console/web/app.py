@@ -110,7 +110,8 @@ class ConsoleApp:
         try:
             if page.method == "POST":
                 _require_same_origin(visit)
-                body = await read_body(visit, limits.MAX_FORM_BYTES)
+                most = limits.MAX_FILE_FORM_BYTES if page.has_file else limits.MAX_FORM_BYTES
+                body = await read_body(visit, most)
                 visit.form = dict(parse_qsl(body.decode(errors="replace")))
             if visit.session and (
                 login := await self._run(self._site.logins.resume, visit.session)

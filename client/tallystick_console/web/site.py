@@ -65,6 +65,7 @@ class Page(Generic[_C]):
     handler: Callable[[_C, "PageRequest"], Response]
     menu: str = ""
     form_page: Callable[[_C, "PageRequest"], Response] | None = None
+    has_file: bool = False  # so its form may be larger
 
 
 class Pages(list[Page[_C]]):
@@ -76,8 +77,9 @@ class Pages(list[Page[_C]]):
         path: str,
         *roles: Role,
         form_page: Callable[[_C, "PageRequest"], Response] | None = None,
+        has_file: bool = False,
     ) -> Callable[[_T], _T]:
-        return self._page_decorator("POST", path, roles, form_page=form_page)
+        return self._page_decorator("POST", path, roles, form_page=form_page, has_file=has_file)
 
     def _page_decorator(
         self,

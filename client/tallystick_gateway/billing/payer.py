@@ -29,6 +29,7 @@ class ProviderState(Flag):
     SELLING = 0
     FROZEN = auto()  # its account could not be paid at the last check
     SUSPENDED = auto()  # its arrears exceed the hub's threshold
+    PAUSED = auto()  # by the hub
     REMOVED = auto()
     KEY_REVOKED = auto()  # so only the provider can end its holds
     OVERCHARGED = auto()  # it has itself captured more than a call cost

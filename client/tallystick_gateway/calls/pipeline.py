@@ -18,9 +18,10 @@ from tallystick_gateway import refusals
 from tallystick_gateway.apis.base import Api
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.authenticate import Authenticator
+from tallystick_gateway.calls.failure_log import FailureLog
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.parse import RequestParser
-from tallystick_gateway.calls.relay import Relay, RelayContext
+from tallystick_gateway.calls.relay import REQUEST_ID, Relay, RelayContext
 from tallystick_gateway.calls.reserve import Reserver
 from tallystick_gateway.calls.route import Router
 from tallystick_gateway.calls.settle import SettlementResult, settle
@@ -42,6 +43,7 @@ class Pipeline:
         reserver: Reserver,
         relaying: RelayContext,
         budgets: WorkerBudgets,
+        failures: FailureLog,
         max_abandoned: int,
     ) -> None:
         self._authenticator = authenticator
@@ -50,6 +52,7 @@ class Pipeline:
         self._reserver = reserver
         self._relaying = relaying
         self._budgets = budgets
+        self._failures = failures
         self._abandoned = RateLimit(max_abandoned)
         self._tasks: set[asyncio.Task[None]] = set()
         self._relays: set[Relay] = set()
@@ -57,19 +60,27 @@ class Pipeline:
 
     async def serve(self, api: Api, exchange: Exchange) -> None:
         """Serves one paid call."""
-        caller = await self._authenticator.authenticate(exchange.headers)
-        if self._budgets.monitor.is_overloaded:
-            raise refusals.overloaded()
-        async with self.parse_request(api, exchange, caller) as plan:
-            # In a task of its own, the call is settled even if the web server cancels this one.
-            task = asyncio.create_task(self._try_upstreams(exchange, plan))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
-            try:
-                await asyncio.shield(task)
-            except asyncio.CancelledError:  # shutdown, after `abort_calls`
-                exchange.responder.abandon()
-                raise
+        caller = plan = None
+        try:
+            caller = await self._authenticator.authenticate(exchange.headers)
+            if self._budgets.monitor.is_overloaded:
+                raise refusals.overloaded()
+            async with self.parse_request(api, exchange, caller) as plan:
+                await self._run_shielded(exchange, plan)
+        except ApiError as error:
+            exchange.responder.headers[REQUEST_ID] = self._failures.add(error, caller, plan)
+            raise
+
+    async def _run_shielded(self, exchange: Exchange, plan: Plan) -> None:
+        """In a task of its own, the call is settled even if the web server cancels this one."""
+        task = asyncio.create_task(self._try_upstreams(exchange, plan))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        try:
+            await asyncio.shield(task)
+        except asyncio.CancelledError:  # shutdown, after `abort_calls`
+            exchange.responder.abandon()
+            raise
 
     @asynccontextmanager
     async def parse_request(
@@ -102,7 +113,7 @@ class Pipeline:
             relay = Relay(self._relaying, call, plan, responder, on_abandoned, relay)
             share = self._budgets.for_response(caller.family, plan.upstream.joined_provider)
             call.request.share = share
-            if await share.run(self._relay_and_settle(exchange, call, relay)):
+            if await share.run(self._relay_and_settle(exchange, plan, call, relay)):
                 return
             try:
                 with suppress(DatabaseUnavailable):  # an outage does not end running calls
@@ -115,7 +126,9 @@ class Pipeline:
                 )
                 return
 
-    async def _relay_and_settle(self, exchange: Exchange, call: PaidCall, relay: Relay) -> bool:
+    async def _relay_and_settle(
+        self, exchange: Exchange, plan: Plan, call: PaidCall, relay: Relay
+    ) -> bool:
         """Makes one attempt. Returns False if it failed, and another upstream may be tried."""
         if self._is_stopping:
             relay.abort(refusals.shutting_down())
@@ -123,6 +136,8 @@ class Pipeline:
         try:
             with exchange.on_disconnect(relay.on_client_disconnect):
                 outcome = await relay.run()
+                if failure := relay.failure:
+                    self._failures.add(failure, plan.caller, plan, call.request.id)
                 settled = await settle(call, outcome, relay.stopped, relay.count_abandoned)
                 if settled.used is None and not settled.has_failed and relay.prepare_fallback():
                     relay.earlier_cost += settled.charge.amount

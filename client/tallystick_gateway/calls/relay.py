@@ -49,6 +49,7 @@ from tallystick_gateway.upstreams.body import UpstreamBody
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstreams
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+REQUEST_ID: Final = "x-request-id"
 _BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, or keep-alives
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 
@@ -124,6 +125,13 @@ class Relay:
     @property
     def _has_left(self) -> bool:
         return self._client is _ClientState.DISCONNECTED
+
+    @property
+    def failure(self) -> ApiError | None:
+        """Why the attempt has failed, once `run` has returned."""
+        if self._error is None and self._has_left and self._progress < _AttemptState.DELIVERING:
+            return ApiError(499, "client_disconnected", "")
+        return self._error
 
     def on_client_disconnect(self) -> None:
         """Handles a client disconnect. Generation stops only when the connection to the model
@@ -230,7 +238,8 @@ class Relay:
         self._progress = _AttemptState.COMMITTED
         self._plan.commit()
         if self._request.id:
-            self._responder.headers["x-tallystick-hold"] = self._request.id
+            for name in ("x-tallystick-hold", REQUEST_ID):
+                self._responder.headers[name] = self._request.id
         self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
 
     def _note_first_token(self) -> None:

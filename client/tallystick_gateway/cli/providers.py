@@ -13,6 +13,7 @@ from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, administer
+from tallystick_gateway.hub import acceptance
 from tallystick_gateway.hub.acceptance import OfferReview
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
@@ -107,6 +108,18 @@ def remove_provider(
     """Stop routing to a provider. Its running calls finish and are charged."""
     ProviderStore(shared.keys_in(directory).database).remove(name)
     Report({"name": name}, f"Removed {name}.").print(as_json=as_json)
+
+
+@app.command()
+def pause_provider(
+    name: _Name,
+    resume: Annotated[bool, typer.Option("--resume", help="End the pause.")] = False,
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Stop routing to a provider for a time. Its running calls finish and are charged."""
+    acceptance.pause_provider(shared.keys_in(directory).database, name, is_paused=not resume)
+    Report({"name": name}, f"{'Resumed' if resume else 'Paused'} {name}.").print(as_json=as_json)
 
 
 @app.command()

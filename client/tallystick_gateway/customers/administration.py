@@ -268,6 +268,7 @@ class Administration:
             "arrears": member.arrears,
         }
         state = "suspended" if member.is_suspended else "active"
+        state = "paused" if Terms.of(member).is_paused else state
         return {
             **file.model_dump(include={"name", "principal", "account", "region"}),
             "state": "removed" if member.is_removed else state,

@@ -5,7 +5,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import Final, Literal
 
-from pydantic import StrictInt
+from pydantic import StrictBool, StrictInt
 
 from tallystick import AsyncClient, InvalidArgument, RecordRefused, Refused, TallystickError
 from tallystick.texts.settings_files import Section, validate_settings
@@ -37,6 +37,7 @@ from tallystick_gateway.http.admin_routes import (
     PageOf,
     Reply,
 )
+from tallystick_gateway.hub.acceptance import pause_provider
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store import audit_log
@@ -75,6 +76,12 @@ class NewLink(Section):
     person: str = ""
 
 
+class ProviderChanges(Section):
+    accept: StrictBool = False
+    hidden_reasoning: StrictBool | None = None
+    paused: StrictBool | None = None
+
+
 class Named(Reply):
     name: str
 
@@ -90,7 +97,7 @@ class Provider(Named):
     account: str
     principal: str
     region: str | None
-    state: Literal["active", "suspended", "removed"]
+    state: Literal["active", "paused", "suspended", "removed"]
     upstreams: dict[str, str]
     hidden_reasoning: bool
     unit: str
@@ -182,6 +189,18 @@ async def list_providers(call: AdminCall) -> Json:
 async def add_provider(call: AdminCall, given: ProviderFile) -> Json:
     """Adds a provider from the file that `tallystick gateway join` wrote."""
     return asdict(await call.administration.add_provider(given))
+
+
+@ROUTES.add("PATCH /providers/{name}", AdminScope.PROVIDERS_WRITE, Named)
+async def change_provider(call: AdminCall, name: str, given: ProviderChanges) -> Json:
+    """Pauses or resumes a provider, or accepts the prices that it has published."""
+    if given.hidden_reasoning is not None and not given.accept:
+        raise InvalidArgument("hidden_reasoning is part of the offer, so it needs `accept: true`.")
+    if given.accept:
+        await call.administration.accept_provider(name, hidden_reasoning=given.hidden_reasoning)
+    if given.paused is not None:
+        await asyncio.to_thread(pause_provider, call.database, name, is_paused=given.paused)
+    return {"name": name}
 
 
 @ROUTES.add("DELETE /providers/{name}", AdminScope.PROVIDERS_WRITE, Named)

@@ -27,7 +27,7 @@ from tallystick_gateway.metrics import Metrics
 
 _EXPOSED_HEADERS: Final = (
     *(f"x-tallystick-{name}" for name in ("hold", "cost", "receipt", "dropped", "provider")),
-    *("payment-required", "payment-response", "retry-after"),
+    *("payment-required", "payment-response", "retry-after", "x-request-id"),
 )
 
 

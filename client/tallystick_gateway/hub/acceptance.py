@@ -1,6 +1,7 @@
 """How a hub accepts a provider's offer, and what it is shown of it."""
 
 import asyncio
+import hashlib
 import logging
 from dataclasses import dataclass
 from functools import partial
@@ -10,9 +11,12 @@ from tallystick import AsyncClient, InvalidArgument, PrincipalId, UnitId
 from tallystick.texts.address_book import AddressBook
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
+from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.terms import Terms, read_offer
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.providers import JoinedProvider, ProviderFile, ProviderStore
 from tallystick_gateway.upstreams.networks import LINK_LOCAL
 from tallystick_gateway.upstreams.server_check import check_server
@@ -30,6 +34,29 @@ class OfferReview:
     models: list[Json]
     warnings: list[str]
 
+    @property
+    def fingerprint(self) -> str:
+        return hashlib.sha256(repr((self.account, self.models)).encode()).hexdigest()
+
+
+def describe_models(
+    file: ProviderFile, terms: Terms, settings: Settings, amounts: AmountFormat
+) -> list[Json]:
+    models = []
+    for model, route in file.routes.items():
+        own, bands = settings.routes.get(model), terms.prices.get(route.sold_as or model, {})
+        limit = own.max_output if own else settings.max_provider_output
+        prices = [
+            {"above": length} | {meter: amounts.decimal(price) for meter, price in band.items()}
+            for length, band in bands.items()
+        ]
+        models.append(
+            route.model_dump(include={"upstream", "image_tokens"})
+            | {"model": model, "max_output": min(limit, route.max_output), "prices": prices}
+            | {"networks": sorted(terms.networks_for(route.upstream))}
+        )
+    return models
+
 
 def require_party(book: AddressBook, name: str, principal: PrincipalId) -> None:
     """Refuses a file whose sender is not the party that was invited under this name."""
@@ -45,26 +72,18 @@ async def review(
     file: ProviderFile, terms: Terms, settings: Settings, amounts: AmountFormat
 ) -> OfferReview:
     """Describes what the terms accept, and tests the provider's servers."""
-    models, warnings, servers = [], [], dict[str, list[str]]()
-    for model, route in file.routes.items():
-        own, bands = settings.routes.get(model), terms.prices.get(route.sold_as or model, {})
-        limit = own.max_output if own else settings.max_provider_output
-        models.append(
-            route.model_dump(include={"upstream", "image_tokens"})
-            | {"model": model, "max_output": min(limit, route.max_output)}
-            | {"networks": sorted(terms.networks_for(route.upstream))}
-            | {
-                "prices": [
-                    {"above": length} | {x: amounts.decimal(y) for x, y in band.items()}
-                    for length, band in bands.items()
-                ]
-            }
-        )
-        servers.setdefault(route.upstream, []).append(route.model or model)
-        if not bands:
-            warnings.append(f"{model} has no usable price, and gets no calls until you accept one.")
+    models, warnings, servers = (
+        describe_models(file, terms, settings, amounts),
+        [],
+        dict[str, list[str]](),
+    )
+    for model, route in zip(models, file.routes.values(), strict=True):
+        name, limit = model["model"], model["max_output"]
+        servers.setdefault(route.upstream, []).append(route.model or name)
+        if not model["prices"]:
+            warnings.append(f"{name} has no usable price, and gets no calls until you accept one.")
         if route.max_output > limit:
-            warnings.append(f"{model} gets {limit:,} output tokens, not {route.max_output:,}.")
+            warnings.append(f"{name} gets {limit:,} output tokens, not {route.max_output:,}.")
     for url in [each for each in servers if LINK_LOCAL in terms.networks_for(each)]:
         del servers[url]
         warnings.append(
@@ -90,6 +109,22 @@ async def load_members(
         keep_first = partial(lambda own, stored: stored or own, terms.model_dump(mode="json"))
         await database.run(partial(store.update_terms, member.file.account, keep_first))
     return await database.run(store.all) if new else members
+
+
+def pause_provider(database: Database, name: str, *, is_paused: bool) -> None:
+    """Stops or resumes routing to a provider. Its running calls finish and are charged.
+
+    Raises:
+        NotFound: There is no such provider, or no gateway has run since the upgrade.
+    """
+    store = ProviderStore(database)
+    with database.change() as change:
+        known = (x for x in store.all() if x.file.name == name and x.terms and not x.is_removed)
+        if (member := next(known, None)) is None:
+            raise NotFound(f"Provider {name} not found.")
+        store.update_terms(member.file.account, lambda terms: terms | {"is_paused": is_paused})
+        action = "provider.paused" if is_paused else "provider.resumed"
+        audit_log.record(change, action, name, account=member.file.account)
 
 
 def warn_of_hidden_reasoning(members: list[JoinedProvider]) -> None:

@@ -101,5 +101,8 @@ class ProviderRegistry:
             )
         payee.mark(ProviderState.REMOVED, applies=member.is_removed)
         payee.mark(ProviderState.SUSPENDED, applies=member.is_suspended)
+        payee.mark(
+            ProviderState.PAUSED, applies=bool(member.terms and member.terms.get("is_paused"))
+        )
         provider.name, provider.member = file.name, member
         return provider

@@ -29,12 +29,14 @@ class Terms(Section):
         networks: The kinds of network into which each host may resolve.
         hidden_reasoning: Whether reasoning that the provider does not send is paid.
         is_inherited: Whether that is so only because an earlier release added the provider.
+        is_paused: Whether the hub sends it no calls for now.
     """
 
     prices: dict[str, Bands]
     networks: dict[str, list[str]]
     hidden_reasoning: bool = False
     is_inherited: bool = False
+    is_paused: bool = False
 
     @classmethod
     def of(cls, member: JoinedProvider) -> Self:

@@ -11,8 +11,10 @@ Upstreams that the API key or the request excludes are never tried. The others a
 """
 
 import hashlib
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from tallystick import PrincipalId, X402Payment
 from tallystick_gateway import limits, refusals
@@ -26,6 +28,9 @@ from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.count_ratio import BY_X402
 from tallystick_gateway.routing.preferences import FIELD, read_preferences
 from tallystick_gateway.settings import Route
+
+_TRACEPARENT: Final = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+_TRACESTATE: Final = re.compile("[ -~]{1,512}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +157,7 @@ class Plan:
         self._max_attempts = limits.MAX_ATTEMPTS
         self.first: tuple[Upstream, int, int] | None = None
         self._api, self._given, self._order = api, given, self.preferences.sort or model.order
-        self._headers = api.forwarded_headers(headers)
+        self._headers, self._trace = api.forwarded_headers(headers), _trace_context(headers)
         self.candidates = self._filter_allowed(routers or upstreams)
         self._parse_first()
         self.conversation, self.is_continued = "", False
@@ -241,8 +246,18 @@ class Plan:
 
     def _parse(self, upstream: Upstream) -> Request:
         request = self._api.parse(self._given, {upstream.model: upstream.route})
-        request.headers = self._headers
+        request.headers = (
+            self._headers | self._trace if upstream.route.forward_trace else self._headers
+        )
         return request
+
+
+def _trace_context(headers: Mapping[str, str]) -> dict[str, str]:
+    """Returns the valid headers of W3C Trace Context. Without a parent, the state means nothing."""
+    parent, state = headers.get("traceparent", ""), headers.get("tracestate", "")
+    if not (parent and _TRACEPARENT.fullmatch(parent)):
+        return {}
+    return {"traceparent": parent} | ({"tracestate": state} if _TRACESTATE.fullmatch(state) else {})
 
 
 def _is_own(upstream: Upstream) -> bool:

@@ -16,6 +16,7 @@ from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.calls.authenticate import Authenticator
+from tallystick_gateway.calls.failure_log import FailureLog
 from tallystick_gateway.calls.funds import HoldSizer
 from tallystick_gateway.calls.mandates import MandateRenewals
 from tallystick_gateway.calls.parse import RequestParser
@@ -88,6 +89,7 @@ class Components:
         is_shared = keys.database.is_remote or worker.count > 1
         self.database = database = AsyncDatabase(keys.database, is_shared=is_shared)
         self.key_cache = KeyCache(keys, database)
+        self.failures = FailureLog(database, is_enabled=settings.console is not None)
         self.conversations = Conversations(database)
         reports_holds = rules_version >= _LIMITS_REPORT_HOLDS
         self.queue = WaitQueue(limits_report_holds=reports_holds, is_shared=is_shared)
@@ -119,7 +121,7 @@ class Components:
             upstreams, self.conversations, budgets.monitor, self.amounts, self.metrics
         )
         stages = self.authenticator, self.parser, self.router, self.reserver
-        return Pipeline(*stages, relaying, budgets, settings.max_abandoned)
+        return Pipeline(*stages, relaying, budgets, self.failures, settings.max_abandoned)
 
     def create_routes(
         self, pipeline: Pipeline, upstreams: Upstreams, console: ConsoleProxy | None
@@ -228,6 +230,7 @@ async def open_components(
         (reloader.check, limits.RELOAD_EVERY_S),
         (parts.key_cache.poll, limits.RELOAD_EVERY_S),
         (parts.conversations.write_batch, limits.CONVERSATION_BATCH_S),
+        (parts.failures.write_batch, limits.STATUS_EVERY_S),
         (holds.renew_due, limits.HOLD_LIFE_S / 8),
         (partial(_prune, database), _PRUNE_EVERY_S),
         (parts.budgets.monitor.sample, 0),

@@ -135,6 +135,12 @@ CREATE TABLE withdrawals (
     account TEXT NOT NULL, id TEXT NOT NULL, kind TEXT NOT NULL, requested TEXT NOT NULL,
     amount TEXT NOT NULL, created_at BIGINT NOT NULL, envelope {bytes} NOT NULL, mac {bytes},
     PRIMARY KEY (account, id));
+CREATE TABLE failed_requests (
+    id TEXT NOT NULL PRIMARY KEY, time_ns BIGINT NOT NULL, account TEXT NOT NULL, tag TEXT NOT NULL,
+    model TEXT NOT NULL, provider TEXT NOT NULL, status INTEGER NOT NULL, code TEXT NOT NULL,
+    message TEXT NOT NULL, expires_at BIGINT NOT NULL);
+CREATE INDEX ix_failed_requests_time_ns ON failed_requests (time_ns);
+CREATE INDEX ix_failed_requests_account ON failed_requests (account, time_ns);
 CREATE TABLE audit_log (
     number BIGINT NOT NULL PRIMARY KEY, time BIGINT NOT NULL, id TEXT NOT NULL, actor TEXT NOT NULL,
     action TEXT NOT NULL, subject TEXT NOT NULL, details TEXT NOT NULL, once TEXT NOT NULL,

@@ -29,8 +29,8 @@ _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 # Route settings that would read the hub's environment or disk, or change how the hub routes.
 _HUB_ONLY: Final = frozenset(
     """
-    answer_timeout_s finish_abandoned first_token_timeout_s hidden_reasoning max_price order
-    provider recount recount_tolerance secret_variable template_tokens tokenizer upstreams
+    answer_timeout_s finish_abandoned first_token_timeout_s forward_trace hidden_reasoning max_price
+    order provider recount recount_tolerance secret_variable template_tokens tokenizer upstreams
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
 

@@ -18,6 +18,7 @@ from sqlalchemy import (
     Boolean,
     Column,
     Connection,
+    Index,
     Integer,
     LargeBinary,
     MetaData,
@@ -267,6 +268,13 @@ WORKERS: Final = _define_expiring_table(
     id=Text, name=Text, seen_at=BigInteger, is_ledger_unreachable=Boolean, is_journal_full=Boolean,
     ending=Integer, health=JSON, attempts=JSON,
 )  # fmt: skip
+FAILED_REQUESTS: Final = _define_expiring_table(
+    "failed_requests",
+    id=Text, time_ns=BigInteger, account=Text, tag=Text, model=Text, provider=Text, status=Integer,
+    code=Text, message=Text,
+)  # fmt: skip
+Index("ix_failed_requests_time_ns", FAILED_REQUESTS.c.time_ns)
+Index("ix_failed_requests_account", FAILED_REQUESTS.c.account, FAILED_REQUESTS.c.time_ns)
 PROBLEMS: Final = _define_expiring_table("replica_problems", replica=Text, problems=JSON)
 REMOVALS: Final = _define_expiring_table("provider_removals", provider=Text, reason=Text)
 

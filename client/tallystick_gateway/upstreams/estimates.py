@@ -140,8 +140,9 @@ class Estimator:
         return _token_count(await self._post("/tokenize", body))
 
     async def _prompt_by_own_template(self) -> int | None:
-        tokenizer = self._tokenizer
-        return tokenizer and await asyncio.to_thread(tokenizer.count_prompt, self._request)
+        if self._tokenizer is None:
+            return None
+        return await asyncio.to_thread(self._tokenizer.count_prompt, self._request)
 
     async def _rendered_prompt(self) -> str | None:
         """Returns the prompt in the server's chat template, unless it is implausibly long."""

@@ -4,24 +4,31 @@ from collections.abc import Iterable
 
 from tallystick.texts.escaping import for_terminal
 from tallystick_gateway.settings import Route
-from tallystick_gateway.upstreams.client import Upstreams
+from tallystick_gateway.upstreams.client import ServerStatus, Upstreams
 
 
 async def check_server(url: str, secret: str, models: Iterable[str]) -> list[str]:
     """Asks a server for its models, and returns a warning for each thing that seems wrong."""
     route = Route(upstream=url, max_output=0).with_secret(secret, {})
+    return warnings_of(route, await read_status(route), models)
+
+
+async def read_status(route: Route) -> ServerStatus:
     upstreams = Upstreams()
     try:
-        found = (await upstreams.check([route]))[route.upstream]
+        return (await upstreams.check([route]))[route.upstream]
     finally:
         await upstreams.close()
+
+
+def warnings_of(route: Route, found: ServerStatus, models: Iterable[str]) -> list[str]:
     warnings = [] if route.upstream.endswith("/v1") else ["does not end in /v1, as most do"]
     if not found.status:
         warnings.append("does not respond")
     elif found.status in {401, 403}:
-        warnings.append("refuses the API key" if secret else "needs an API key")
+        warnings.append("refuses the API key" if route.secret else "needs an API key")
     elif not found.models:
         warnings.append(f"lists no models (status {found.status})")
     elif len(found.models) > 1 and (missing := sorted({*models} - found.models)):
         warnings.append(f"does not list the model {missing[0]}")  # one model has any name
-    return [for_terminal(f"The server {url} {each}.") for each in warnings]
+    return [for_terminal(f"The server {route.upstream} {each}.") for each in warnings]

@@ -1,4 +1,4 @@
-"""The `dev` and `cluster` commands of the `tallystick` CLI."""
+"""The `shop`, `dev` and `cluster` commands of the `tallystick` CLI."""
 
 from typing import Final
 
@@ -11,6 +11,12 @@ COMMANDS: Final[Panels] = {
         "dev": Entry(
             f"{_HERE}.dev:app",
             "Start a development ledger with a paid model.",
+            "cluster",
+            is_first=True,
+        ),
+        "shop": Entry(
+            f"{_HERE}.shop:app",
+            "Sell a model server's models, for real.",
             "cluster",
             is_first=True,
         ),

@@ -1,7 +1,7 @@
-"""The directory and one-node ledger of `tallystick dev`.
+"""The directory and one-node ledger of `tallystick dev` and `tallystick shop`.
 
 The directory is an ordinary cluster, so it can be restarted and managed with `tallystick cluster`.
-`dev.json` marks it as created by `tallystick dev`; other clusters are never modified.
+`dev.json` or `shop.json` says which command created it; other clusters are never modified.
 
     DIR/dev.json        the API key, which the gateway stores only as a hash, and the accounts of
                         the providers that this command added; mode 0600
@@ -34,11 +34,10 @@ SHOP: Final = "shop"
 CUSTOMER: Final = "acme"
 UNIT: Final = "USD"
 RESERVED_NAMES: Final = (SHOP, CUSTOMER, MARKET, TREASURY, "operator")
-_NOTES: Final = "dev.json"
-_DECIMALS: Final = 9
-USD: Final[int] = 10**_DECIMALS  # in minor units
+DECIMALS: Final = 9
+USD: Final[int] = 10**DECIMALS  # in minor units
 _FUNDS: Final = 100 * USD
-_PLAN: Final = Plan({}, {UNIT: _DECIMALS}, (SHOP,), (CUSTOMER,), {UNIT: _FUNDS})
+_PLAN: Final = Plan({}, {UNIT: DECIMALS}, (SHOP,), (CUSTOMER,), {UNIT: _FUNDS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +45,11 @@ class DevMarket:
     """The files of a `tallystick dev` directory, which has sellers and one customer."""
 
     directory: Path
+    command: str = "dev"
+
+    @property
+    def notes(self) -> Path:
+        return self.directory / f"{self.command}.json"
 
     @property
     def gateway(self) -> Path:
@@ -73,21 +77,21 @@ class DevMarket:
     @property
     def api_key(self) -> str:
         """The customer's API key for the gateway, or "" if none has been issued yet."""
-        return str(self._load_state()["api_key"])
+        return str(self.load_state()["api_key"])
 
     @property
     def provider_accounts(self) -> list[str]:
         """The accounts of the providers that `tallystick dev` has added to the gateway."""
-        return list(self._load_state().get("provider_accounts", ()))
+        return list(self.load_state().get("provider_accounts", ()))
 
     @property
     def has_sample_traffic(self) -> bool:
-        return bool(self._load_state().get("has_sample_traffic"))
+        return bool(self.load_state().get("has_sample_traffic"))
 
     def save_state(self, **values: object) -> None:
-        """Saves values in `dev.json` for later starts."""
-        text = json.dumps(self._load_state() | values) + "\n"
-        write_text(self.directory / _NOTES, text, mode=0o600)
+        """Saves values for later starts."""
+        text = json.dumps(self.load_state() | values) + "\n"
+        write_text(self.notes, text, mode=0o600)
 
     def register_providers(self, names: tuple[str, ...]) -> None:
         """Registers a principal for each name, unless an earlier start has.
@@ -108,8 +112,8 @@ class DevMarket:
             with session(self.directory, sends=True) as opened:
                 apply_plan(opened, Plan({}, {}, names, (), {}), plan)
 
-    def _load_state(self) -> dict[str, Any]:
-        path = self.directory / _NOTES
+    def load_state(self) -> dict[str, Any]:
+        path = self.notes
         return dict(read_json(path)) if path.exists() else {}
 
 
@@ -122,19 +126,27 @@ def running_ledger(directory: Path) -> Iterator[DevMarket]:
         ClusterError: The node failed to start.
     """
     place = DevMarket(directory)
-    if (directory / CLUSTER_FILE).exists() and not (directory / _NOTES).exists():
+    with running_nodes(place):
+        with session(directory, sends=True) as opened:
+            apply_plan(opened, _PLAN, directory / PLAN_FILE)
+        yield place
+
+
+@contextmanager
+def running_nodes(place: DevMarket) -> Iterator[None]:
+    """Like `running_ledger`, without any parties."""
+    directory = place.directory
+    if (directory / CLUSTER_FILE).exists() and not place.notes.exists():
         raise ConfigurationError(
-            f"{directory} contains a ledger that was not created by `tallystick dev`.",
+            f"{directory} contains a ledger that was not created by `tallystick {place.command}`.",
             advice="Choose another directory with --dir.",
         )
     directory.mkdir(parents=True, exist_ok=True)
-    with _lock_directory(directory):
+    with _lock_directory(place):
         layout = _layout(place)
         try:
             manage.start_all(layout)
-            with session(directory, sends=True) as opened:
-                apply_plan(opened, _PLAN, directory / PLAN_FILE)
-            yield place
+            yield
         finally:
             # reopen the layout: nodes may have been added
             manage.stop_nodes(ClusterLayout.open(directory))
@@ -145,7 +157,7 @@ def _layout(place: DevMarket) -> ClusterLayout:
     if (directory / CLUSTER_FILE).exists():
         reassign_taken_ports(ClusterLayout.open(directory))
         return ClusterLayout.open(directory)
-    if (directory / _NOTES).exists():
+    if place.notes.exists():
         raise ConfigurationError(
             f"The ledger in {directory} is incomplete: its setup was interrupted.",
             advice="Delete the directory and try again.",
@@ -157,17 +169,17 @@ def _layout(place: DevMarket) -> ClusterLayout:
 
 
 @contextmanager
-def _lock_directory(directory: Path) -> Iterator[None]:
-    """Locks the directory, failing if another `tallystick dev` is using it.
+def _lock_directory(place: DevMarket) -> Iterator[None]:
+    """Locks the directory, failing if another instance is using it.
 
     A second instance would otherwise stop the first one's nodes on exit.
     """
-    with (directory / f".{_NOTES}.lock").open("a") as file:
+    with place.notes.with_name(f".{place.notes.name}.lock").open("a") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             raise ConfigurationError(
-                f"`tallystick dev` is already running in {directory}.",
+                f"`tallystick {place.command}` is already running in {place.directory}.",
                 advice="Use that instance, or choose another directory with --dir.",
             ) from error
         yield

@@ -63,6 +63,14 @@ ALLOWED = {
     "GET /earnings": STAFF - {"seller"},
     "GET /revenue": {"seller"},
     "GET /customers": {"seller"},
+    "GET /requests": CUSTOMERS | STAFF,
+    "GET /statement": CUSTOMERS,  # the seller must name a customer
+    "GET /providers": {"seller"},
+    "POST /providers/invite": set(),  # without a register_key
+    "POST /providers/accept": {"seller"},
+    "POST /providers/change": {"seller"},
+    "GET /own-prices": {"seller"},
+    "POST /own-prices": {"seller"},
     "GET /codes": {"seller"},
     "POST /codes": {"seller"},
     "POST /codes/revoke": {"seller"},

@@ -70,6 +70,23 @@ async def chat(place, gateway, api_key, **fields):
     )
 
 
+@pytest.mark.parametrize(
+    ("is_on", "flags", "sent"),
+    [
+        (True, "01", True),
+        pytest.param(False, "01", False, marks=thorough),
+        pytest.param(True, "x", False, marks=thorough),
+    ],
+)
+async def test_a_route_can_forward_the_trace_context(place, hub, is_on, flags, sent):
+    trace = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-{flags}", "tracestate": "k=v"}
+    async with Gateway(settings(place, forward_trace=is_on)) as gateway:
+        reply = await place.post(gateway, "chat/completions", {"messages": HELLO}, **trace)
+    headers = hub.labs["lab-a"].model.asked[0].headers
+    assert {x: y for x, y in headers.items() if "trace" in x.lower()} == (trace if sent else {})
+    assert reply.headers["x-request-id"] == reply.json["tallystick"]["hold"]
+
+
 async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub):
     a, b = hub.labs.values()
     async with Gateway(settings(place)) as gateway:

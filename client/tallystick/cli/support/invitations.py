@@ -29,6 +29,7 @@ from tallystick.profile import (
     load_profile,
     write_profile,
 )
+from tallystick.texts.address_book import AddressBook
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_ledger.ids import PrincipalId
@@ -101,6 +102,30 @@ def registering() -> Iterator[None]:
         ) from error
 
 
+def blank_invitation(
+    client: Client,
+    profile: Path | None,
+    book: AddressBook,
+    name: str,
+    endpoints: str,
+    hub: HubTerms | None,
+) -> Invitation:
+    """Returns an invitation without a principal. `endpoints` is empty for the client's own."""
+    if client.genesis is None:
+        raise ConfigurationError("An invitation needs `genesis` in the profile.")
+    ca = load_profile(profile).trusted()
+    content = {
+        "format": _FORMAT,
+        "name": name,
+        "endpoints": endpoints.replace(",", " ").split() or client.endpoints,
+        "ca": ca and ca.decode(),
+        "genesis": client.genesis.encode().hex(),
+        "units": [each.id.hex() for each in book.units.values()],
+        "hub": hub,
+    }
+    return validate_settings(Invitation, content, "The options")
+
+
 def invite(
     options: Options,
     opened: Session,
@@ -113,18 +138,10 @@ def invite(
     hub: HubTerms | None = None,
 ) -> None:
     """Writes and reports an invitation for each name. New names get a principal if `registers`."""
-    book, genesis, ca = opened.book, opened.client.genesis, load_profile(options.profile).trusted()
-    if genesis is None:
-        raise ConfigurationError("An invitation needs `genesis` in the profile.")
-    content = {
-        "format": _FORMAT,
-        "endpoints": endpoints.replace(",", " ").split() or opened.client.endpoints,
-        "ca": ca and ca.decode(),
-        "genesis": genesis.encode().hex(),
-        "units": [each.id.hex() for each in book.units.values()],
-        "hub": hub,
-    }
-    made = [validate_settings(Invitation, content | {"name": x}, "The options") for x in names]
+    book = opened.book
+    made = [
+        blank_invitation(opened.client, options.profile, book, x, endpoints, hub) for x in names
+    ]
     for name in names:
         if Path(name + SUFFIX).exists() and not replaces:
             raise InvalidArgument(

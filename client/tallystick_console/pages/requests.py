@@ -1,0 +1,54 @@
+"""The requests that were refused or have failed, and the search by request id."""
+
+import re
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick.statements import reports
+from tallystick.statements._holds import charge_of_hold
+from tallystick_console import limits
+from tallystick_console.console import ConsoleContext, label_of
+from tallystick_console.pages.calls import ROLES
+from tallystick_console.pages.summaries import visible_charges
+from tallystick_console.web.site import PageRequest, Pages
+from tallystick_console.web.text import translatable
+from tallystick_gateway.store import failed_requests
+
+PAGES: Final = Pages[ConsoleContext]()
+_ID: Final = re.compile("[0-9a-f]{32}")  # servers put it into their own ids, as in chatcmpl-ID
+
+
+@PAGES.get("/requests", *ROLES, menu=translatable("Failed requests"))
+def requests(console: ConsoleContext, visit: PageRequest) -> Response:
+    viewer, search, size = visit.who, visit.query("id"), limits.ROWS_PER_PAGE
+    keys = {tag.hex(): label_of(key) for tag, key in console.own_keys(viewer).items()}
+    allowed = {"account": [viewer.payer.account.hex()], "tag": [*keys]} if viewer.payer else {}
+    allowed |= {"provider": [viewer.account.hex()]} if viewer.account else {}
+    if search:
+        allowed["id"] = _ID.findall(search.lower())[:1]
+    before_ns = visit.number(visit.query("before")) or None
+    found = failed_requests.find(console.database, size + 1, before_ns, **allowed)
+    charged = _find_charge(console, visit, allowed["id"][0]) if allowed.get("id") else None
+    if charged and not found:
+        return visit.redirect(f"/calls/{charged}")
+    names = console.customer_names(viewer, {bytes.fromhex(each.account) for each in found})
+    return visit.render(
+        "requests",
+        failures=found[:size],
+        following=found[size - 1].time_ns if len(found) > size else 0,
+        charged=charged,
+        keys=keys,
+        customers={account.hex(): name for account, name in names.items()},
+        providers={account.hex(): each.name for account, each in console.providers().items()},
+    )
+
+
+def _find_charge(console: ConsoleContext, visit: PageRequest, hold: str) -> int | None:
+    console.follower.refresh()
+    selection = visible_charges(console, visit.who)
+    number = console.follower.read(
+        lambda x: charge_of_hold(x, selection.accounts, bytes.fromhex(hold))
+    )
+    is_visible = number and console.follower.read(lambda x: reports.charge(x, selection, number))
+    return number if is_visible else None

@@ -1,0 +1,153 @@
+"""Sets up the lasting shop of `tallystick shop`. Each step can be repeated after an interruption.
+
+The running shop needs nothing from `keys/`, which has the operator's key, the OWNER keys of the
+issuer, the seller and the float, and the copy of the custody seed.
+"""
+
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from tallystick import (
+    AccountId,
+    Client,
+    LimitOf,
+    NameKind,
+    ReferenceUsed,
+    Scope,
+    new_key_file,
+    read_key_file,
+    write_key_file,
+)
+from tallystick.environment import MACHINE
+from tallystick.marketplace import TREASURY
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick.texts import zone_tables
+from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
+from tallystick.texts.text_files import write_text
+from tallystick.texts.timestamps import in_zone
+from tallystick_admin.errors import ClusterError
+from tallystick_cluster import manage
+from tallystick_cluster.dev.directory import DECIMALS, SHOP, DevMarket
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_gateway import Route, Settings
+from tallystick_gateway.customers import custody
+from tallystick_gateway.settings import FILE_NAME, Console, as_toml
+from tallystick_gateway.setup import note_account, open_gateway
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.top_up import open_float
+
+CUSTODY_SEED: Final = "custody.seed"
+_REGISTER_KEY: Final = "register.key"
+_FLOAT: Final = "float"
+_FLOAT_DAYS: Final = 10  # the float starts with this many daily limits
+_ZONE_YEARS: Final = 20
+_NODE_CHECK_S: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class ShopPlan:
+    """`daily` bounds a day's top-ups, and likewise its refunds, in minor units."""
+
+    unit: str
+    routes: Mapping[str, Route]
+    listen: str
+    console: Console
+    daily: int
+
+
+def is_ready(place: DevMarket) -> bool:
+    return bool(place.load_state().get("is_ready"))
+
+
+def set_up(place: DevMarket, plan: ShopPlan) -> None:
+    with place.client() as client:
+        issuer, book = place.register(client, TREASURY), load_book(place.directory)
+        if plan.unit not in book.units:
+            unit = client.units.create(plan.unit, DECIMALS, issuer.principal).id
+            book.units[plan.unit] = UnitEntry(unit, DECIMALS)
+            book.save()
+        _publish_zone(client, plan.console.time_zone)
+        settings = _open_gateway(place, client, plan)
+        if settings.top_up is None:
+            owner = place.register(client, _FLOAT)
+            top_up = open_float(
+                client, place.gateway, owner=owner, unit=plan.unit, daily_limit=plan.daily
+            )
+            settings = settings.model_copy(update={"top_up": top_up})
+            write_text(place.gateway / FILE_NAME, as_toml(settings))
+        account = AccountId(bytes.fromhex(settings.top_up.account if settings.top_up else ""))
+        with suppress(ReferenceUsed):
+            funds = _FLOAT_DAYS * plan.daily
+            client.units.issue(plan.unit, account, funds, idempotency_key=_FLOAT, signer=issuer)
+    book = load_book(place.directory)
+    book.accounts[f"{_FLOAT}.{plan.unit}"] = AccountEntry(account, plan.unit)
+    note_account(book, settings)
+    if not (copy := place.directory / KEYS_DIRECTORY / CUSTODY_SEED).exists():
+        with closing(Database(place.gateway)) as database:
+            custody.export_seed(database, copy)
+    place.save_state(is_ready=True)
+
+
+def _open_gateway(place: DevMarket, client: Client, plan: ShopPlan) -> Settings:
+    owner, directory = place.register(client, SHOP), place.gateway
+    if not (directory / FILE_NAME).exists():
+        open_gateway(
+            client,
+            directory,
+            unit=plan.unit,
+            owner=owner,
+            routes=plan.routes,
+            listen=plan.listen,
+            name=SHOP,
+            commission="0",
+            console=plan.console,
+        )
+    settings = Settings.load(directory)
+    if settings.register_key is None:
+        client.names.ensure([(NameKind.METER, "cache_read")], signer=owner)  # for the price page
+        meter = LimitOf.key(read_key_file(settings.file(settings.key)).key.public_key)
+        client.limits.set(meter, plan.unit, plan.daily, signer=owner)
+        made = new_key_file(MACHINE.random_bytes(32), "register", client.principal)
+        client.keys.add(made.key, Scope.REGISTER)
+        write_key_file(directory / _REGISTER_KEY, made, replace=True)
+        changes = {"register_key": Path(_REGISTER_KEY), "profile": Path("..")}  # it can be moved
+        write_text(directory / FILE_NAME, as_toml(settings.model_copy(update=changes)))
+    return Settings.load(directory)
+
+
+def _publish_zone(client: Client, name: str) -> None:
+    """Lets budgets follow the console's days and months."""
+    if name != "UTC" and client.zones([name]) == [None]:
+        year = in_zone(time.time_ns()).year
+        span = (datetime(each, 1, 1, tzinfo=UTC) for each in (year - 1, year + _ZONE_YEARS))
+        client.zones.publish(name, 1, zone_tables.make(name, *span))
+
+
+@contextmanager
+def restarting_nodes(directory: Path) -> Iterator[None]:
+    """Restarts each node that is down at two checks in a row. A planned restart is faster."""
+    stop = threading.Event()
+
+    def watch() -> None:
+        was_down: set[int] = set()
+        while not stop.wait(_NODE_CHECK_S):
+            with suppress(ClusterError, OSError):
+                layout = ClusterLayout.open(directory)
+                down = {x.raft_id for x in layout.nodes if not manage.process_of(layout, x.raft_id)}
+                again, was_down = down & was_down, down - was_down
+                for raft_id in again:
+                    manage.start_node(layout, raft_id)
+
+    thread = threading.Thread(target=watch)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
