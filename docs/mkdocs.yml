@@ -57,6 +57,7 @@ nav:
   - Guides:
       - guides/use-cases.md
       - guides/local-development.md
+      - guides/shop.md
       - guides/gateway.md
       - guides/routing.md
       - guides/provider-checks.md

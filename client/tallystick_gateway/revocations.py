@@ -10,6 +10,7 @@ from typing import Final
 from tallystick import InvalidArgument
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.errors import NotFound
+from tallystick_gateway.hub.acceptance import pause_provider
 from tallystick_gateway.store import audit_log, customers
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.audit_log import Entry
@@ -74,6 +75,7 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     "codes.revoked": lambda keys, x: RedemptionCodes(keys.database).revoke(x.subject),
     "token.revoked": lambda k, x: AdminTokens(k.database).revoke(x.subject, x.text("fingerprint")),
     "provider.removed": _remove_provider,
+    "provider.paused": lambda keys, x: pause_provider(keys.database, x.subject, is_paused=True),
     "logins.ended": _end_logins,
     "payment.cancelled": _cancel,
     "payment.refunded": _refund,
@@ -81,6 +83,7 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
 # An action, and the earlier ones on the same account that it undoes.
 _UNDOES: Final = {
     "provider.added": ["provider.removed"],
+    "provider.resumed": ["provider.paused"],
     "customer.resumed": ["customer.paused", "customer.closed"],
 }
 

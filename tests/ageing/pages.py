@@ -47,6 +47,7 @@ class Pages:
                 remember(f"{path} for {viewer}", self._figures, viewer, f"{path}?{query}")
         for customer in self._hub.api_keys:
             remember("/account", self._spending, customer, f"/account?{query}")
+            remember("/statement", self._figures, customer, f"/statement?{query}")
             remember("/v1/calls", self._calls, customer, time.time_ns())
         for call in self._hub.calls[:3]:
             for viewer in (call.customer, "seller" if call.model == "own" else "provider lab"):

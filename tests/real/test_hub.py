@@ -122,6 +122,10 @@ def test_an_honest_server_is_never_underpaid_even_if_the_hub_charges_its_count(l
         for number in range(CALLS):
             api = calls.CONVERSATION_APIS[number % 3]
             body = varied_request(rng, api)
+            if (
+                number == 2
+            ):  # part of a character, for which llama.cpp sends only the output's count
+                body = calls.text_request(api, TEXTS[2].format(9), 1, stream=True)
             response = calls.post(shop.url, api, body, shop.api_key)
             usage, charge = total_usage(llama.take_tasks()), shop.take_charge()
             if "error" in str(calls.documents(response)[-1])[:40]:  # llama.cpp's own parser

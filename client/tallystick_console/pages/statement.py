@@ -23,6 +23,8 @@ _CENT_DIGITS: Final = 2
 @PAGES.get("/statement", Role.SELLER, Role.CUSTOMER)
 def statement(console: ConsoleContext, visit: PageRequest) -> Response:
     viewer, period = visit.who, visit.month()
+    if not (viewer.payer or visit.query("customer")):
+        return visit.redirect("/customers")
     account = viewer.payer.account if viewer.payer else account_of(visit.query("customer"))
     customer = account and customers.find(console.database, account.hex())
     if not customer or visit.query("customer").lower() not in {"", customer.account}:

@@ -196,11 +196,12 @@ class Relay:
             log_bug(error)
             self._error, ending = refusals.internal_error(), Ending.UNRECORDED
         tracker = self._tracker
+        has_signs = tracker.has_output or tracker.prompt or tracker.output_tokens
         return Outcome(
             ending,
             was_sent=self._attempt.was_sent,
             has_delivered=self._progress is _AttemptState.DELIVERING,
-            is_empty=self._request.api.generates and not (tracker.has_output or tracker.prompt),
+            is_empty=self._request.api.generates and not has_signs,
             has_read_on=self.stopped is not None,
             is_json=self._body is not None and self._body.is_json,
         )

@@ -64,7 +64,7 @@ ALLOWED = {
     "GET /revenue": {"seller"},
     "GET /customers": {"seller"},
     "GET /requests": CUSTOMERS | STAFF,
-    "GET /statement": CUSTOMERS,  # the seller must name a customer
+    "GET /statement": CUSTOMERS | {"seller"},
     "GET /providers": {"seller"},
     "POST /providers/invite": set(),  # without a register_key
     "POST /providers/accept": {"seller"},

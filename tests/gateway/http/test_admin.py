@@ -37,6 +37,7 @@ CASES = [
         lambda x: json.loads(x.hub.labs["lab-a"].file.encode()),
         "provider.added",
     ),
+    ("PATCH /providers/{name}", "lab-a", {"paused": True, "accept": True}, "provider.paused"),
     ("GET /providers", "", None, ""),
     (
         "POST /credits",
