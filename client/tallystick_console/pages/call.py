@@ -142,6 +142,7 @@ def refund(console: ConsoleContext, visit: PageRequest) -> Response:
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
     if shown != _refundable_amount(charge):
         return visit.redirect(f"/calls/{charge.sequence}", done="repeated")
+    _record(console, "call.refund_requested", charge, amount)  # in case its outcome is never known
     with _refusals(visit):
         try:
             console.ledger.payments.refund(
@@ -166,6 +167,7 @@ def answer(console: ConsoleContext, visit: PageRequest) -> Response:
     if not row or str(row.opened_at_ns) != visit.field("opened") or row.answered_at_ns:
         raise PageError(visit.gettext("This dispute has been answered, or has lapsed."), 409)
     amount = 0 if visit.field("reject") else amount_field(console, visit, row.disputed)
+    _record(console, "dispute.answer_requested", reader.charge, amount)
     with _refusals(visit):
         console.ledger.disputes.answer(
             sequence, amount, signer=reader.signer, deadline_s=limits.WRITE_DEADLINE_S

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import sys
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -12,12 +13,15 @@ import standardwebhooks
 from aiohttp import web
 from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
 from tests.gateway.replica_processes import replica, until
+from tests.gateway.top_up.conftest import database, on_both, server  # noqa: F401
 
 from tallystick import ConfigurationError, LimitOf, Scope, Signer, SigningKey
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway import limits
+from tallystick_gateway import background, limits
+from tallystick_gateway.monitoring.webhook import WebhookSender
 from tallystick_gateway.settings import FILE_NAME, as_toml
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, outbox
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.webhook_settings import SECRET_VARIABLE, Webhook, read_secret
 
 # ruff: noqa: F811 - fixtures
@@ -96,6 +100,33 @@ async def test_events_arrive_in_order_despite_a_receiver_that_is_down_and_a_kill
         await until(lambda: receiver.taken[4:])
     assert "".join(x["data"]["subject"] for x in receiver.taken) == "01234"
     assert len({x["data"]["id"] for x in receiver.attempts}) == 5
+
+
+@pytest.mark.thorough
+@on_both
+async def test_one_of_two_replicas_sends_and_the_other_takes_over(database, receiver, monkeypatch):
+    monkeypatch.setattr(limits, "WEBHOOK_POLL_S", 0.01)
+    receiver.is_answering.set()
+    async with AsyncExitStack() as stack:
+        await receiver.listen(stack)
+        senders = {}
+        for _ in range(2):
+            shared = AsyncDatabase(database, is_shared=True)
+            sender = WebhookSender(shared, Webhook(url=f"http://{receiver.address}"))
+            senders[sender] = own = await stack.enter_async_context(AsyncExitStack())
+            own.callback(shared.close)
+            own.push_async_callback(sender.close)
+            background.start(own, sender.run)
+        for count in (20, 40):
+            for number in range(count - 20, count):
+                await asyncio.to_thread(audit_log.notify, database, "alert.test", str(number), "")
+            await until(lambda n=count: len(receiver.taken) >= n)
+            await until(
+                lambda: audit_log.last_number(database) == outbox._cursor(database)["number"]
+            )
+            (active,) = (each for each in senders if each.has_lease)
+            await senders.pop(active).aclose()
+    assert [int(x["data"]["subject"]) for x in receiver.attempts] == [*range(40)]
 
 
 @pytest.mark.cluster
