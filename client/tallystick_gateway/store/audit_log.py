@@ -91,19 +91,31 @@ def _append(
     for name, value in details.items():
         if (size := len(json.dumps(value))) > limits.MAX_AUDIT_DETAIL_BYTES:
             details[name] = f"({size:,} bytes)"
-    row = {
-        "number": last_number(database) + 1,
+    row: dict[str, object] = {
         "id": MACHINE.random_bytes(16).hex(),
         "time": database.now_s(),
         "actor": _printable(_ACTOR.get()),
         "action": action,
         "subject": _printable(subject),
         "details": _printable(json.dumps(details, ensure_ascii=False)),
+        "once": once,
     }
-    database.put(change, AUDIT_LOG, [row], once=once)
-    database.put(change, AUDIT_CURSORS, [{"name": _HEAD, "number": row["number"]}])
-    line = "Audit log entry %(number)d: %(action)s %(subject)s by %(actor)s"
-    change.on_commit.append(partial(_LOG.info, line, row))
+    if not change.entries:
+        change.before_commit.append(partial(_write, change))
+    change.entries.append(row)
+
+
+def _write(change: WriteTransaction) -> None:
+    """Writes all of a transaction's entries at once, so that a large import stays short."""
+    database, line = (
+        change.database,
+        "Audit log entry %(number)d: %(action)s %(subject)s by %(actor)s",
+    )
+    numbered = enumerate(change.entries, last_number(database) + 1)
+    rows = [row | {"number": number} for number, row in numbered]
+    database.put(change, AUDIT_LOG, rows)
+    database.put(change, AUDIT_CURSORS, [{"name": _HEAD, "number": rows[-1]["number"]}])
+    change.on_commit.extend(partial(_LOG.info, line, row) for row in rows)
 
 
 def last_number(database: Database) -> int:

@@ -12,7 +12,7 @@ import threading
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
@@ -69,7 +69,9 @@ class WriteTransaction:
     connection: Connection
     revision: int
     database: "Database"
-    on_commit: list[Callable[[], object]]
+    entries: list[dict[str, object]] = field(default_factory=list)  # for the audit log
+    before_commit: list[Callable[[], object]] = field(default_factory=list)
+    on_commit: list[Callable[[], object]] = field(default_factory=list)
 
 
 class Database:
@@ -142,7 +144,7 @@ class Database:
             schema.migrate(connection)
             for table in schema.BOUND if is_unbound else ():
                 rows = connection.execute(select(table)).mappings().all()
-                self.put(WriteTransaction(connection, 0, self, []), table, rows)
+                self.put(WriteTransaction(connection, 0, self), table, rows)
 
     def _require_first_upgrade(self, path: Path) -> None:
         """A writer of the database can make it look old, so only files can vouch that it is."""
@@ -212,16 +214,18 @@ class Database:
         Running gateways notice it unless it `is_quiet`. Within another change, it is part of that.
         """
         outer = getattr(self._thread, "change", None)
-        callbacks: list[Callable[[], object]] = outer.on_commit if outer else []
         with nullcontext(outer.connection) if outer else self.connect(is_bulk=is_bulk) as own:
             own.execute(STATE.update().values(revision=STATE.c.revision + int(not is_quiet)))
             revision = own.execute(select(STATE.c.revision)).scalar_one()
-            self._thread.change = change = WriteTransaction(own, revision, self, callbacks)
+            change = replace(outer or WriteTransaction(own, 0, self), revision=revision)
+            self._thread.change = change
             try:
                 yield change
+                for callback in () if outer else change.before_commit:
+                    callback()
             finally:
                 self._thread.change = outer
-        for callback in () if outer else callbacks:
+        for callback in () if outer else change.on_commit:
             callback()
 
     def rows(

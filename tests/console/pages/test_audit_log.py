@@ -33,7 +33,10 @@ def test_changes_name_their_person_and_the_seller_can_page_search_and_export(sho
         *((f"seller:{PERSON}", x) for x in staff),
     ]
     found = seller.get("/audit-log", search=f"seller:{PERSON}").text
-    assert ([row[3] for row in table(found, "#")], PERSON in found) == ([*staff[::-1]], False)
+    assert ([row[3] for row in table(found, "Audit log")], PERSON in found) == (
+        [*staff[::-1]],
+        False,
+    )
 
     for _ in range(limits.ROWS_PER_PAGE):
         audit_log.notify(database, "filler", "", "")
@@ -44,7 +47,7 @@ def test_changes_name_their_person_and_the_seller_can_page_search_and_export(sho
         starts = "", exported[-limits.ROWS_PER_PAGE]
         return [seller.get("/audit-log", before=x).text for x in starts]
 
-    assert [int(row[0]) for page in pages() for row in table(page, "#")] == exported[::-1]
+    assert [int(row[0]) for page in pages() for row in table(page, "Audit log")] == exported[::-1]
     for statement, warnings in (
         ("SELECT 1", [False, False]),
         ("UPDATE audit_log SET actor = 'x' WHERE number = 1", [False, True]),

@@ -15,10 +15,14 @@ from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  
 from tests.gateway.replica_processes import replica, until
 from tests.gateway.top_up.conftest import database, on_both, server  # noqa: F401
 
-from tallystick import ConfigurationError, LimitOf, Scope, Signer, SigningKey
+from tallystick import AsyncClient, ConfigurationError, LimitOf, Scope, Signer, SigningKey
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import background, limits
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.webhook import WebhookSender
+from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase
@@ -134,6 +138,7 @@ async def test_one_of_two_replicas_sends_and_the_other_takes_over(database, rece
 async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
     monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
     monkeypatch.setattr(limits, "WEBHOOK_POLL_S", 0.1)
+    monkeypatch.setattr(expiry_scan, "EVERY_S", 0.5)
     client, issuer = shop.hub.client, shop.hub.issuer
     receiver.is_answering.set()
     await receiver.listen(shop.hub.stack)
@@ -166,3 +171,33 @@ async def test_each_alert_is_sent_once(shop, receiver, monkeypatch):
     assert (low["balance"], dispute["receipt"]) == ("0.000099156", receipt)
     await client.units.issue("USD", payer.account, 1, signer=issuer)
     await until(lambda: receiver.of("low_balance")[1:])
+
+    assert not receiver.of("inflated_counts")
+    monkeypatch.setattr(CountRatio, "shown", 1.5)
+    await until(lambda: receiver.of("inflated_counts")[1:])
+    await some_rounds()
+    assert receiver.of("inflated_counts") == [{"model": "m-small", "ratio": 1.5}] * 2  # both labs
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_a_members_budget_and_its_teams_are_reported(shop, receiver, monkeypatch):
+    monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
+    receiver.is_answering.set()
+    await receiver.listen(shop.hub.stack)
+    await shop.start(webhook=Webhook(url=f"http://{receiver.address}", events=("alert.budget",)))
+    key = shop.settings.file(shop.settings.key)
+    async with AsyncClient.from_profile(shop.hub.home, key=key) as client:
+        teams, ample = Customers(client, shop.keys, shop.settings), {"monthly": 10**6}
+        team, _ = await teams.create(CustomerDetails("team", limit=ample))
+        (name, secret), _ = await teams.add(team, [NewMember(x, ample) for x in ("ann", "bob")])
+        await shop.hub.client.units.issue("USD", team.id, 10**6, signer=shop.hub.issuer)
+        await shop.receipt(secret, provider="lab-a")
+        await teams.set_budget(team, "ann", {"monthly": 500})
+        await until(lambda: receiver.taken)
+        await teams.set_limit(team, {"monthly": 500})
+        await until(lambda: receiver.taken[1:])
+    assert [(x["keys"], x["window"]) for x in receiver.of("budget")] == [
+        ([name], "month"),
+        ([], "month"),
+    ]
