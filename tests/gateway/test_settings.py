@@ -38,7 +38,7 @@ CONSOLE = {
 STRIPE = {"currency": "usd", "links": [LINK | {"credit": "20 USD"}, LINK], "secret_variable": "S"}
 ALL = {
     **dict.fromkeys(("profile", "key", "price_key", "register_key", "name", "region"), "other"),
-    **dict.fromkeys(("listen", "metrics"), "127.0.0.1:3"),
+    **dict.fromkeys(("listen", "admin_listen", "metrics"), "127.0.0.1:3"),
     **dict.fromkeys(("commission", "max_arrears", "max_call_cost"), "2.5"),
     "unit": "USD",
     "account": TEXT,
@@ -46,6 +46,7 @@ ALL = {
     "cors_origins": [],
     "routes": {TEXT: ROUTE, "a.b/c": {"max_output": 1, "order": "price"}},
     "console": CONSOLE,
+    "webhook": {"url": "http://127.0.0.1:4/a?b=c", "events": ["*"], "low_balance": "2"},
     "top_up": {"account": "ab" * 16, "key": "k", "stripe": STRIPE},
 }
 

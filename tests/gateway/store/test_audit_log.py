@@ -13,6 +13,7 @@ from tallystick import ConfigurationError, InvalidArgument
 from tallystick_gateway import revocations
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired, NameTaken
+from tallystick_gateway.hub.acceptance import pause_provider
 from tallystick_gateway.store import audit_log, customers, outbox
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes
@@ -179,6 +180,18 @@ def test_a_customer_gets_its_last_state_again(store, tmp_path, monkeypatch, stat
     revocations.repeat(keys(new), [*audit_log.entries(store)])
     assert customers.get(new, "ann").state == states[-1]
     assert keys(new).get("ann").is_paused == (states[-1] == "paused")
+
+
+@pytest.mark.parametrize("pauses", [[True], [True, False]])
+def test_a_provider_is_paused_again_unless_it_was_resumed(store, tmp_path, monkeypatch, pauses):
+    ProviderStore(store).add(LAB, {"prices": {}, "networks": {}})
+    back_up(store, tmp_path / "backup")
+    for is_paused in pauses:
+        pause_provider(store, "lab", is_paused=is_paused)
+    monkeypatch.delenv(URL_VARIABLE, raising=False)
+    restore(new := Database(tmp_path / "new"), tmp_path / "backup")
+    revocations.repeat(keys(new), [*audit_log.entries(store)])
+    assert ProviderStore(new).all()[0].terms.get("is_paused", False) == pauses[-1]
 
 
 def test_a_persons_logins_end_alone_and_again_after_the_database_goes_back(store, tmp_path):
