@@ -192,6 +192,7 @@ class BlockingLimits(Blocking[Limits]):
     """`client.limits` of a `Client`."""
 
     __call__ = waits(Limits.__call__)
+    of_key = waits(Limits.of_key)
     set = waits(Limits.set)
     end = waits(Limits.end)
 

@@ -14,11 +14,14 @@ from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick_console import limits
 from tallystick_console.reports.balances import Balances
 from tallystick_console.reports.projection_sync import ProjectionSync
-from tallystick_console.web.site import Viewer
-from tallystick_gateway.api_keys import ApiKey, ApiKeys
+from tallystick_console.web.site import PageRequest, Viewer
+from tallystick_gateway.api_keys import ApiKey, ApiKeys, hash_of
 from tallystick_gateway.billing.payer import Payee
+from tallystick_gateway.customers.managed import Customers
+from tallystick_gateway.errors import Rejected
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store.customers import names_of
+from tallystick_gateway.store.api_keys import MAIN
+from tallystick_gateway.store.customers import Customer, key_names, names_of
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
@@ -60,6 +63,7 @@ class ConsoleContext:
             ledger, settings.directory, self._signers, self._save_lost_calls
         )
         self.balances = Balances(keys, async_ledger, self.follower)
+        self.customers = Customers(async_ledger, keys, settings)
         self._loop = asyncio.get_running_loop()
         self._providers: tuple[object, dict[AccountId, ProviderInfo]] = (-1, {})
         self._names: dict[bytes, str] = {b"": ""}
@@ -107,6 +111,29 @@ class ConsoleContext:
         """Returns a customer's API key and its children, by the tags of their calls."""
         keys = [viewer.key, *self.keys.children(viewer.key)] if viewer.key else []
         return {bytes.fromhex(each.tag): each for each in keys}
+
+    def key_names(
+        self, viewer: Viewer, accounts: Iterable[bytes], tags: Iterable[bytes]
+    ) -> dict[bytes, str]:
+        """Returns the names of the API keys in a viewer's charges. A provider learns none."""
+        return {} if viewer.role is Role.PROVIDER else key_names(self.database, accounts, tags)
+
+    def rotate(self, visit: PageRequest, key: ApiKey) -> str:
+        """Replaces an API key's secret. Of its logins, only the visitor's stays."""
+        with self.database.change():
+            secret = self.keys.rotate(key.name)
+            if visit.who.login.subject == key.hash:
+                visit.site.logins.move(visit.session, hash_of(secret))
+        return secret
+
+    def require_other_key(self, customer: Customer, key: ApiKey) -> None:
+        """Refuses to revoke an unmanaged customer's last key, which the seller cannot replace."""
+        if not (key.parent or customer.is_managed):
+            found = self.keys.select(account=key.account, parent="", revoked_at=0)
+            if all(
+                x.name == key.name or (key.member and x.spend_key == key.spend_key) for x in found
+            ):
+                raise Rejected("This is the account's last key. Rotate it instead.")
 
     def names(self, ids: Iterable[bytes | None]) -> Callable[[bytes | None], str]:
         """Returns a function for the texts of these models, meters and regions."""
@@ -172,7 +199,7 @@ class ConsoleContext:
 
 
 def label_of(key: ApiKey) -> str:
-    return key.label or key.name
+    return key.label or (key.member != MAIN and key.member) or key.name
 
 
 def short_id(value: bytes) -> str:

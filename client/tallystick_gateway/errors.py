@@ -75,7 +75,8 @@ class Rejected(ConfigurationError):  # noqa: N818 - as above
     """
 
     def __init__(self, template: str, field: str = "", /, **values: object) -> None:
-        super().__init__(template % values)
+        inner = {x: y.message for x, y in values.items() if isinstance(y, Rejected)}
+        super().__init__(template % (values | inner))
         self.template, self.field, self.values = template, field, values
 
 

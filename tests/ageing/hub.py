@@ -110,6 +110,9 @@ class Hub:
             "globex": f"--mandate {self.mandate} --customer globex -k shop",
         }.items():
             self.api_keys[name] = ledger.json(f"gateway new-key {name} {options}")["api_key"]
+        self.team = ledger.json("gateway add-customer team --managed --monthly '9 USD'")["account"]
+        ledger.command("gateway new-key bot --customer team --daily '1 USD'")
+        self.member_tag = ledger.json("gateway keys")["api_keys"][-1]["tag"]
 
     def start(self) -> None:
         audit = f"console audit --dir audit --listen {self.audit_address} -k operator.audit"

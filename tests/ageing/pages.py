@@ -61,7 +61,9 @@ class Pages:
         calls = {call.customer: call.sequence for call in self._hub.calls[:3]}
         for viewer, path in _views():
             with self._past.checking(f"today's {path} for {viewer}"):
-                self.open(viewer, path.format(sequence=calls.get(viewer, calls["acme"])))
+                hub, sequence = self._hub, calls.get(viewer, calls["acme"])
+                query = f"?customer={hub.team}&key={hub.member_tag}" * path.startswith("/team")
+                self.open(viewer, path.format(sequence=sequence, account=hub.team) + query)
                 self._ledger.used.add(path)
         for customer in self._hub.api_keys:
             self._hub.request(customer, "/v1/balance")
@@ -125,4 +127,5 @@ def _views() -> list[tuple[str, str]]:
         for page in PAGES
         for role in sorted(page.roles) or [Role.SELLER]
         for viewer in _VIEWERS[role]
+        if not (role is Role.CUSTOMER and page.path.startswith("/team"))  # they are not leads
     ]

@@ -16,17 +16,31 @@ from tests.gateway.conftest import HELLO
 from tests.gateway.fake_hub import Hub
 from tests.gateway.processes import SHOP, hub_ledger, whose
 
-from tallystick import AsyncClient, Client, Scope, Signer, SigningKey
+from tallystick import AsyncClient, Client, KeyFile, Scope, Signer, SigningKey, write_key_file
 from tallystick.environment import MACHINE
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, Settings, open_gateway
 from tallystick_gateway.customers.logins import staff_login
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.settings import Console
+from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.logins import Logins, Role
 from tallystick_gateway.top_up import open_float
 
 COMMISSION = "2.5"
+
+
+@dataclass
+class Team:
+    shop: "Shop"
+    customer: Customer
+    secret: str = ""
+
+    def add(self, identity: str, **budget) -> str:
+        new = NewMember(identity, budget)
+        return self.shop.run(self.shop.service.add(self.customer, [new]))[0][1]
 
 
 @dataclass
@@ -57,6 +71,23 @@ class Shop:
         self.run(client.keys.add(spender.key, Scope.SPEND, signer=owner))
         payer = Payer(account, owner.principal, spender)
         return self.keys.make(name, payer, Restrictions(**restrictions))
+
+    @cached_property
+    def service(self) -> Customers:
+        seller = self.hub.stack.enter_async_context(
+            AsyncClient.from_profile(self.hub.home, key=self.settings.file(self.settings.key))
+        )
+        return Customers(self.run(seller), self.keys, self.settings)
+
+    def team(self, name: str, money: int = 100_000) -> Team:
+        """Returns a managed customer, which it adds if necessary."""
+        if self.keys.select(name=name):
+            return Team(self, self.run(self.service.customer(name)))
+        team = Team(self, *self.run(self.service.create(CustomerDetails(name))))
+        self.run(
+            self.hub.client.units.issue("USD", team.customer.id, money, signer=self.hub.issuer)
+        )
+        return team
 
     def balance(self, name: str) -> int:
         owner = self.owners[name]
@@ -105,7 +136,10 @@ async def open_shop(stack: AsyncExitStack, home: Path) -> Shop:
             made = open_gateway(blocking, directory, unit="USD", owner=seller, routes={}, **options)
             top_up = open_float(blocking, directory, owner=treasury, unit="USD", daily_limit=10**12)
             blocking.units.issue("USD", top_up.account, 10**10, signer=seller)
-        return made.model_copy(update={"console": Console(), "top_up": top_up})
+            blocking.keys.add(key := SigningKey(MACHINE.random_bytes(32)), Scope.REGISTER)
+            write_key_file(file := directory / "register.key", KeyFile(key, blocking.principal))
+        more = {"console": Console(), "top_up": top_up, "register_key": file}
+        return made.model_copy(update=more)
 
     shop = Shop(hub, await asyncio.to_thread(create), asyncio.get_running_loop())
     await hub.join("lab-a", (31, 41), commission=COMMISSION)

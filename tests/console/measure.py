@@ -1,4 +1,5 @@
-"""Measures the console's pages, `bill` and booking, with 10,000 customers and a month of charges.
+"""Measures the console's pages, `bill` and booking, with 10,000 customers, a team of 500 and a
+month of charges.
 
     python -m tests.console.measure [CHARGES ...]
 
@@ -18,6 +19,7 @@ import time
 from array import array
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from statistics import median
 
@@ -51,10 +53,12 @@ PAGES = {
     "seller": [
         *("/revenue", "/customers", "/customers?search=key-99", "/calls", "/calls?model=none"),
         *("/calls?model=model-1&provider=lab-b", "/calls?customer={large}", "/disputes", "/codes"),
+        *("/customers?search=team", "/customers/{large}", "/customers/{team}"),
     ],
     "provider": ["/earnings", "/calls"],
     "operator": ["/health"],
     "largest customer": CUSTOMER_PAGES,
+    "lead": ["/account", "/team", "/team?search=m49", "/team.csv", "/calls", "/keys"],
     "typical customer": CUSTOMER_PAGES[:4],
 }
 
@@ -84,7 +88,7 @@ class Hub:
             rows.append((ApiKey(f"key-{number}", hash_of(secret), *ids), payer.signer))
             book.accounts[f"customer-{number}.usd"] = AccountEntry(payer.account, "USD")
         with self.keys.database.change() as change:
-            self.keys._insert(change, rows)
+            self.keys.insert(change, rows)
         book.save()
         self.large = rows[0][0].account
         key_file = new_key_file(self.lab.key.seed, "lab", self.lab.principal)
@@ -108,6 +112,7 @@ class Hub:
         meters = {each.text: each.id for each in client.names(NameKind.METER, signer=self.lab)}
         used = {meters["input"]: 100, meters["output"]: 100}
         query = select(API_KEYS.c.account, API_KEYS.c.tag).order_by(API_KEYS.c.position)
+        query = query.where(API_KEYS.c.member == "")
         with self.keys.database.connect() as connection:
             tags = {bytes.fromhex(x): bytes.fromhex(y) for x, y in connection.execute(query)}
         spent_s = 0.0
@@ -139,7 +144,9 @@ class Hub:
     def browser(self, who: str) -> Iterator[httpx.Client]:
         origin = f"http://{self.server.address}"
         secret = self.server.keys[who.startswith("typical")]
-        if not who.endswith("customer"):
+        if who == "lead":
+            secret = self.team_keys[0]
+        elif not who.endswith("customer"):
             login = Login(Role(who), self.accounts[0].hex() if who == "provider" else "")
             secret = Logins(self.keys.database).create_link(origin, login)
         options = {"base_url": f"{origin}/console", "headers": {"origin": origin}, "timeout": 600}
@@ -152,7 +159,10 @@ class Hub:
             with self.browser(who) as browser:
                 calls = re.findall(r"/console(/calls/\d+)", browser.get("/calls").text)
                 for path in [*paths, *calls[:1]]:
-                    seconds = [get(browser, path.format(large=self.large)) for _ in range(rounds)]
+                    seconds = [
+                        get(browser, path.format(large=self.large, team=self.team))
+                        for _ in range(rounds)
+                    ]
                     print(f"  {who:17}{path:38}{median(seconds):6.2f} s ({max(seconds):.2f})")
 
     def time_exports(self) -> None:
@@ -202,10 +212,12 @@ async def measure(market: Market, charges: int) -> None:
     sum(each for each in range(10**7))
     print(f"{charges:,} charges. Reference loop: {time.process_time() - began:.2f} s")
     hub = await asyncio.to_thread(Hub, market)
+    hub.team, hub.team_keys = await market.team(hub.server)
     await asyncio.to_thread(hub.book, charges)
     await asyncio.sleep(hub.ready_at - time.monotonic())
     await hub.server.restart()
     await hub.server.load(1, keys=2)  # so that the newest calls are real
+    await replace(hub.server, keys=hub.team_keys).load(4)  # and most members have some
     print(f"Median and slowest of {ROUNDS} (load average {os.getloadavg()[0]:.1f})")
     await asyncio.to_thread(hub.time_pages, ROUNDS)
     await asyncio.to_thread(hub.time_bills, ROUNDS)

@@ -5,6 +5,7 @@
     python -m tests.gateway.measure cost       # providers, workers, and the options of --help
     python -m tests.gateway.measure growth     # many API keys and models
     python -m tests.gateway.measure recount    # a hub with and without a tokenizer
+    python -m tests.gateway.measure budgets    # a member of a team of 500, beside a plain key
 
 One node, the gateways and this program share the machine. This program is both the load and the
 model server. The servers take turns, and each ratio is the median over the rounds.
@@ -35,10 +36,13 @@ from aiohttp import web
 from tests.earlier_clock import earlier_clock
 from tests.gateway.processes import ACME, MONEY, SHOP, TALLYSTICK, ledger, whose
 
-from tallystick import Client, Signer, SigningKey
+from tallystick import AsyncClient, Client, Signer, SigningKey
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway import ApiKeys, Payer, Route, issue_api_key, open_gateway
+from tallystick_gateway import ApiKeys, Payer, Route, Settings, issue_api_key, open_gateway
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
+from tallystick_gateway.customers.budgets import WINDOWS
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.providers import ProviderStore
@@ -225,7 +229,7 @@ class Market:
             file.write_text(f"database = {json.dumps(database)}\n{file.read_text()}")
         store, secrets = ApiKeys(directory), [PREFIX + os.urandom(32).hex() for _ in range(keys)]
         with store.database.change() as change:
-            store._insert(change, self._rows(secrets))
+            store.insert(change, self._rows(secrets))
         for lab in () if models else ("lab-a", "lab-b", "lab-c"):
             hub, owner = self.shop.principal, self._register()
             file = join_hub(self.client, lab, hub, {"m": self.route}, owner=owner, **terms)
@@ -234,6 +238,20 @@ class Market:
         command = [TALLYSTICK, "gateway", "run", "--dir", str(directory), "--listen", address]
         command += ["--workers", str(workers)]
         return self._own(Server(directory, address, command, secrets, names))
+
+    async def team(self, server: Server, size: int = 500) -> tuple[str, list[str]]:
+        """Adds a managed team in which each key has all budgets. Returns its account and keys."""
+        settings, budget = Settings.load(server.directory), dict.fromkeys(WINDOWS, 50 * MONEY)
+        async with AsyncClient.from_profile(self.home, key=settings.file(settings.key)) as client:
+            service = Customers(client, ApiKeys(server.directory), settings)
+            team, main = await service.create(
+                CustomerDetails("team", limit=budget), self.client.signer
+            )
+            await client.units.issue("USD", team.id, 100 * MONEY, signer=self.shop)
+            began = time.monotonic()
+            keys = await service.add(team, [NewMember(f"m{x}@x.org", budget) for x in range(size)])
+        print(f"Adding {size} members: {time.monotonic() - began:.1f} s")
+        return team.account, [main, *(secret for _, secret in keys)]
 
     def gateway_of(self, checkout: Path) -> Server:
         """Creates a gateway with the code of another built checkout."""
@@ -424,6 +442,23 @@ async def cost(market: Market, options: argparse.Namespace, hub: Server) -> None
     await compare(servers, options.rounds, "Calls", run)
 
 
+async def budgets(market: Market, options: argparse.Namespace) -> None:
+    servers = {x: await asyncio.to_thread(market.gateway, x) for x in ("plain", "budgets")}
+    servers["budgets"].keys = (await market.team(servers["budgets"]))[1][1:2]
+    await asyncio.gather(*(each.restart() for each in servers.values()))
+    for server in servers.values():
+        await server.load(1)  # warm-up
+    nodes = [x for x in psutil.Process().children() if "gateway" not in x.cmdline()]
+
+    async def run(server: Server) -> Figures:
+        before, calls = sum(sum(x.cpu_times()[:2]) for x in nodes), server.calls
+        figures = await server.load(options.seconds, min_processor_s=options.seconds / 2)
+        used_s = sum(sum(x.cpu_times()[:2]) for x in nodes) - before
+        return figures | {"node ms": 1000 * used_s / (server.calls - calls)}
+
+    await compare(servers, options.rounds, "Calls", run)
+
+
 async def recount(_: Market, options: argparse.Namespace, hubs: list[Server]) -> None:
     with (hubs[1].directory / "gateway.toml").open("a") as file:
         file.write(f'\n[routes.m]\nmax_output = 200\ntokenizer = "{options.tokenizer}"\n')
@@ -443,14 +478,16 @@ def main(options: argparse.Namespace) -> None:
             market = Market(stack, home, runner.run(start_model_server()))
             hub = market.gateway("hub", models=0)
             other = market.gateway("other", models=0) if options.part == "recount" else hub
-        parts = {"proxy": proxy, "streams": streams, "growth": growth}
+        parts = {"proxy": proxy, "streams": streams, "growth": growth, "budgets": budgets}
         parts["recount"] = partial(recount, hubs=[hub, other])
         runner.run((parts | {"cost": partial(cost, hub=hub)})[options.part](market, options))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("part", choices=("proxy", "streams", "cost", "growth", "recount"))
+    parser.add_argument(
+        "part", choices=("proxy", "streams", "cost", "growth", "recount", "budgets")
+    )
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2, help="Minimum length of one turn.")
     parser.add_argument("--checkout", type=Path, help="Another built checkout to compare with.")

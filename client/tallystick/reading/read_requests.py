@@ -198,6 +198,7 @@ class Reader:
             decode_present_rows(LimitRow, answer.rows),
             decode_present_rows(ZoneRow, answer.zones),
             decode_present_rows(RecoveryRow, answer.recovery),
+            tuple(answer.chains[x : x + 32] for x in range(0, len(answer.chains), 32)),
         )
 
     async def pages(

@@ -13,8 +13,10 @@ class SpendingLimits:
         limits: The limits on the principal, its keys and its accounts.
         zones: The time zones that the limits or the request refer to.
         recoveries: The pending key recovery, if any.
+        chains: If requested, the first keys of the signing key's chain and of its ancestors.
     """
 
     limits: list[LimitRow]
     zones: list[ZoneRow]
     recoveries: list[RecoveryRow]
+    chains: tuple[bytes, ...] = ()

@@ -123,6 +123,34 @@ class Limits(Resource):
         answer = await self._connection.spending_limits(principal, options, signer, deadline_s)
         return answer.limits
 
+    async def of_key(
+        self, *, signer: Signer | None = None, deadline_s: float | None = None
+    ) -> dict[LimitRow, int]:
+        """Returns the limits on a key, on the keys that it is delegated under, and on its principal
+        and accounts. Nodes of earlier releases reveal neither delegations nor rotations.
+
+        Args:
+            signer: The key. Defaults to the client's signer.
+            deadline_s: Timeout in seconds.
+
+        Returns:
+            Each limit, with the number of delegations between the key and the limit's key, as in
+            `LimitExceeded.above`.
+
+        Raises:
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+        """
+        own = self._connection.signers.get(signer)
+        request = ledger_pb2.GetLimitsRequest(principal=own.principal, of_signing_key=True)
+        asking = self._connection.read_context(own, deadline_s)
+        answer = await self._connection.reader.limits(request, *asking)
+        above = {key: level for level, key in enumerate(answer.chains or [own.public_key])}
+        return {
+            row: above.get(row.subject, 0)
+            for row in answer.limits
+            if row.target is not LimitTarget.KEY or row.subject in above
+        }
+
     async def set(
         self,
         of: LimitOf,

@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from tallystick.errors import ConfigurationError, TallystickError
+from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.config.toml_json_parsing import parse_json, parse_toml
 from tallystick_ledger.errors import SavedTextError
@@ -43,6 +43,14 @@ def read_text(
         TallystickError: The file cannot be read or is not text. The message gives the location.
     """
     return _read(path, decode_text, max_bytes, error_type)
+
+
+def decode(data: bytes) -> str:
+    """Decodes the content of a text file, or raises `InvalidArgument` with the reason."""
+    try:
+        return decode_text(data)
+    except SavedTextError as error:
+        raise InvalidArgument(str(error)) from error
 
 
 def read_toml(

@@ -7,6 +7,7 @@ from tallystick_console.pages import (
     audit_log,
     call,
     calls,
+    customer,
     customers,
     invoice,
     keys,
@@ -18,11 +19,12 @@ from tallystick_console.pages import (
     requests,
     revenue,
     statement,
+    team,
     top_up,
 )
 
 _MODULES: Final = (
-    *(account, revenue, invoice, statement, calls, call, requests, customers, keys, top_up),
-    *(providers, own_prices, operator_page, lost_calls, audit_log, prices),
+    *(account, revenue, invoice, statement, calls, call, requests, customers, customer, keys),
+    *(team, top_up, providers, own_prices, operator_page, lost_calls, audit_log, prices),
 )
 ALL_PAGES: Final = [page for module in _MODULES for page in module.PAGES]

@@ -26,7 +26,7 @@ class AccountFunds:
 
     account: AccountRow | None = None
     holds: list[HoldRow] = field(default_factory=list)
-    limits: list[LimitRow] = field(default_factory=list)
+    limits: dict[LimitRow, str] = field(default_factory=dict)
     grants: list[GrantState] = field(default_factory=list)
     mandates: list[tuple[str, MandateRow]] = field(default_factory=list)
 

@@ -60,6 +60,8 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
         lambda projection: reports.charges(projection, selection, before=before, limit=size + 1)
     )
     model, chosen = visit.query("model"), () if visit.who.payer else selection.customers or ()
+    keys = {tag: label_of(key) for tag, key in console.own_keys(visit.who).items()}
+    keys |= console.key_names(visit.who, selection.customers or (), selection.end_users or ())
     return visit.render(
         "calls",
         period=period,
@@ -69,7 +71,7 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
         filters={name: visit.query(name) for name in _FILTERS},
         models={each: each for each in sorted({*by_model.by_model(), model} - {""})},
         providers={x.name: x.name for x in console.visible_providers(visit.who).values()},
-        keys={tag.hex(): label_of(key) for tag, key in console.own_keys(visit.who).items()},
+        keys={tag.hex(): name for tag, name in keys.items()},
         customers={x.hex(): name for x, name in console.customer_names(visit.who, chosen).items()},
         agreement=console.follower.agreement(selection.accounts),
     )
@@ -104,7 +106,7 @@ def build_call_rows(
     name = console.names(each for x in charges for each in (x.model, *x.total.used))
     customers = console.customer_names(viewer, {each.customer for each in charges})
     providers: dict[bytes, str] = {x: each.name for x, each in console.providers().items()}
-    keys = {tag: label_of(key) for tag, key in console.own_keys(viewer).items()}
+    keys = console.key_names(viewer, customers, {each.end_user for each in charges})
     return [
         CallRow(
             each,
@@ -131,8 +133,13 @@ def _apply_filters(
     if provider := visit.query("provider"):
         accounts = [each for each in selection.accounts if providers[each].name == provider]
         selection = replace(selection, accounts=accounts)
-    if (key := visit.query("key")) and selection.end_users is not None:
-        selection = replace(selection, end_users=[x for x in selection.end_users if x.hex() == key])
+    if key := visit.query("key"):
+        allowed = (
+            [*filter(None, [account_of(key)])]
+            if selection.end_users is None
+            else selection.end_users
+        )
+        selection = replace(selection, end_users=[x for x in allowed if x.hex() == key])
     if (customer := visit.query("customer")) and selection.customers is None:
         selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
     if is_export:

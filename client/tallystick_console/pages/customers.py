@@ -9,9 +9,14 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.customer import show_customer
+from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
+from tallystick_gateway.customers import custody
+from tallystick_gateway.customers.managed import CustomerDetails
 from tallystick_gateway.store.customers import search
 from tallystick_gateway.store.logins import Role
 
@@ -23,7 +28,7 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
     text, start = visit.query("search").replace("\0", ""), visit.number(visit.query("start"))
     size = limits.ROWS_PER_PAGE
     found = search(console.database, text, start, size + 1)
-    page, balances, period = found[:size], console.balances, visit.month()
+    page, balances, period = [x.id for x in found[:size]], console.balances, visit.month()
     suspects = [*balances.low()][: limits.TOP_ROWS]
     rows = visit.attempt(lambda: balances.read({*page, *suspects}))
     low = balances.low()
@@ -34,7 +39,9 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
     return visit.render(
         "customers",
         period=period,
-        accounts=page,
+        customers=found[:size],
+        needs_copy=custody.needs_copy(console.database),
+        can_add=console.settings.register_key is not None,
         following=start + size if len(found) > size else 0,
         names=console.customer_names(visit.who, {*page, *suspects}),
         rows=rows or {},
@@ -45,3 +52,12 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
         has_swept=balances.has_swept,
         agreement=console.follower.agreement(selection.accounts),
     )
+
+
+@PAGES.post("/customers", Role.SELLER, form_page=customers)
+def add(console: ConsoleContext, visit: PageRequest) -> Response:
+    with rejections(visit):
+        limit = {x: y for x, y in budget_fields(console, visit).items() if y is not None}
+        details = CustomerDetails(visit.field("name"), contact=visit.field("contact"), limit=limit)
+        customer, secret = console.run(console.customers.create(details))
+    return show_customer(console, visit, customer, secret)

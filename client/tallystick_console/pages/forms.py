@@ -1,12 +1,62 @@
 """Parses the fields that several forms have."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
 from tallystick import AccountId, InvalidArgument
 from tallystick.texts.amounts import parse_amount
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
-from tallystick_console.web.text import decimal
+from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.errors import NameTaken, NotFound, Rejected
+from tallystick_gateway.store import customers
+from tallystick_gateway.store.customers import Customer
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
+
+_LABELS: Final = {
+    "amount": translatable("Amount"),
+    "code": translatable("Takeover code"),
+    "contact": translatable("Contact"),
+    "daily": translatable("Daily"),
+    "display_name": translatable("Display name"),
+    "expires": translatable("Expires"),
+    "file": translatable("CSV file"),
+    "member": translatable("Member"),
+    "models": translatable("Models"),
+    "monthly": translatable("Monthly"),
+    "name": translatable("Name"),
+    "total": translatable("In total"),
+} | dict.fromkeys(("id", "reference"), translatable("Payment ID"))
+
+
+@contextmanager
+def rejections(visit: PageRequest) -> Iterator[None]:
+    """Shows why a change to a customer was refused, in the visitor's language."""
+
+    def translate(error: Rejected) -> str:
+        values = {
+            x: translate(y) if isinstance(y, Rejected) else y for x, y in error.values.items()
+        }
+        message, label = visit.gettext(error.template, **values), _LABELS.get(error.field)
+        return f"{visit.gettext(label)}: {message}" if label else message
+
+    try:
+        yield
+    except Rejected as error:
+        raise PageError(translate(error), 409 if isinstance(error, NameTaken) else 400) from None
+    except NameTaken:
+        raise PageError(visit.gettext("An API key already has this name."), 409) from None
+    except NotFound:
+        raise visit.not_found() from None
+
+
+def customer_of(console: ConsoleContext, visit: PageRequest, account: str) -> Customer:
+    found = account_of(account)
+    if customer := found and customers.find(console.database, found.hex()):
+        return customer
+    raise visit.not_found()
 
 
 def amount_field(console: ConsoleContext, visit: PageRequest, most: int = MAX_AMOUNT) -> int:

@@ -9,10 +9,12 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
+from tallystick_console.pages.forms import customer_of, rejections
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
+from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.errors import NameTaken, NotFound
 from tallystick_gateway.store.logins import Role
@@ -58,10 +60,26 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
 
 @PAGES.post("/keys/revoke", Role.CUSTOMER, form_page=keys)
 def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
-    own = console.own_keys(visit.who).values()
-    key = next((each for each in own if each.tag == visit.field("key")), None)
-    if key is None:
-        raise visit.not_found()
-    administration = Administration(console.async_ledger, console.keys, console.settings)
-    console.run(administration.revoke(key.name))
+    key = _chosen(console, visit)
+    with rejections(visit):
+        console.require_other_key(customer_of(console, visit, key.account), key)
+    if key.member:  # its SPEND key keeps what it has spent
+        console.keys.revoke(key.name)
+    else:
+        administration = Administration(console.async_ledger, console.keys, console.settings)
+        console.run(administration.revoke(key.name))
     return visit.redirect("/keys", done="revoked")
+
+
+@PAGES.post("/keys/rotate", Role.CUSTOMER, form_page=keys)
+def rotate(console: ConsoleContext, visit: PageRequest) -> Response:
+    if (key := _chosen(console, visit)).revoked_at:
+        raise visit.not_found()
+    return keys(console, visit, console.rotate(visit, key))
+
+
+def _chosen(console: ConsoleContext, visit: PageRequest) -> ApiKey:
+    for key in console.own_keys(visit.who).values():
+        if key.tag == visit.field("key"):
+            return key
+    raise visit.not_found()

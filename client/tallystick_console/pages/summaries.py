@@ -106,7 +106,7 @@ def visible_charges(
         selection = Selection(selection.accounts, *period.span_ns)
     if viewer.payer is None:
         return selection
-    tags = [*console.own_keys(viewer)]
+    tags = None if viewer.is_lead else [*console.own_keys(viewer)]
     return replace(selection, customers=[viewer.payer.account], end_users=tags)
 
 

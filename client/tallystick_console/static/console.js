@@ -31,6 +31,16 @@ for (const button of document.querySelectorAll("[data-confirm]")) {
   });
 }
 
+// A form sends a file's bytes in Base64, so that the server can detect its encoding.
+for (const input of document.querySelectorAll("[data-upload]")) {
+  input.closest("label").hidden = false;
+  input.addEventListener("change", async () => {
+    const bytes = new Uint8Array(input.files.length ? await input.files[0].arrayBuffer() : 0);
+    const text = Array.from(bytes, (each) => String.fromCharCode(each)).join("");
+    input.form.elements[input.dataset.upload].value = btoa(text);
+  });
+}
+
 // Hides empty columns, and lines up decimal points. On a phone, each row of a wide table is a block
 // whose cells show their column's heading.
 function arrange(table) {

@@ -48,6 +48,11 @@ class Viewer:
         return self.login.role
 
     @property
+    def is_lead(self) -> bool:
+        """Whether it may manage its team, and see all of the team's calls."""
+        return bool(self.key and self.key.is_lead)
+
+    @property
     def budget(self) -> Hashable:
         """What limits count by. A key's children share one, so that more keys do not get more
         requests. It is not their parent's, which must always be able to revoke them.
@@ -66,11 +71,14 @@ class Page(Generic[_C]):
     menu: str = ""
     form_page: Callable[[_C, "PageRequest"], Response] | None = None
     has_file: bool = False  # so its form may be larger
+    is_for_leads: bool = False  # only they have it in their menu
 
 
 class Pages(list[Page[_C]]):
-    def get(self, path: str, *roles: Role, menu: str = "") -> Callable[[_T], _T]:
-        return self._page_decorator("GET", path, roles, menu=menu)
+    def get(
+        self, path: str, *roles: Role, menu: str = "", is_for_leads: bool = False
+    ) -> Callable[[_T], _T]:
+        return self._page_decorator("GET", path, roles, menu=menu, is_for_leads=is_for_leads)
 
     def post(
         self,
@@ -131,7 +139,8 @@ class Site:
         return urlsplit(self.url or "").path
 
     def menu(self, viewer: Viewer | None) -> list[Page[Any]]:
-        listed = (each for each in self.pages if each.menu)
+        is_lead = bool(viewer and viewer.is_lead)
+        listed = (x for x in self.pages if x.menu and (is_lead or not x.is_for_leads))
         return [x for x in listed if not x.roles or (viewer and viewer.role in x.roles)]
 
 

@@ -65,7 +65,12 @@ def templates(language: str) -> Environment:
     environment.policies["ext.i18n.trimmed"] = True
     install = environment.install_gettext_translations  # type: ignore[attr-defined]
     install(translations(language), newstyle=True)
-    environment.filters |= {"amount": amount, "number": "{:,}".format, "shell": for_shell}
+    environment.filters |= {
+        "amount": amount,
+        "decimal": decimal,
+        "number": "{:,}".format,
+        "shell": for_shell,
+    }
     environment.globals["asset_version"] = _asset_version()
     return environment
 

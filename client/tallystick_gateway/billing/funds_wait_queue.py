@@ -4,6 +4,9 @@ A refused RESERVE is a record in the ledger's log, so polling would fill the log
 call waits until one of this gateway's holds on the account has ended, and then retries once. Calls
 retry in the order of their arrival, and new calls queue behind those that wait.
 
+A call that exceeds its own SPEND key's limit waits in that key's queue instead, so that one member
+of a team does not hold up the others.
+
 Nobody waits for money that other payees hold, because the gateway is not notified of its release.
 Nor is it notified by its other workers, so with several of them a call also retries after a pause.
 """
@@ -11,6 +14,7 @@ Nor is it notified by its other workers, so with several of them a call also ret
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
+from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from typing import Final, TypeVar
@@ -21,6 +25,7 @@ from tallystick import (
     CardRefused,
     FundsHeld,
     LimitExceeded,
+    LimitTarget,
     QuoteRefused,
     RecordRefused,
 )
@@ -93,7 +98,7 @@ class WaitQueue:
         """Creates the wait queue. `limits_report_holds` is whether the ledger's spending limit
         errors say if open holds are the cause. `is_shared` is whether other workers create holds.
         """
-        self._accounts: dict[AccountId, _AccountQueue] = {}
+        self._accounts: dict[bytes, _AccountQueue] = {}  # by account or by SPEND key
         self._refusals: dict[Hashable, _CachedRefusal] = {}
         self._positions = count()
         self._limits_report_holds = limits_report_holds
@@ -111,19 +116,35 @@ class WaitQueue:
         *,
         spender: Hashable,
         amount: int,
+        key: bytes | None = None,
     ) -> _T:
         """Creates a hold, waiting first if the funds are tied up in this gateway's other holds.
 
         `reserve` sends the RESERVE, again after each wait. `spender` identifies whose limits apply.
-        Call `hold_ended` with the paying `account` when the hold has ended.
+        Call `hold_ended` with the paying `account` and SPEND `key` when the hold has ended.
 
         Raises:
             FundsBusy: The money was not released in time.
             TallystickError: What `reserve` raises.
         """
-        queue = self._accounts.get(account) or self._accounts.setdefault(account, _AccountQueue())
-        loop = asyncio.get_running_loop()
-        position, deadline = next(self._positions), loop.time() + timeout_s
+        turn = next(self._positions), asyncio.get_running_loop().time() + timeout_s
+        shared = partial(self._reserve_in, account, reserve, turn, spender, amount, is_key=False)
+        if key is None:
+            return await shared()
+        return await self._reserve_in(key, shared, turn, (spender, key), amount, is_key=True)
+
+    async def _reserve_in(
+        self,
+        name: bytes,
+        reserve: Callable[[], Awaitable[_T]],
+        turn: tuple[int, float],
+        spender: Hashable,
+        amount: int,
+        *,
+        is_key: bool,
+    ) -> _T:
+        queue = self._accounts.get(name) or self._accounts.setdefault(name, _AccountQueue())
+        loop, (position, deadline) = asyncio.get_running_loop(), turn
         cached = self._cached_refusal(spender, amount, queue)
         if cached is not None and not (queue.active and self._may_pass(cached)):
             raise cached.with_traceback(None)
@@ -140,13 +161,14 @@ class WaitQueue:
                 result = await reserve()
             except BaseException as error:
                 queue.active -= 1
-                if isinstance(error, RecordRefused) and not isinstance(error, _ABOUT_PRICES):
+                is_ours = _is_about_key(error) == is_key and not isinstance(error, _ABOUT_PRICES)
+                if isinstance(error, RecordRefused) and is_ours:
                     queue.refusal = error
                     self._cache(spender, _CachedRefusal(error, amount, ended, loop.time()))
                     is_held = isinstance(error, FundsHeld) or getattr(error, "by_holds", False)
                     if self._is_shared and is_held and not queue.active:
                         queue.active += 1  # stands for the other workers' holds
-                        loop.call_later(limits.REFUSAL_CACHE_S, self.hold_ended, account)
+                        loop.call_later(limits.REFUSAL_CACHE_S, self.hold_ended, name)
                     if self._may_pass(error) and (queue.active or queue.ended != ended):
                         must_wait, wake_first = True, queue.ended != ended
                         continue
@@ -159,12 +181,12 @@ class WaitQueue:
         """Registers a hold that the customer created. Call `hold_ended` when the hold closes."""
         self._accounts.setdefault(account, _AccountQueue()).active += 1
 
-    def hold_ended(self, account: AccountId) -> None:
+    def hold_ended(self, account: bytes, key: bytes | None = None) -> None:
         """Records that a hold has closed, and lets the account's next waiting call retry."""
-        queue = self._accounts[account]
-        queue.active -= 1
-        queue.ended += 1
-        queue.wake_next()
+        for queue in (self._accounts[each] for each in (account, key) if each):
+            queue.active -= 1
+            queue.ended += 1
+            queue.wake_next()
 
     def _cache(self, spender: Hashable, refusal: _CachedRefusal) -> None:
         if len(self._refusals) >= limits.MAX_CACHE_ENTRIES:
@@ -185,3 +207,7 @@ class WaitQueue:
         if isinstance(error, LimitExceeded):
             return error.by_holds or not self._limits_report_holds
         return isinstance(error, FundsHeld) or error.code == MANDATE_EXCEEDED
+
+
+def _is_about_key(error: BaseException) -> bool:
+    return isinstance(error, LimitExceeded) and (error.scope, error.above) == (LimitTarget.KEY, 0)

@@ -11,7 +11,6 @@ from math import inf
 from typing import Final
 
 from tallystick import (
-    AccountId,
     AsyncClient,
     HoldId,
     MandateId,
@@ -57,9 +56,11 @@ class Holds:
         """The number of holds whose capture or release is still pending on the ledger."""
         return max(0, len(self.journal.open_holds) - len(self._active))
 
-    def held_for(self, account: AccountId) -> int:
-        """Returns the amount of an account's funds that is on hold for running calls."""
-        return sum(x.amount for x in self._active.values() if x.payer.account == account)
+    def held_for(self, payer: Payer) -> tuple[int, int]:
+        """Returns what running calls hold of a payer's account, and of that with its SPEND key."""
+        own = [x for x in self._active.values() if x.payer.account == payer.account]
+        same = (x for x in own if x.payer.spend_key == payer.spend_key)
+        return sum(x.amount for x in own), sum(x.amount for x in same)
 
     async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
         """Creates a hold, signed by the payer's SPEND key or under its mandate.
@@ -80,9 +81,10 @@ class Holds:
             spender=(
                 payer.account,
                 payee,
-                payer.signer.public_key if payer.signer else payer.mandate,
+                payer.spend_key or payer.mandate,
             ),
             amount=amount,
+            key=payer.spend_key,
         )
         now = asyncio.get_running_loop().time()
         hold.renew_at = now + limits.HOLD_LIFE_S / 2

@@ -11,6 +11,8 @@ from tallystick import (
     AsyncClient,
     LimitOf,
     LimitRow,
+    LimitTarget,
+    LimitWindow,
     MandateId,
     MandateRow,
     PrincipalId,
@@ -75,6 +77,10 @@ class Payer:
     mandates: tuple[tuple[PrincipalId, MandateId], ...] = ()
     tag: bytes = field(default=bytes(16), compare=False)
 
+    @property
+    def spend_key(self) -> bytes | None:
+        return self.signer.public_key if self.signer else None
+
     def mandate_to(self, payee: Payee) -> MandateId | None:
         if payee.is_own and self.mandate:
             return self.mandate
@@ -102,13 +108,14 @@ class SpendableAmount:
 
 
 async def read_allowance(
-    client: AsyncClient, payer: Payer, payee: Payee, held: int
+    client: AsyncClient, payer: Payer, payee: Payee, held: int, held_by_key: int
 ) -> SpendableAmount | None:
     """Returns the most that a payer can reserve, based on the balance, limits or mandate that the
     gateway can read. Returns None if none is readable.
 
     A SPEND key reads the balance and the limits. Under a mandate, only the mandate is readable.
-    `held` is what the payer's running calls hold.
+    `held` is what the payer's account has on hold for running calls, and `held_by_key` the part
+    that its SPEND key has signed.
     """
     deadline_s = limits.PROBE_DEADLINE_S
     bounds: list[tuple[int, int, str]] = []
@@ -123,9 +130,10 @@ async def read_allowance(
         ):
             total = account.available + account.debits_pending
             bounds.append((account.available, total, "The available balance"))
-            for limit in await read_limits(client, payer.signer, account, [payee]):
+            for limit, whose in (await read_limits(client, payer.signer, account, [payee])).items():
                 rest = limit.amount - limit.used_at(client.now_ns())
-                bounds.append((rest, min(limit.amount, rest + held), "The rest of the limit"))
+                later = min(limit.amount, rest + (held_by_key if whose == "key" else held))
+                bounds.append((rest, later, f"The rest of {limit_name(whose, limit.window)}"))
     except TallystickError:
         return None
     if not bounds:
@@ -145,13 +153,27 @@ async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> Manda
 
 async def read_limits(
     client: AsyncClient, spender: Signer, account: AccountRow, payees: Iterable[Payee]
-) -> list[LimitRow]:
-    """Returns the limits that apply when a SPEND key pays these providers from an account."""
+) -> dict[LimitRow, str]:
+    """Returns the limits that apply when a SPEND key pays these providers from an account. Each is
+    that of the `key`, `team`, `account`, `principal` or `payee`.
+    """
     subjects = {
-        LimitOf.key(spender.public_key).subject,
         LimitOf.account(account.account).subject,
         LimitOf.principal(account.owner).subject,
         *(LimitOf.payee(account.account, each.account).subject for each in payees),
     }
-    rows = await client.limits(signer=spender, deadline_s=limits.PROBE_DEADLINE_S)
-    return [row for row in rows if row.unit == account.unit and row.subject in subjects]
+    rows = await client.limits.of_key(signer=spender, deadline_s=limits.PROBE_DEADLINE_S)
+    return {
+        row: "team" if above else row.target.name.lower()
+        for row, above in rows.items()
+        if row.unit == account.unit
+        and row.amount < UNLIMITED
+        and (row.target is LimitTarget.KEY or row.subject in subjects)
+    }
+
+
+def limit_name(whose: str, window: LimitWindow) -> str:
+    """Returns a phrase such as "the team's monthly limit"."""
+    period = {LimitWindow.DAY: "daily ", LimitWindow.MONTH: "monthly ", LimitWindow.TOTAL: "total "}
+    owner = "this API key" if whose == "key" else f"the {whose}"
+    return f"{owner}'s {period.get(window, '')}limit"

@@ -73,7 +73,7 @@ class Settlement:
 
         async def end() -> tuple[int, Receipt | None]:
             receipt = await self._end_with_retries(hold, payee, capture)
-            self._queue.hold_ended(payer.account)
+            self._queue.hold_ended(payer.account, payer.spend_key)
             if receipt is None and not payee.is_own:
                 return await refund_overcharge(self._client, hold, payer, payee, cost), None
             return cost, receipt

@@ -86,8 +86,8 @@ class HoldSizer:
         if payer.signer is None and isinstance(error, FundsRefused):
             return None  # a mandate does not reveal the balance
         if error not in self._allowances:
-            held = self._holds.held_for(payer.account)
-            self._allowances[error] = await read_allowance(self._client, payer, payee, held)
+            held = self._holds.held_for(payer)
+            self._allowances[error] = await read_allowance(self._client, payer, payee, *held)
         return self._allowances[error]
 
     def _insufficient_funds_error(

@@ -15,7 +15,7 @@ from tallystick.profile import find_profile, load_signer
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_text, read_toml, write_text
 from tallystick_gateway import setup
-from tallystick_gateway.cli import audit, database, hub, joining, keys, providers, shared
+from tallystick_gateway.cli import audit, database, hub, joining, keys, providers, shared, teams
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.runtime import replicas
@@ -217,5 +217,7 @@ def _print_ready(url: str) -> None:
 
 
 app.callback()(audit.act_as_user)
-for _group in (keys.app, hub.app, joining.app, providers.app, database.app, audit.app):
+for _group in (keys.app, hub.app, joining.app, teams.app, providers.app, database.app, audit.app):
     app.registered_commands += _group.registered_commands
+app.add_typer(teams.customer_app, name="customer")
+app.add_typer(teams.custody_app, name="custody")

@@ -17,6 +17,7 @@ from tallystick import (
     LimitOf,
     PrincipalId,
     Scope,
+    SigningKey,
     new_key_file,
     read_key_file,
     write_key_file,
@@ -31,8 +32,10 @@ from tallystick.profile import KEYS_DIRECTORY, load_signer
 from tallystick.texts.address_book import AccountEntry, require_name
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.text_files import write_text
+from tallystick_gateway.billing.payer import UNLIMITED
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile
+from tallystick_gateway.customers.budgets import WINDOWS
 from tallystick_gateway.hub import joining
 from tallystick_gateway.settings import Route, Settings, commission_rate
 from tallystick_gateway.store.providers import ProviderFile
@@ -296,49 +299,86 @@ def _name_account(opened: Session, name: str, account: AccountId, unit: str) -> 
 def authorize(
     options: Options,
     invitation: Annotated[Path, typer.Argument(help="The file from `gateway invite`.")],
-    daily: Annotated[str, typer.Option(help="The gateway's daily limit, such as '5 USD'.")],
-    zone: Annotated[str, typer.Option(help="The time zone of the daily limit.")] = "UTC",
+    daily: shared.Daily = None,
+    zone: Annotated[str, typer.Option(help="The time zone of the limits.")] = "UTC",
     account: Annotated[str, typer.Option(help="The account that pays, if you have several.")] = "",
     new_key: Annotated[bool, typer.Option("--new-key", help="Revoke and replace the key.")] = False,
     out: Annotated[
         Path | None, typer.Option(help="File for the gateway. Default: NAME.spend.json")
     ] = None,
+    monthly: shared.Monthly = None,
+    total: shared.Total = None,
+    member: Annotated[str, typer.Option(help="Sign a key of its own for this member.")] = "",
+    team: Annotated[bool, typer.Option("--team", help="Limit all your keys together.")] = False,
 ) -> None:
-    """Give a gateway a SPEND key with a daily limit, as a customer or as the owner of its float.
+    """Give a gateway a SPEND key with limits, as a customer or as the owner of its float.
 
-    Repeat it to change the limit.
+    Repeat it to change the limits. What was spent still counts.
     """
+    given = shared.budget_of(daily, monthly, total)
+    if not given or (team and (member or new_key or out)):
+        raise InvalidArgument(
+            "Pass --daily, --monthly or --total. --team excludes --member, --new-key and --out."
+        )
     with _joining(options, str(invitation)) as (opened, name, terms):
         client, unit = opened.client, opened.book.save_unit(terms.unit)
-        limit = opened.parse_in_unit(
-            [shared.with_unit(daily)], opened.book.unit(unit), "It sells in"
-        )
-        path, state = out or Path(f"{name}.spend.json"), _state(opened, name, terms, "key")
+        budget = {
+            x: None
+            if y == "none"
+            else opened.parse_in_unit([y], opened.book.unit(unit), "It sells in").steps
+            for x, y in given.items()
+        }
+        path = out or Path(f"{(member and require_name(member)) or name}.spend.json")
         if not path.is_file() or SpendKeyFile.load(path).principal != client.principal.hex():
             shared.new_file(path)
         payer = _chosen_account(opened, unit, account) or _only_account(opened, unit)
-        active = joining.active_keys(client, client.signer)
-        key = read_key_file(state).key if state.exists() else None
-        if new_key or key is None or key.public_key not in active:
-            if key:
-                joining.revoke_with_successors(client, key, client.signer)
-            key = new_key_file(MACHINE.random_bytes(32)).key
-            write_key_file(state, KeyFile(key, client.principal, name), replace=True)
-            client.keys.add(key, Scope.SPEND)
-        client.limits.set(LimitOf.key(key.public_key), unit, limit.steps, zone=zone)
+        own, teams = (_state(opened, name, terms, each) for each in ("key", "team.key"))
+        state = _state(opened, name, terms, f"member.{member}.key") if member else own
+        parent = _spend_key(opened, teams, name) if team or member or teams.exists() else None
+        key = parent if parent and team else _spend_key(opened, state, name, renews=new_key)
+        for window, amount in budget.items():
+            of_key, most = LimitOf.key(key.public_key), UNLIMITED if amount is None else amount
+            where = "UTC" if window == "total" else zone
+            client.limits.set(of_key, unit, most, WINDOWS[window], zone=where)
         for other in {x.unit for x in opened.own_accounts()} - {opened.book.unit(unit)}:
-            client.limits.set(LimitOf.key(key.public_key), other, 0)
+            client.limits.set(LimitOf.key((parent or key).public_key), other, 0)
+        for file in (each for each in {own, state} if each.exists()):
+            if parent:
+                client.keys.delegate(read_key_file(file).key.public_key, parent.public_key)
         ids = {"principal": client.principal.hex(), "account": payer.hex()}
-        write_text(
-            path, SpendKeyFile(**ids, spend_key=key.seed.hex()).model_dump_json(), mode=0o600
-        )
+        if not team:
+            team_key = parent.public_key.hex() if parent else ""
+            content = SpendKeyFile(**ids, spend_key=key.seed.hex(), team_key=team_key)
+            write_text(path, content.model_dump_json(exclude_defaults=True), mode=0o600)
         account = _name_account(opened, f"{name}.{unit}", payer, unit)
-        written = opened.format_for(limit.steps, payer)
+        periods = {"daily": "a day", "monthly": "a month", "total": "in total"}
+        written = ", ".join(
+            f"{'any amount' if y is None else opened.format_for(y, payer)} {periods[x]}"
+            for x, y in budget.items()
+        )
+    sending = "" if team else f" If the key is new, send {path} in private."
     options.report(
-        {"name": name, "file": str(path), "daily": str(limit.steps), **ids},
-        f"The gateway may spend {written} a day. If the key is new, send {path} in private.",
-        [("account", account), ("key", state.stem)],
+        {"name": name, "file": None if team else str(path), **ids}
+        | {x: y if y is None else str(y) for x, y in budget.items()},
+        f"{member or ('The team' if team else 'The gateway')} may spend {written}.{sending}",
+        [("account", account), ("key", (teams if team else state).stem)],
     )
+
+
+def _spend_key(opened: Session, state: Path, name: str, *, renews: bool = False) -> SigningKey:
+    """Returns the active SPEND key in a file, after creating it if necessary. A renewed key gets
+    new limits, because whoever stole the old one could have rotated it.
+    """
+    client = opened.client
+    active = joining.active_keys(client, client.signer)
+    key = read_key_file(state).key if state.exists() else None
+    if renews or key is None or key.public_key not in active:
+        if key:
+            joining.revoke_with_successors(client, key, client.signer)
+        key = new_key_file(MACHINE.random_bytes(32)).key
+        write_key_file(state, KeyFile(key, client.principal, name), replace=True)
+        client.keys.add(key, Scope.SPEND)
+    return key
 
 
 def _only_account(opened: Session, unit: str) -> AccountId:

@@ -1,6 +1,7 @@
 """The commands for a gateway's API keys."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -27,7 +28,7 @@ from tallystick.texts.address_book import load_book
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.hexadecimal import digits_of
 from tallystick_gateway import setup
-from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.api_keys import ApiKey, Restrictions
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import (
     DIRECTORY,
@@ -38,24 +39,34 @@ from tallystick_gateway.cli.shared import (
     keys_in,
 )
 from tallystick_gateway.customers import administration
+from tallystick_gateway.customers.budgets import read_budget
+from tallystick_gateway.customers.managed import Customers
+from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.api_keys import MAIN
+from tallystick_gateway.store.customers import Customer
 
 app = typer.Typer()
 _Name = Annotated[str, typer.Argument(help="The API key's name.")]
 _UTC: Final = "UTC"
+_Account = Annotated[str, typer.Option(help="The customer's account, by name or id.")]
+_Mandates = Annotated[
+    list[str] | None, typer.Option(help="Spend under this mandate instead; one per provider.")
+]
+_Customer = Annotated[str, typer.Option(help="The team, or with --mandate who gave that.")]
+_Member = Annotated[str, typer.Option(help="The member's e-mail address. Default: the key's name.")]
+_Lead = Annotated[bool, typer.Option("--lead", help="Let it manage its team in the console.")]
 
 
 @app.command()
 def new_key(
     options: Options,
     name: _Name,
-    account: Annotated[str, typer.Option(help="The customer's account, by name or id.")] = "",
-    daily: Annotated[str, typer.Option(help="Its daily limit, such as '5 USD'.")] = "",
-    zone: Annotated[str, typer.Option(help="The time zone of the daily limit.")] = _UTC,
-    mandate: Annotated[
-        list[str] | None, typer.Option(help="Spend under this mandate instead; one per provider.")
-    ] = None,
-    customer: Annotated[str, typer.Option(help="With --mandate: who gave it.")] = "",
+    account: _Account = "",
+    daily: shared.Daily = None,
+    zone: Annotated[str, typer.Option(help="With --account: the daily limit's time zone.")] = _UTC,
+    mandate: _Mandates = None,
+    customer: _Customer = "",
     like: Annotated[str, typer.Option(help="Pay like this API key, and share its limit.")] = "",
     models: shared.Models = None,
     providers: shared.Providers = None,
@@ -64,60 +75,106 @@ def new_key(
     rate_limit: shared.RateLimit = None,
     max_price: shared.MaxPrice = None,
     directory: Directory = DIRECTORY,
+    monthly: shared.Monthly = None,
+    total: shared.Total = None,
+    member: _Member = "",
+    lead: _Lead = False,
+    spend_key: shared.SpendKey = None,
 ) -> None:
-    """Create an API key. With --account, requires the customer's OWNER key. With --mandate,
-    requires the provider's.
+    """Create an API key. With --customer, it is a team member's, with its own budget. An unmanaged
+    team signs with its OWNER key (-k), or sends a --spend-key. --account requires the customer's
+    OWNER key, and --mandate the provider's.
     """
-    if sum(map(bool, (account, mandate, like))) != 1 or bool(customer) != bool(mandate):
+    if sum(map(bool, (account, customer, like))) != 1 or (mandate and not customer):
         raise InvalidArgument(
-            "Pass exactly one of --account, --mandate and --like. --mandate and --customer must "
-            "be used together."
+            "Pass exactly one of --customer, --account and --like. --mandate requires --customer."
         )
-    if daily and not account:
+    is_member = customer and not mandate
+    if not is_member and (monthly or total or member or lead or spend_key):
+        raise InvalidArgument(
+            "--monthly, --total, --member, --lead and --spend-key need a team.",
+            advice="Pass --customer, without --mandate.",
+        )
+    if daily and not (account or is_member):
         reason = f"The key shares the limit of {like}." if like else "A mandate has its own caps."
-        raise InvalidArgument(f"--daily requires --account. {reason}")
-    restrictions = shared.restrictions_of(
-        models, providers, regions, expires, rate_limit, max_price
-    )
+        raise InvalidArgument(f"--daily requires --account or a team. {reason}")
+    given = shared.restrictions_of(models, providers, regions, expires, rate_limit, max_price)
     api_keys = keys_in(directory)
     if like:
-        secret = administration.copy_key(api_keys, name, like, restrictions)
-        options.report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)])
-        return
-    with options.session(sends=True, owner=account or None) as opened:
-        client = opened.client
-        if mandate:
-            first, *more = (MandateId(bytes.fromhex(digits_of(each))) for each in mandate)
+        secret = administration.copy_key(api_keys, name, like, given)
+    elif is_member:
+        if zone != _UTC:
+            raise InvalidArgument("A member's budget has its team's time zone. Omit --zone.")
+        new = NewMember(member, name=name, restrictions=given, is_lead=lead)
+        budget = shared.budget_of(daily, monthly, total)
+        secret = _add_member(options, directory, customer, new, budget, spend_key)
+    elif mandate:
+        first, *more = (MandateId(bytes.fromhex(digits_of(each))) for each in mandate)
+        with options.session(sends=True) as opened:
             secret = setup.issue_mandated_key(
-                client,
-                directory,
-                name,
-                first,
+                *(opened.client, directory, name, first),
                 customer=opened.book.principal(customer),
-                provider=client.signer,
+                provider=opened.client.signer,
                 more_mandates=more,
-                restrictions=restrictions,
+                restrictions=given,
             )
-        else:
-            payer = opened.book.account(account)
-            limit = opened.amount([daily], payer).steps if daily else None
-            row = client.accounts.get(payer)
-            if row is None or row.owner != client.principal:
-                raise InvalidArgument(
-                    f"The signing key does not own the account {account}.",
-                    advice="Sign with the customer's OWNER key (-k), or use `gateway invite`.",
-                )
-            secret = setup.issue_api_key(
-                client,
-                directory,
-                name,
-                payer,
-                owner=client.signer,
-                daily_limit=limit,
-                zone=zone,
-                restrictions=restrictions,
-            )
+    else:
+        secret = _issue(options, directory, name, account, (daily or "", zone), given)
     options.report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)])
+
+
+def _issue(
+    options: Options,
+    directory: Path,
+    name: str,
+    account: str,
+    limit: tuple[str, str],
+    restrictions: Restrictions,
+) -> str:
+    daily, zone = limit
+    with options.session(sends=True, owner=account) as opened:
+        client, payer = opened.client, opened.book.account(account)
+        steps = opened.amount([daily], payer).steps if daily else None
+        row = client.accounts.get(payer)
+        if row is None or row.owner != client.principal:
+            raise InvalidArgument(
+                f"The signing key does not own the account {account}.",
+                advice="Sign with the customer's OWNER key (-k), or use `gateway invite`.",
+            )
+        return setup.issue_api_key(
+            *(client, directory, name, payer),
+            owner=client.signer,
+            daily_limit=steps,
+            zone=zone,
+            restrictions=restrictions,
+        )
+
+
+def _add_member(
+    options: Options,
+    directory: Path,
+    customer: str,
+    new: NewMember,
+    budget: dict[str, str],
+    spend_key: Path | None,
+) -> str:
+    file = SpendKeyFile.load(spend_key) if spend_key else None
+    if file and budget:
+        raise InvalidArgument("The key in --spend-key already has its budget.")
+    if file:
+        settings = Settings.load(directory)
+        with shared.as_gateway(options, settings).session(sends=True) as opened:
+            file.check(opened, settings)
+
+    async def work(service: Customers, team: Customer) -> str:
+        identity = new.identity or await service.identity_of(team, new.name)
+        wanted = replace(new, identity=identity, budget=read_budget(service.amounts, budget))
+        wanted = replace(wanted, is_lead=new.is_lead or (identity == MAIN and not new.identity))
+        if file:
+            return await service.add_authorized(team, wanted, file.signer, file.team_key)
+        return (await service.add(team, [wanted]))[0][1]
+
+    return shared.serve_customer(options, directory, customer, work)
 
 
 @app.command()
@@ -215,6 +272,10 @@ def limit(
     api_keys = keys_in(directory)
     key = api_keys.get(name)
     spender = api_keys.signer(key)
+    if key.member:
+        raise InvalidArgument(
+            f"{name} belongs to a team.", advice="Use `tallystick gateway customer budget`."
+        )
     if spender is None:
         raise InvalidArgument(
             f"Cannot set a limit on API key {name}: it pays through a mandate, which has its own "
@@ -260,11 +321,15 @@ def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> N
     """Revoke an API key, its child keys, and the SPEND key that pays for its calls. The API keys
     stop working within a second.
     """
-    _, spender = administration.revoke_key(keys_in(directory), name)
-    if spender is not None:
+    key, spender = administration.revoke_key(keys_in(directory), name)
+    if spender is not None and key.member:
+        shared.administer(directory, lambda each: each.revoke(name))
+    elif spender is not None:
         with options.session(sends=True) as opened:
             opened.client.keys.revoke(spender.public_key, signer=spender)
-    options.report({"name": name}, f"{name} is revoked.")
+    warning = administration.revocation_warning(keys_in(directory), key)
+    facts = [("warning", warning)] if warning else []
+    options.report({"name": name, "warning": warning}, f"{name} is revoked.", facts)
 
 
 def _restrictions(key: ApiKey) -> str:

@@ -17,7 +17,7 @@ from tallystick import (
     ConfigurationError,
     InvalidArgument,
     KeyRow,
-    LimitOf,
+    LimitTarget,
     PrincipalId,
     Scope,
     Signer,
@@ -30,11 +30,13 @@ from tallystick.texts.settings_files import Section, validate_settings
 from tallystick.texts.text_files import read_json
 from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
-from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.billing.payer import UNLIMITED, Payer
 from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.hub.acceptance import require_party
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
+from tallystick_gateway.store.customers import Customer, get
 from tallystick_gateway.store.providers import Id
 
 _T = TypeVar("_T")
@@ -64,6 +66,12 @@ MaxPrice = Annotated[
     str | None, typer.Option(help="Its price ceiling per million tokens: input=2,output=8.")
 ]
 SpendKey = Annotated[Path | None, typer.Option(help="The file that `gateway authorize` wrote.")]
+Daily = Annotated[str | None, typer.Option(help="The most per day, such as '5 USD', or none.")]
+Monthly = Annotated[str | None, typer.Option(help="The most per month, or none.")]
+Total = Annotated[str | None, typer.Option(help="The most in total, or none.")]
+DisplayName = Annotated[str | None, typer.Option(help="Its name on pages, in any script.")]
+Contact = Annotated[str | None, typer.Option(help="How to reach it, such as an e-mail address.")]
+CustomerWork = Callable[[Customers, Customer], Awaitable[_T]]
 
 
 class SpendKeyFile(Section):
@@ -72,6 +80,7 @@ class SpendKeyFile(Section):
     principal: Id
     account: Id
     spend_key: str = Field(pattern="^[0-9a-f]{64}$", repr=False)
+    team_key: str = Field(default="", pattern="^([0-9a-f]{64})?$")
 
     @classmethod
     def load(cls, path: Path) -> Self:
@@ -88,7 +97,7 @@ class SpendKeyFile(Section):
     def check(self, opened: Session, settings: Settings) -> Payer:
         """Returns the payer. Raises ConfigurationError if the ledger contradicts the file."""
         client, signer, unit = opened.client, self.signer, opened.book.unit(settings.unit)
-        account, subject = AccountId(bytes.fromhex(self.account)), LimitOf.key(signer.public_key)
+        account = AccountId(bytes.fromhex(self.account))
         try:
             (key,) = client.rows.get(KeyRow, [signer.public_key], signer=signer)
         except AccessDenied:
@@ -98,7 +107,8 @@ class SpendKeyFile(Section):
         elif not (row := client.accounts.get(account, signer=signer)) or row.unit != unit:
             problem = f"has no such account in {settings.unit}"
         elif all(
-            (x.subject, x.unit) != (subject.subject, unit) for x in client.limits(signer=signer)
+            (x.target, x.unit) != (LimitTarget.KEY, unit) or x.amount >= UNLIMITED
+            for x in client.limits.of_key(signer=signer)
         ):
             problem = "has no spending limit"
         else:
@@ -172,6 +182,11 @@ def restrictions_of(
     return validate_settings(Restrictions, given, "The options")
 
 
+def budget_of(daily: str | None, monthly: str | None, total: str | None) -> dict[str, str]:
+    given = {"daily": daily, "monthly": monthly, "total": total}
+    return {name: with_unit(text) for name, text in given.items() if text}
+
+
 def routes_of(
     upstream: str, model: str, price: str, price_list: Path | None, unit: str, max_output: int
 ) -> dict[str, Route]:
@@ -204,11 +219,26 @@ def keys_in(directory: Path) -> ApiKeys:
 
 def administer(directory: Path, work: Callable[[Administration], Awaitable[_T]]) -> _T:
     """Does something with the profile and the key of the gateway in a directory."""
+    return serve_customers(directory, lambda x: work(Administration(x.client, x.keys, x.settings)))
+
+
+def serve_customers(
+    directory: Path, work: Callable[[Customers], Awaitable[_T]], owner: Signer | None = None
+) -> _T:
     keys, settings = keys_in(directory), Settings.load(directory)
 
     async def run() -> _T:
         key = settings.file(settings.key)
         async with AsyncClient.from_profile(settings.profile, key=key) as client:
-            return await work(Administration(client, keys, settings))
+            return await work(Customers(client, keys, settings, owner))
 
     return asyncio.run(run())
+
+
+def serve_customer(options: Options, directory: Path, name: str, work: CustomerWork[_T]) -> _T:
+    """Does something to a customer. For an unmanaged one, -k passes its OWNER key."""
+    customer, owner = get(keys_in(directory).database, name), None
+    if options.key and not customer.is_managed:
+        with options.session(sends=True) as opened:
+            owner = opened.client.signer
+    return serve_customers(directory, lambda each: work(each, customer), owner)

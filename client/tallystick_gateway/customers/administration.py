@@ -36,12 +36,20 @@ from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import FULL_PRICE
+from tallystick_gateway.customers.managed import (
+    CustomerDetails,
+    Customers,
+    clean_contact,
+    split_name,
+)
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.hub.acceptance import OfferReview, require_party, review
 from tallystick_gateway.hub.terms import Terms, read_offer
 from tallystick_gateway.settings import Settings, commission_rate
 from tallystick_gateway.store import customers
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.providers import JoinedProvider, ProviderFile, ProviderStore
 
@@ -112,7 +120,9 @@ class Administration:
                         )
 
         client, turns = self._client, asyncio.Semaphore(_READS_AT_ONCE)
-        rows, payers = await asyncio.to_thread(customers.page, self._keys, after, size)
+        found = await asyncio.to_thread(customers.page, self._keys.database, after, size)
+        readers = await asyncio.to_thread(customers.spenders, self._keys, [x.id for x in found])
+        rows, payers = [x.describe() for x in found], {x.account.hex(): x for x in readers}
         await asyncio.gather(*map(add_balance, rows))
         return rows
 
@@ -294,6 +304,38 @@ class Administration:
         return self._client.write_amount(amount, self._settings.unit).partition(" ")[0]
 
 
+async def add_any_customer(
+    service: Customers,
+    details: CustomerDetails,
+    registrar: Signer,
+    hand_over: Callable[[KeyFile], None] | None,
+) -> tuple[Customer, str]:
+    """Like `Customers.create`. An unmanaged customer with only a daily limit gets no team key: its
+    API key's own SPEND key has that limit, which `gateway limit` changes.
+    """
+    daily = details.limit.get("daily")
+    if hand_over is None or daily is None or len(details.limit) > 1:
+        return await service.create(details, registrar, hand_over)
+    name, shown = split_name(details.name, details.display_name)
+    details = replace(details, display_name=shown, contact=clean_contact(details.contact))
+    new = await Administration(service.client, service.keys, service.settings).add_customer(
+        *(name, registrar, daily),
+        zone=details.zone or "UTC",
+        restrictions=details.restrictions,
+        hand_over=lambda each: hand_over(each.owner),
+    )
+    return await asyncio.to_thread(
+        describe_new, service.database, new.account, details
+    ), new.api_key
+
+
+def describe_new(database: Database, account: AccountId, details: CustomerDetails) -> Customer:
+    """Stores what was said about a customer that its first API key has created."""
+    given = {x: getattr(details, x) for x in ("display_name", "contact", "zone")}
+    values = {name: value for name, value in given.items() if value}
+    return customers.update(database, customers.get(database, account.hex()), "", **values)
+
+
 def describe_key(key: ApiKey) -> Json:
     return {**asdict(key), "hash": None}
 
@@ -341,6 +383,21 @@ def mandated_payer(
     own = next((mandate for payee, mandate in by_payee.items() if payee not in others), None)
     mandates = tuple(each for each in by_payee.items() if each[0] in others)
     return Payer(accounts.pop(), customer, mandate=own, mandates=mandates)
+
+
+def revocation_warning(keys: ApiKeys, key: ApiKey) -> str | None:
+    """Says what it means for a customer if a key that was just revoked was its last one."""
+    customer = customers.get(keys.database, key.account)
+    if keys.select(account=key.account, revoked_at=0, limit=1):
+        return None
+    if customer.is_managed:
+        return (
+            f"{customer.name} has no API key left. Run `tallystick gateway customer replace-key`."
+        )
+    return (
+        f"{customer.name} has no API key left, and the gateway can no longer spend or read its "
+        "money. A new key needs the customer's OWNER key. After a mere leak, rotate a key instead."
+    )
 
 
 def revoke_key(keys: ApiKeys, name: str) -> tuple[ApiKey, Signer | None]:

@@ -80,6 +80,17 @@ def read_seed(path: Path) -> bytes:
     )
 
 
+def next_seed(database: Database, path: Path) -> bytes:
+    """Writes a new seed to a file, or reads that of an interrupted replacement."""
+    if not path.exists():
+        write_seed(path, MACHINE.random_bytes(32))
+        return read_seed(path)
+    seed, known = read_seed(path), database.read_document(_DOCUMENT) or {}
+    if not (known.get("is_replacing") and known["seed"] == seed.hex()):  # it may be the stolen one
+        raise ConfigurationError(f"{path} already exists.", advice="Choose another file.")
+    return seed
+
+
 async def register(client: AsyncClient, database: Database, registrar: Signer) -> Signer:
     """Registers a principal with the OWNER key of the next unused index."""
     await client.status()  # an outage must not use up indexes, whose gap would end a recovery
@@ -129,7 +140,7 @@ async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
     replaced. It is safe to repeat.
     """
     database, count, lost = teams.database, 0, []
-    new = _new_document(seed)
+    new = _new_document(seed) | {"is_replacing": True}
     await to_thread(
         database.update_document, _DOCUMENT, lambda x: x if x["seed"] == seed.hex() else new, new
     )
@@ -139,6 +150,7 @@ async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
             count += 1
         except (AccessDenied, UnknownKey, RecordRefused):
             lost.append(customer.name)
+    await to_thread(database.update_document, _DOCUMENT, lambda x: x | {"is_replacing": False}, new)
     return count, lost
 
 

@@ -3,6 +3,7 @@ key, which the gateway has if the customer is managed.
 """
 
 import hashlib
+import json
 import re
 import unicodedata
 from asyncio import to_thread
@@ -38,8 +39,9 @@ from tallystick.environment import MACHINE
 from tallystick.profile import load_signer
 from tallystick.texts.address_book import require_name
 from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.customers import budgets, custody
-from tallystick_gateway.customers.budgets import UTC, Budget
+from tallystick_gateway.customers.budgets import UTC, Budget, Limits
 from tallystick_gateway.customers.teams import NewMember, Teams, clean, new_key, new_member
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.store import customers, members, withdrawals
@@ -85,9 +87,9 @@ class Customers(Teams):
         It is managed, unless `hand_over` takes its OWNER key. `registrar` defaults to the setting
         `register_key`. After an error, call this again: nobody knows the account that is left.
         """
-        client, registrar = self.client, registrar or self._registrar()
+        client, registrar = self.client, registrar or self.registrar()
         name, shown = split_name(details.name, details.display_name)
-        contact = clean(details.contact, "contact", limits.MAX_IDENTITY_CHARACTERS)
+        contact = clean_contact(details.contact)
         await to_thread(customers.require_free, self.keys, name)
         unit, zone = await self.unit(), await self._zone(details.zone)
         if hand_over:
@@ -130,11 +132,59 @@ class Customers(Teams):
                 return await self.client.accounts.get(customer.id, signer=reader)
         return None
 
-    async def rename(self, customer: Customer, display_name: str, contact: str) -> Customer:
-        values = {
-            "display_name": clean(display_name, "display_name", limits.MAX_NAME_CHARACTERS),
-            "contact": clean(contact, "contact", limits.MAX_IDENTITY_CHARACTERS),
+    async def describe(self, customer: Customer) -> Json:
+        """Returns a customer with its members, as the admin API and the commands show it."""
+        row, state, now_ns = (
+            await self.account(customer),
+            await self.state(customer),
+            self.client.now_ns(),
+        )
+        decimal, default = self.amounts.decimal, json.loads(customer.default_budget or "{}")
+
+        def budget(rows: Limits) -> Json:
+            return {
+                name: {"amount": decimal(x.amount), "used": decimal(x.used_at(now_ns))}
+                for name, x in rows.items()
+            }
+
+        return customer.describe() | {
+            "available": decimal(row.available) if row else None,
+            "held": decimal(row.debits_pending) if row else None,
+            "unit": self.settings.unit,
+            "zone": customer.zone,
+            "takeover": customer.takeover or None,
+            "limit": budget(state.limit),
+            "default_budget": budgets.describe(self.amounts, default),
+            "members": [
+                {
+                    "member": x,
+                    "name": key.name,
+                    "label": key.label,
+                    "budget": budget(state.budgets[x]),
+                }
+                for x, key in state.keys.items()
+                if not key.revoked_at
+            ],
         }
+
+    def describe_withdrawal(self, done: Withdrawal) -> dict[str, str]:
+        amounts = {x: self.amounts.decimal(int(getattr(done, x))) for x in ("amount", "requested")}
+        return {"id": done.id, "kind": done.kind, "unit": self.settings.unit, **amounts}
+
+    def checked_names(
+        self, customer: Customer, display_name: str | None, contact: str | None
+    ) -> dict[str, str]:
+        shown = customer.display_name if display_name is None else display_name
+        return {
+            "display_name": clean(shown, "display_name", limits.MAX_NAME_CHARACTERS),
+            "contact": clean_contact(customer.contact if contact is None else contact),
+        }
+
+    async def rename(
+        self, customer: Customer, display_name: str | None, contact: str | None
+    ) -> Customer:
+        """Changes a customer's display name and contact. None leaves one as it is."""
+        values = self.checked_names(customer, display_name, contact)
         return await to_thread(customers.update, self.database, customer, "changed", **values)
 
     async def pause(self, customer: Customer, *, is_paused: bool = True) -> Customer:
@@ -202,6 +252,9 @@ class Customers(Teams):
         await to_thread(
             customers.update, self.database, customer, "takeover_requested", takeover=code
         )
+
+    async def decline_takeover(self, customer: Customer) -> None:
+        await to_thread(customers.update, self.database, customer, "takeover_declined", takeover="")
 
     async def approve_takeover(self, customer: Customer, code: str) -> Customer:
         """Makes the key in a code the customer's only OWNER key. Its API keys keep working."""
@@ -273,7 +326,7 @@ class Customers(Teams):
             raise Rejected("The balance has changed. Try again.", "amount")
         return known
 
-    def _registrar(self) -> Signer:
+    def registrar(self) -> Signer:
         if self.settings.register_key is None:
             raise Rejected("Adding customers needs register_key in the gateway's settings.")
         return load_signer(self.settings.file(self.settings.register_key), self.client.genesis)
@@ -305,6 +358,10 @@ def split_name(text: str, display_name: str = "") -> tuple[str, str]:
         if plain.isascii():
             return require_name("-".join(re.findall("[a-z0-9]+", plain.lower()))), shown or text
     return f"customer-{hashlib.sha256(text.encode()).hexdigest()[:8]}", shown or text
+
+
+def clean_contact(text: str) -> str:
+    return clean(text, "contact", limits.MAX_IDENTITY_CHARACTERS)
 
 
 def takeover_code(key: SigningKey, ledger: LedgerId, principal: PrincipalId) -> str:

@@ -103,20 +103,31 @@ class Teams:
         found = await to_thread(members.keys_of, self.keys, team.account, member=identity)
         return found.get(identity)
 
+    async def identity_of(self, team: Customer, text: str) -> str:
+        """Returns the identity of the member whose API key has this name, or else the text."""
+        keys = (
+            await to_thread(self.keys.select, account=team.account, name=text)
+            if text.isprintable()
+            else []
+        )
+        return next((each.member for each in keys if each.member and not each.parent), text)
+
     async def state(self, team: Customer) -> TeamState:
-        known = await to_thread(members.of_team, self.database, team.account)
+        known = await to_thread(members.first_keys, self.database, team.account)
         keys = await to_thread(members.keys_of, self.keys, team.account)
-        rows: dict[str, Limits] = {}
-        for reader in await self.readers(team) if team.team_key or known else ():
+        rows = await self._limits_in_force(team)
+        own = {identity: rows.get(key, {}) for identity, key in known.items()}
+        return TeamState(rows.get(team.team_key, {}), {x: keys[x] for x in keys if x in own}, own)
+
+    async def limit(self, team: Customer) -> Limits:
+        return (await self._limits_in_force(team)).get(team.team_key, {})
+
+    async def _limits_in_force(self, team: Customer) -> dict[str, Limits]:
+        for reader in await self.readers(team):
             with suppress(AccessDenied):  # the customer has revoked this key
-                rows = budgets.by_key(await self.client.limits(signer=reader), await self.unit())
-                break
-
-        def in_force(key: str) -> Limits:
-            return {name: x for name, x in rows.get(key, {}).items() if x.amount < UNLIMITED}
-
-        own = {identity: in_force(each.first_key) for identity, each in known.items()}
-        return TeamState(in_force(team.team_key), {x: keys[x] for x in keys if x in own}, own)
+                rows = await self.client.limits(signer=reader)
+                return budgets.by_key((x for x in rows if x.amount < UNLIMITED), await self.unit())
+        return {}
 
     async def add(self, team: Customer, new: Sequence[NewMember]) -> list[tuple[str, str]]:
         """Adds all of these members or none. Returns the name and the secret of each API key.
@@ -186,6 +197,17 @@ class Teams:
         text = json.dumps({name: amount for name, amount in merged.items() if amount is not None})
         await to_thread(customers.update, self.database, team, "changed", default_budget=text)
 
+    async def change(
+        self, team: Customer, identity: str, budget: Budget, wanted: Restrictions
+    ) -> None:
+        """Changes a member's budget, and its models and expiry within those of the main key."""
+        key = await self._active_key(team, identity)
+        new = new_key(team, NewMember(identity, restrictions=wanted), await self.key_of(team, MAIN))
+        if budget:
+            await self.set_budget(team, identity, budget)
+        narrowed = Restrictions(models=new.models, expires_at=new.expires_at)
+        await to_thread(self.keys.restrict, key.name, narrowed)
+
     async def retire_spend_key(self, key: ApiKey) -> bool:
         """Replaces the SPEND key of a revoked API key, if it is a managed customer's."""
         team = await self.customer(key.account)
@@ -220,8 +242,6 @@ class Teams:
 
     async def readers(self, team: Customer) -> list[Signer]:
         """Returns the keys that may be able to read a customer's account."""
-        if team.is_managed:
-            return [await self.owner(team)]
         payers = await to_thread(customers.spenders, self.keys, [team.id])
         return [each.signer for each in payers if each.signer]
 
@@ -297,8 +317,10 @@ class Teams:
         try:
             await budgets.send(client, owner, records)
         except CapExceeded:
-            message = "The ledger allows %(name)s no more keys or limits. Split it into several."
-            raise Rejected(message, name=team.name) from None
+            raise Rejected(
+                "The ledger allows %(name)s no more keys or limits. Split it into several.",
+                name=team.name,
+            ) from None
         return added
 
     async def _make_room(

@@ -91,14 +91,17 @@ class CustomerApi:
             "available": None,
             "held": None,
         }
-        body |= {"limits": [], "mandates": []}
+        body |= {"limits": [], "binding_limit": None, "mandates": []}
         if payer.signer and (
             account := await client.accounts.get(payer.account, signer=payer.signer)
         ):
             body["available"] = self._amounts.decimal(account.available)
             body["held"] = self._amounts.decimal(account.debits_pending)
             rows = await read_limits(client, payer.signer, account, self._providers.payees)
-            body["limits"] = [self._limit(row) for row in rows]
+            body["limits"] = [self._limit(row, whose) for row, whose in rows.items()]
+            rests = [row.amount - row.used_at(client.now_ns()) for row in rows]
+            if rests and min(rests) <= account.available:
+                body["binding_limit"] = body["limits"][rests.index(min(rests))]
         for provider in (each for each in providers if payer.mandate_to(each.payee)):
             with suppress(AccessDenied):  # the provider has left
                 if row := await read_mandate(client, payer, provider.payee):
@@ -113,12 +116,12 @@ class CustomerApi:
                     )
         return body
 
-    def _limit(self, row: LimitRow) -> Json:
+    def _limit(self, row: LimitRow, whose: str) -> Json:
         now_ns = self._client.now_ns()
         used = row.used_at(now_ns)
         amounts = {"amount": row.amount, "used": used, "remaining": max(0, row.amount - used)}
         return {
-            "of": row.target.name.lower(),
+            "of": whose,
             "window": row.window.name.lower(),
             **{name: self._amounts.decimal(amount) for name, amount in amounts.items()},
             "resets_at": row.ends_at_ns // _NS_PER_S if row.ends_at_ns > now_ns else None,

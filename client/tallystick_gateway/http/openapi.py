@@ -59,6 +59,7 @@ class Balance(Reply):
     available: str | None
     held: str | None
     limits: list[Limit]
+    binding_limit: Limit | None
     mandates: list[Mandate]
 
 

@@ -23,6 +23,7 @@ class AdminScope(StrEnum):
 
     CUSTOMERS_READ = "customers:read"
     CUSTOMERS_WRITE = "customers:write"
+    CUSTODY = "custody:write"  # taking back credit, closing a customer, approving a takeover
     PROVIDERS_READ = "providers:read"
     PROVIDERS_WRITE = "providers:write"
     CREDITS_READ = "credits:read"

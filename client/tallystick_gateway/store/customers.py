@@ -8,15 +8,16 @@ from typing import Any, Final
 
 from sqlalchemy import or_
 
-from tallystick import AccountId, InvalidArgument
+from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import AlreadyTaken, NotFound
 from tallystick_gateway.store import audit_log
-from tallystick_gateway.store.api_keys import ApiKeys, closed_error
+from tallystick_gateway.store.api_keys import MAIN, ApiKeys, closed_error
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, OWNER_KEYS
 
 _IDS_PER_QUERY: Final = 500
+_FEW: Final = 3
 _HAS_SPEND_KEY: Final = API_KEYS.c.spend_key != ""
 PAUSED: Final = "paused"
 CLOSING: Final = "closing"
@@ -64,6 +65,10 @@ class Customer:
     @property
     def is_open(self) -> bool:
         return self.state in {"", PAUSED}
+
+    def describe(self) -> dict[str, Any]:
+        names = "account", "principal", "name", "display_name", "contact", "is_managed"
+        return {x: getattr(self, x) for x in names} | {"state": self.state or "active"}
 
 
 def find(database: Database, account: str) -> Customer | None:
@@ -137,23 +142,20 @@ def set_state(keys: ApiKeys, customer: Customer, state: str) -> Customer:
         return save(database, change, known, action, state=state)
 
 
-def page(
-    keys: ApiKeys, after: str, size: int | None
-) -> tuple[list[dict[str, str]], dict[str, Payer]]:
-    """Returns the customers whose accounts follow `after`, and by account their SPEND keys."""
+def page(database: Database, after: str, size: int | None) -> list[Customer]:
+    """Returns the customers whose accounts follow `after`."""
     account = CUSTOMERS.c.account
-    found = keys.database.rows(CUSTOMERS, account > after, order=[account], limit=size)
-    rows = [{name: row[name] for name in ("account", "principal", "name")} for row in found]
-    in_page = API_KEYS.c.account.between(after, rows[-1]["account"] if rows else after)
-    return rows, {key.account: payer for key, payer in keys.find(in_page, _HAS_SPEND_KEY)}
+    rows = database.rows(CUSTOMERS, account > after, order=[account], limit=size)
+    return [*map(_customer_of, rows)]
 
 
-def search(database: Database, text: str, start: int, size: int) -> list[bytes]:
-    """Returns the accounts whose id or customer's name contains a text, ordered by name."""
+def search(database: Database, text: str, start: int, size: int) -> list[Customer]:
+    """Returns the customers whose names, contact or account contain a text, ordered by name."""
     name, account = CUSTOMERS.c.name, CUSTOMERS.c.account
-    where = [or_(*(x.icontains(text, autoescape=True) for x in (name, account)))] if text else []
+    columns = name, account, CUSTOMERS.c.display_name, CUSTOMERS.c.contact
+    where = [or_(*(x.icontains(text, autoescape=True) for x in columns))] if text else []
     rows = database.rows(CUSTOMERS, *where, order=[name, account], offset=start, limit=size)
-    return [bytes.fromhex(row["account"]) for row in rows]
+    return [*map(_customer_of, rows)]
 
 
 def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
@@ -185,9 +187,44 @@ def account_of(database: Database, customer: str) -> AccountId | None:
 
 
 def spenders(keys: ApiKeys, accounts: Iterable[bytes]) -> list[Payer]:
-    """Returns the payers of these accounts' unrevoked parent keys that have a SPEND key."""
-    is_wanted = API_KEYS.c.account.in_([each.hex() for each in accounts])
-    return [payer for _, payer in keys.find(is_wanted, _HAS_SPEND_KEY, API_KEYS.c.parent == "")]
+    """Returns keys that can read these accounts: the OWNER key of a managed customer, or the SPEND
+    keys of unrevoked API keys. Of a team's members, a few are enough.
+    """
+    ids, database, found = (each.hex() for each in accounts), keys.database, list[Payer]()
+    while part := {*islice(ids, _IDS_PER_QUERY)}:
+        known = {x["account"]: x for x in database.rows(CUSTOMERS, CUSTOMERS.c.account.in_(part))}
+        owners = database.rows(OWNER_KEYS, OWNER_KEYS.c.account.in_(part))
+        for row, seeds in database.decrypted(OWNER_KEYS, owners):
+            if customer := known.get(row["account"]):
+                principal = PrincipalId(bytes.fromhex(customer["principal"]))
+                signer = Signer(SigningKey(seeds[:32]), principal)
+                found.append(Payer(_customer_of(customer).id, principal, signer))
+                part.discard(row["account"])
+        usable = _HAS_SPEND_KEY, API_KEYS.c.parent == ""
+        own = keys.find(API_KEYS.c.account.in_(part), API_KEYS.c.member.in_(["", MAIN]), *usable)
+        for account in part - {key.account for key, _ in own}:
+            own += keys.find(*usable, account=account, limit=_FEW)
+        found += [payer for _, payer in own]
+    return found
+
+
+def key_names(
+    database: Database, accounts: Iterable[bytes], tags: Iterable[bytes]
+) -> dict[bytes, str]:
+    """Returns the titles of these accounts' API keys with these tags."""
+    ids, found = (each.hex() for each in tags), dict[bytes, str]()
+    of_accounts = API_KEYS.c.account.in_([each.hex() for each in accounts])
+    while part := [*islice(ids, _IDS_PER_QUERY)]:
+        for row in database.rows(API_KEYS, of_accounts, API_KEYS.c.tag.in_(part)):
+            member = "" if row["member"] == MAIN else row["member"]
+            found[bytes.fromhex(row["tag"])] = row["label"] or member or row["name"]
+    return found
+
+
+def parents_of(database: Database, account: str) -> dict[str, str]:
+    """Returns the tags of an account's child keys, each with its parent's."""
+    rows = database.rows(API_KEYS, API_KEYS.c.parent != "", account=account)
+    return {row["tag"]: row["parent"] for row in rows}
 
 
 def _customer_of(row: Row) -> Customer:

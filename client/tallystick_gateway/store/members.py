@@ -44,6 +44,10 @@ def of_team(database: Database, account: str, **equal: Any) -> dict[str, Member]
     return {row["identity"]: Member(**{x: row[x] for x in names}, seed=seed) for row, seed in rows}
 
 
+def first_keys(database: Database, account: str) -> dict[str, str]:
+    return {x["identity"]: x["first_key"] for x in database.rows(MEMBERS, account=account)}
+
+
 def keys_of(keys: ApiKeys, account: str, **equal: str) -> dict[str, ApiKey]:
     """Returns the newest API key of each of a team's members, by identity."""
     found = sorted(keys.select(account=account, parent="", **equal), key=lambda x: not x.revoked_at)

@@ -13,6 +13,7 @@ import grpc
 from google.protobuf.message import Message
 
 from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.records import LimitTarget
 from tallystick_ledger.state_rows import (
     ROW_TYPES,
     AccountRow,
@@ -20,6 +21,7 @@ from tallystick_ledger.state_rows import (
     GrantRow,
     KeyRow,
     LimitRow,
+    LineRow,
     Table,
     ZoneRow,
 )
@@ -37,6 +39,7 @@ from tallystick_node.limits import (
 )
 from tallystick_proto.v1 import ledger_pb2 as pb
 
+_TARGET, _SUBJECT = map(LimitRow.LAYOUT.slice_of, ("target", "subject"))
 _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 
 # The parts of the kernel's netting result, in order.
@@ -137,23 +140,26 @@ class RowService(ReadService):
             why = f"invalid zones: expected at most {MAX_READ_ZONES} ids of 16 bytes each"
             await abort(context, _INVALID, why)
 
-        def read(sight: ReaderView) -> tuple[bytes, bytes, bytes]:
-            rows = recovery = b""
+        def read(sight: ReaderView) -> tuple[bytes, bytes, bytes, bytes]:
+            rows, recovery, chains = b"", b"", list[bytes]()
             if request.principal:
                 recovery = sight.rows(Table.RECOVERY, request.principal)
                 if access.may_read_limits(sight.reader, request.principal):
                     rows = read_all_rows(sight, Table.LIMIT, request.principal)
+            if request.of_signing_key:
+                chains = _chains_of(sight, caller.verify_token())
+                rows = b"".join(x for x in LimitRow.split(rows) if _applies(x, chains))
             zone = LimitRow.LAYOUT.slice_of("zone")
             named = [row[zone] for row in LimitRow.split(rows)]
             wanted = b"".join(dict.fromkeys([*split_ids(request.zones), *named]))
             zones = ZoneRow.split(sight.rows(Table.ZONE, wanted))
             found = b"".join(zone for zone in zones if any(zone))
-            return rows, recovery if any(recovery) else b"", found
+            return rows, recovery if any(recovery) else b"", found, b"".join(chains)
 
-        (rows, recovery, zones), before = await self.read(
+        (rows, recovery, zones, chains), before = await self.read(
             request.options, caller, context, MAX_READ_ROWS, read
         )
-        return pb.GetLimitsResponse(rows=rows, zones=zones, next_sequence=before, recovery=recovery)
+        return pb.GetLimitsResponse(rows=rows, zones=zones, next_sequence=before, recovery=recovery, chains=chains)
 
     async def get_netting(
         self, request: pb.GetNettingRequest, caller: Caller, context: RawContext
@@ -258,3 +264,19 @@ def read_all_rows(sight: ReaderView, table: Table, principal: bytes) -> bytes:
 
 def _age_sort_key(key: KeyRow) -> tuple[int, bytes]:
     return key.registered_at, key.key
+
+
+def _chains_of(sight: ReaderView, key: bytes) -> list[bytes]:
+    """Returns the first key of the caller's own chain, and those of its ancestors."""
+
+    def field(of: bytes, name: str) -> bytes:
+        return sight.kernel.rows(Table.LINE, of, None)[LineRow.LAYOUT.slice_of(name)]
+
+    chains = [first if any(first := field(key, "line")) else key]
+    while any(parent := field(chains[-1], "parent")):  # the ledger allows no cycle
+        chains.append(parent)
+    return chains
+
+
+def _applies(row: bytes, chains: list[bytes]) -> bool:
+    return int.from_bytes(row[_TARGET], "little") != LimitTarget.KEY or row[_SUBJECT] in chains

@@ -126,26 +126,30 @@ class GetChannelsResponse(_message.Message):
     def __init__(self, rows: _Optional[bytes] = ..., next_sequence: _Optional[int] = ...) -> None: ...
 
 class GetLimitsRequest(_message.Message):
-    __slots__ = ("principal", "zones", "options")
+    __slots__ = ("principal", "zones", "options", "of_signing_key")
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     ZONES_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    OF_SIGNING_KEY_FIELD_NUMBER: _ClassVar[int]
     principal: bytes
     zones: bytes
     options: ReadOptions
-    def __init__(self, principal: _Optional[bytes] = ..., zones: _Optional[bytes] = ..., options: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+    of_signing_key: bool
+    def __init__(self, principal: _Optional[bytes] = ..., zones: _Optional[bytes] = ..., options: _Optional[_Union[ReadOptions, _Mapping]] = ..., of_signing_key: _Optional[bool] = ...) -> None: ...
 
 class GetLimitsResponse(_message.Message):
-    __slots__ = ("rows", "zones", "next_sequence", "recovery")
+    __slots__ = ("rows", "zones", "next_sequence", "recovery", "chains")
     ROWS_FIELD_NUMBER: _ClassVar[int]
     ZONES_FIELD_NUMBER: _ClassVar[int]
     NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     RECOVERY_FIELD_NUMBER: _ClassVar[int]
+    CHAINS_FIELD_NUMBER: _ClassVar[int]
     rows: bytes
     zones: bytes
     next_sequence: int
     recovery: bytes
-    def __init__(self, rows: _Optional[bytes] = ..., zones: _Optional[bytes] = ..., next_sequence: _Optional[int] = ..., recovery: _Optional[bytes] = ...) -> None: ...
+    chains: bytes
+    def __init__(self, rows: _Optional[bytes] = ..., zones: _Optional[bytes] = ..., next_sequence: _Optional[int] = ..., recovery: _Optional[bytes] = ..., chains: _Optional[bytes] = ...) -> None: ...
 
 class GetKeysRequest(_message.Message):
     __slots__ = ("principal", "options")

@@ -33,7 +33,7 @@ from tallystick_gateway.store.providers import ProviderStore
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 HOSTILE = '=1+1<img src=x onerror="alert(1)">'
 STAFF = {"seller", "lab-a", "lab-b"}
-CUSTOMERS = {"ann", "child", "sibling", "colleague", "bob", "mandated"}
+CUSTOMERS = {"ann", "child", "sibling", "colleague", "bob", "mandated", "lead", "member"}
 EVERYBODY = {"anonymous", "operator", *STAFF, *CUSTOMERS}
 # The call in the paths is the child key's, at lab-a.
 OF_CALL = {"ann", "child", "seller", "lab-a"}
@@ -47,7 +47,21 @@ ALLOWED = {
     "GET /account": CUSTOMERS,
     "GET /keys": CUSTOMERS,
     "POST /keys": CUSTOMERS - {"child", "sibling"},
-    "POST /keys/revoke": {"ann"},  # the form names another child key of ann
+    "POST /keys/rotate": {"ann"},  # the form names another child key of ann
+    "POST /keys/revoke": {"ann"},
+    "GET /team": {"lead", "seller"},
+    "GET /team.csv": {"lead", "seller"},
+    "GET /team/member": {"lead", "seller"},
+    **{f"POST /team/{x}": {"lead", "seller"} for x in ("members", "import", "default", "member")},
+    "POST /team/member/rotate": {"lead", "seller"},
+    "POST /team/member/remove": {"lead", "seller"},
+    "POST /team/takeover": {"lead"},
+    "POST /customers": {"seller"},
+    "GET /customers/{account}": {"seller"},
+    **{
+        f"POST /customers/{{account}}/{x}": {"seller"}
+        for x in ("details", "limit", "credit", "debit", "key", "pause", "close", "takeover")
+    },
     "GET /top-up": CUSTOMERS,
     "POST /top-up": CUSTOMERS,
     "GET /calls": CUSTOMERS | STAFF,
@@ -101,6 +115,8 @@ def people(shop):
         "mandated", replace(owner, signer=None, mandates=((lab, mandate),))
     )
     del keys["mandated-owner"]
+    team = shop.team("lead")
+    keys |= {"lead": team.secret, "member": team.add("member")}
     calls = {
         name: shop.call(key, provider="lab-b" if name in {"bob", "mandated"} else "lab-a")
         for name, key in keys.items()
@@ -118,7 +134,8 @@ def rows_of(response) -> list[dict[str, str]]:
 def test_each_login_lists_and_exports_only_its_own_calls(people):
     own = {name: {name} for name in CUSTOMERS} | {
         "ann": {"ann", "child", "sibling"},
-        "lab-a": {"ann", "child", "sibling", "colleague"},
+        "lead": {"lead", "member"},
+        "lab-a": {"ann", "child", "sibling", "colleague", "lead", "member"},
         "lab-b": {"bob", "mandated"},
         "seller": CUSTOMERS,
     }
@@ -151,7 +168,7 @@ def test_a_provider_learns_neither_names_nor_figures_of_others(shop, people):
         for secret in ("lab-b", other.file.account, other.model.url, "colleague", ">ann", ",ann"):
             assert secret not in page, (path, secret)
     assert steps(tile(lab.page("/earnings"), "Commission")) == round(
-        4 * shop.hub.labs["lab-a"].cost() * 0.025
+        6 * shop.hub.labs["lab-a"].cost() * 0.025
     )
 
 
@@ -167,7 +184,12 @@ def test_revenue_equals_provider_earnings_and_counts_commission_once(shop, peopl
         each for each in rows_of(seller.get("/invoice.csv")) if each["model_name"] == "m-small"
     ]
     assert sum(int(each["charged_steps"]) for each in invoice) == sum(earned.values())
-    assert {each["counterparty_name"] for each in invoice} == {"ann", "bob", "mandated-owner"}
+    assert {each["counterparty_name"] for each in invoice} == {
+        "ann",
+        "bob",
+        "lead",
+        "mandated-owner",
+    }
 
 
 def test_every_route_enforces_role_permissions(shop, people):
@@ -176,12 +198,18 @@ def test_every_route_enforces_role_permissions(shop, people):
     spare = shop.keys.children(shop.keys.get("ann"))[-1]
     people.visitors["seller"].post("/codes", amount="1", nonce="batch")
     form = {"key": spare.tag, "batch": "batch"}  # otherwise invalid, so that nothing is paid
+    team, other = shop.team("lead"), shop.team("other").customer.account
     for route, allowed in ALLOWED.items():
-        method, path = route.format(sequence=people.calls["child"]).split()
+        method, path = route.format(sequence=people.calls["child"], account=other).split()
         for name in sorted(EVERYBODY, key=lambda each: each in allowed):
             visitor = people.visitors[name]
             if path == "/logout":
                 visitor = shop.visit(people.keys.get(name, ""))
+            if route.split()[1].startswith("/team"):
+                if not shop.keys.select(member="spare", revoked_at=0):
+                    team.add("spare")
+                tag = shop.keys.select(member="spare", revoked_at=0)[0].tag
+                path = f"{route.split()[1]}?customer={team.customer.account}&key={tag}"
             response = visitor.get(path) if method == "GET" else visitor.post(path, **form)
             is_refused = response.status_code in {403, 404} or (
                 name == "anonymous" and response.status_code == 303 and allowed != EVERYBODY
@@ -420,16 +448,21 @@ def test_names_are_escaped_in_pages_and_exports(shop):
 
 
 @pytest.mark.parametrize("value", ["9" * 30, "\0", "\N{SUPERSCRIPT TWO}", "9999-12-31"])
-def test_bad_queries_and_forms_get_no_server_error(people, value):
+def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
     names = "month from to before start after search model provider key customer done lang"
-    fields = "amount count last_day note label code batch rest reason opened"
+    fields = "amount count last_day note label code batch rest reason opened member daily expires models file table reference"
+    account = shop.team("other").customer.account
     for page in ALL_PAGES:
         name = next(
             x
-            for x in ("seller", "ann", "lab-a", "operator")
+            for x in ("seller", "ann", "lead", "lab-a", "operator")
             if x in ALLOWED[f"{page.method} {page.path}"]
         )
-        visitor, path = people.visitors[name], page.path.format(sequence=people.calls["child"])
+        visitor, path = (
+            people.visitors[name],
+            page.path.format(sequence=people.calls["child"], account=account),
+        )
+        visitor = people.visitors["lead"] if path.startswith("/team") else visitor
         if page.method == "POST":
             form = dict.fromkeys(fields.split(), value) | {"amount": f"x{value}", "label": "\0"}
             assert 400 <= visitor.post(path, **form).status_code < 500, path

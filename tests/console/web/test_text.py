@@ -47,7 +47,10 @@ def messages() -> set[str]:
     methods = [("**.py", "python"), ("**.html", "jinja2.ext:babel_extract")]
     options = {"**.html": {"silent": "false", "trimmed": "true"}}
     keywords = DEFAULT_KEYWORDS | {"translatable": None}
-    found = extract_from_dir(text.PACKAGE, methods, options, keywords)
+    found = [*extract_from_dir(text.PACKAGE, methods, options, keywords)]
+    for package in (text.PACKAGE, text.PACKAGE.with_name("tallystick_gateway")):
+        errors = dict.fromkeys(("Rejected", "AlreadyTaken"))
+        found += extract_from_dir(package, methods[:1], {}, errors)
     return {each[2] if isinstance(each[2], str) else each[2][0] for each in found}
 
 

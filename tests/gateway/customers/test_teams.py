@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tallystick import KeyStatus
+from tallystick import KeyStatus, Reserve
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
 from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.customers.teams import NewMember
@@ -108,3 +108,37 @@ async def test_full_team_forgets_only_members_whose_spending_no_longer_counts(se
     with pytest.raises(Rejected, match="at most 2 members"):
         await add(seller, team, "one too many")
     assert {*members.of_team(service.database, team.account)} == {"*", ANN, "new"}
+
+
+async def test_balance_and_refusal_name_the_limit_that_binds(seller):
+    team, _ = await seller.team(limit={"monthly": 600})
+    small, large = await add(seller, team, daily=300), await add(seller, team, "bob", total=9_000)
+    await seller.service.set_budget(team, "bob", {"daily": 1})
+    await seller.service.set_budget(team, "bob", {"daily": None})
+    async with Gateway(seller.settings) as gateway:
+        for key, binding, others, words in (
+            (small, ("key", "day"), ("team", "month"), "this API key's daily limit"),
+            (large, ("team", "month"), ("key", "total"), "the team's monthly limit"),
+        ):
+            body = (
+                await seller.place.post(gateway, "balance", None, Authorization=f"Bearer {key}")
+            ).json
+            assert {(x["of"], x["window"]) for x in body["limits"]} == {binding, others}
+            assert (body["binding_limit"]["of"], body["binding_limit"]["window"]) == binding
+            assert words in (await spend_all(seller, gateway, key)).json["error"]["message"]
+
+
+async def test_member_that_waits_for_its_own_budget_does_not_hold_up_the_team(seller):
+    team, _ = await seller.team()
+    ann, bob = await add(seller, team, daily=1_500), await add(seller, team, "bob")
+    seller.place.model.stops_at = 1
+    async with Gateway(seller.settings) as gateway:
+        calls = [asyncio.create_task(seller.chat(gateway, ann, max_tokens=100)) for _ in range(2)]
+        while len(seller.place.sent(Reserve)) < 2:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        calls.append(asyncio.create_task(seller.chat(gateway, bob)))
+        async with asyncio.timeout(limits.WAIT_FOR_HOLDS_S / 2):
+            while len(seller.place.model.asked) < 2:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        seller.place.model.goes_on.set()
+        assert [each.status for each in await asyncio.gather(*calls)] == [200] * 3

@@ -8,8 +8,10 @@ import pytest
 from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
 from tests.gateway.replica_processes import replica
 
+from tallystick import SigningKey
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import limits
+from tallystick_gateway.customers.managed import takeover_code
 from tallystick_gateway.http import openapi
 from tallystick_gateway.http.admin import ROUTES, TOKEN_VARIABLE
 from tallystick_gateway.http.admin_routes import PREFIX
@@ -18,6 +20,12 @@ from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.admin_tokens import AdminScope, AdminTokens
 
 # ruff: noqa: F811 - fixtures
+
+
+def _takeover(shop):
+    principal = bytes.fromhex(shop.keys.get("team").principal)
+    return {"code": takeover_code(SigningKey(b"o" * 32), shop.hub.client.ledger_id, principal)}
+
 
 # A valid request for each route, in a working order: the route, the name in its path, its body or a
 # function of the shop that returns it, and the action that it must record.
@@ -30,6 +38,24 @@ CASES = [
     ("PATCH /keys/{name}", "two", {"discount": "5"}, "key.changed"),
     ("POST /keys/{name}/rotate", "two", None, "key.rotated"),
     ("DELETE /keys/{name}", "two", None, "key.revoked"),
+    ("POST /customers", "", {"name": "team", "managed": True}, "customer.created"),
+    ("PATCH /customers/{name}", "team", {"monthly_limit": "9"}, "customer.limited"),
+    ("POST /customers/{name}/members", "team", {"csv": "email,daily\na@x,1"}, "key.created"),
+    ("POST /keys", "", {"name": "bot", "customer": "team", "total_limit": "2"}, "key.budget_set"),
+    ("PATCH /keys/{name}", "bot", {"total_limit": "none"}, "key.budget_set"),
+    ("GET /customers/{name}", "team", None, ""),
+    ("POST /customers/{name}/pause", "team", None, "customer.paused"),
+    ("POST /customers/{name}/resume", "team", None, "customer.resumed"),
+    ("POST /customers/{name}/replace-key", "team", None, "key.rotated"),
+    (
+        "POST /credits",
+        "",
+        {"source": "bank", "payment_id": "0", "account": "team", "amount": "2"},
+        "payment.credited",
+    ),
+    ("POST /customers/{name}/debits", "team", {"id": "1", "amount": "1"}, "customer.debited"),
+    ("POST /customers/{name}/takeover", "team", _takeover, "customer.taken_over"),
+    ("POST /customers/{name}/close", "team", None, "customer.closed"),
     ("DELETE /providers/{name}", "lab-a", None, "provider.removed"),
     (
         "POST /providers",

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
+from tallystick.cli.support import key_report
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.collector import without_gc
 from tallystick.cli.support.formatting import counted
@@ -62,6 +63,8 @@ def bill(
     ] = "",
     zone: ZoneOption = "UTC",
     rebuild: RebuildOption = False,
+    by_key: Annotated[bool, typer.Option("--by-key", help="List a gateway's API keys.")] = False,
+    key_names: key_report.KeyNamesOption = None,
 ) -> None:
     """Show one customer's monthly bill, or the totals for all customers.
 
@@ -82,6 +85,13 @@ def bill(
                     advice="Rebuild it with --rebuild.",
                 )
             with kept.snapshot():
+                if by_key or key_names:
+                    wanted = None if customer == own_name else _customer_accounts(opened, customer)
+                    rows = key_report.rows_by_key(
+                        opened, kept, accounts, period, key_names, wanted or None
+                    )
+                    options.print(key_report.report(rows, month, zone))
+                    return
                 found, purchases, is_buyer = _read(
                     opened, kept, accounts, period, customer, by_model=options.as_json
                 )

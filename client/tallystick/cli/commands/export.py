@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
+from tallystick.cli.support import key_report
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.cli.support.report_period import (
@@ -31,6 +32,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, provider_names
 from tallystick.statements import finops_focus_export
+from tallystick.statements.csv_files import write_rows
 from tallystick.statements.posting import Posting
 from tallystick.statements.projection_sync import compare
 from tallystick.statements.reports import write_invoice_of
@@ -59,14 +61,16 @@ class Format(StrEnum):
     PARQUET = "parquet"
     FOCUS = "focus"
     INVOICE = "invoice"
+    KEYS = "keys"
 
 
 _FILES: Final = {
     Format.CSV: ("postings.csv", "usage.csv"),
     Format.FOCUS: ("focus-1.2.csv",),
     Format.INVOICE: ("invoice.csv",),
+    Format.KEYS: ("keys.csv",),
 }
-_ROWS: Final = {Format.FOCUS: "charge", Format.INVOICE: "row"}
+_ROWS: Final = {Format.FOCUS: "charge", Format.INVOICE: "row", Format.KEYS: "key"}
 
 
 @app.command()
@@ -77,7 +81,7 @@ def export(
         typer.Option(
             "--format",
             help="Export format: csv or parquet for postings, focus for charges, invoice for "
-            "daily totals.",
+            "daily totals, keys for totals by API key.",
         ),
     ],
     out: Annotated[Path, typer.Option("--out", help="Output directory.")],
@@ -108,6 +112,7 @@ def export(
         bool, typer.Option("--overwrite", help="Replace earlier exports of this period.")
     ] = False,
     rebuild: RebuildOption = False,
+    key_names: key_report.KeyNamesOption = None,
 ) -> None:
     """Export an account's balance changes and usage as CSV, Parquet, FOCUS (FinOps) or invoice
     files.
@@ -128,7 +133,7 @@ def export(
             job = _ExportJob(opened, kept, accounts, period, out, reader, overwrite=overwrite)
             try:
                 with kept.snapshot():
-                    count, usage_count = job.write(kind, service, is_daily=daily)
+                    count, usage_count = job.write(kind, service, key_names, is_daily=daily)
             except OSError as error:
                 raise ConfigurationError(f"Failed to write {out}: {error}.") from error
             why = job.why_no_charges() if kind is Format.FOCUS and not count else ""
@@ -151,7 +156,9 @@ class _ExportJob:
     reader: Reader
     overwrite: bool = field(kw_only=True)
 
-    def write(self, kind: Format, service: str, *, is_daily: bool) -> tuple[int, int]:
+    def write(
+        self, kind: Format, service: str, key_names: Path | None, *, is_daily: bool
+    ) -> tuple[int, int]:
         """Writes the export files, and returns the row counts of the main export and of the usage
         export.
         """
@@ -173,6 +180,10 @@ class _ExportJob:
                 count = write_csv(paths[0], exported, names, zone=zone, reader=reader)
                 usage = write_usage_csv(paths[1], exported, names, zone=zone, reader=reader)
                 return count, usage
+            if kind is Format.KEYS:
+                of = self.opened, self.kept, self.accounts, self.period
+                rows = key_report.rows_by_key(*of, key_names)
+                return write_rows(paths[0], key_report.COLUMNS, rows, reader), 0
             if kind is Format.INVOICE:
                 when = self.period.from_ns, self.period.to_ns, zone
                 count = write_invoice_of(self.kept, paths[0], exported, names, *when, reader=reader)

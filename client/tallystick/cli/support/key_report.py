@@ -1,0 +1,74 @@
+"""Sums charges by the API key that a gateway has tagged them with, for `bill` and `export`."""
+
+from collections.abc import Collection
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.output import Report, Table
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.report_period import Period, iter_exports
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.statements import reports
+from tallystick.statements.posting import Side
+from tallystick.statements.reports import Dimension, Selection
+from tallystick.statements.sqlite_projection import Projection
+from tallystick.texts.amounts import format_amount
+from tallystick.texts.text_files import read_json
+from tallystick_ledger.ids import AccountId
+
+COLUMNS: Final = ("side", "customer", "key", "tag", "charges", "total", "unit", "total_steps")
+KeyNamesOption = Annotated[
+    Path | None, typer.Option(help="The output of `gateway keys --json`, for the keys' names.")
+]
+
+
+def rows_by_key(
+    opened: Session,
+    kept: Projection,
+    accounts: list[AccountId],
+    period: Period,
+    key_names: Path | None,
+    customers: Collection[bytes] | None = None,
+) -> list[dict[str, str | int | Decimal]]:
+    """Returns the accounts' sales and purchases, less refunds. Without a name, a key is its tag."""
+    labels, names, rows = (
+        _read_names(key_names),
+        Names.of(opened),
+        list[dict[str, str | int | Decimal]](),
+    )
+    for each in iter_exports(opened, kept, accounts, period):
+        for side, word in ((Side.CREDIT, "sale"), (Side.DEBIT, "purchase")):
+            selection = Selection([each.account], period.from_ns, period.to_ns, side, customers)
+            sums = reports.sums(kept, selection, Dimension.CUSTOMER, Dimension.END_USER)
+            for group, made in sums.items():
+                tag, steps = (group.end_user or b"").hex(), made.charged - made.given_back
+                customer = names.account(AccountId(group.customer or b""))
+                total = Decimal(format_amount(steps, "x", each.exponent).partition(" ")[0])
+                values = word, customer, labels.get(tag, tag), tag, made.charges, total, each.unit
+                rows.append(dict(zip(COLUMNS, (*values, steps), strict=True)))
+    return sorted(rows, key=lambda row: [str(row[each]) for each in COLUMNS[:3]])
+
+
+def report(rows: list[dict[str, str | int | Decimal]], month: str, zone: str) -> Report:
+    cells = [
+        (*(str(x[y]) for y in COLUMNS[:3]), f"{x['charges']:,}", f"{x['total']:f} {x['unit']}")
+        for x in rows
+    ]
+    table = Table(("side", "customer", "key", "charges>", "total>"), cells)
+    exact = [x | {"total": f"{x['total']:f}", "total_steps": str(x["total_steps"])} for x in rows]
+    data = {"month": month, "time_zone": zone, "keys": exact}
+    return Report(data, f"{month}, {zone}: {counted(len(rows), 'key')}.", table=table)
+
+
+def _read_names(path: Path | None) -> dict[str, str]:
+    try:
+        keys = read_json(path)["api_keys"] if path else []
+        members = {x["tag"]: x["member"] for x in keys if x.get("member", "") not in {"", "*"}}
+        return {x["tag"]: str(members.get(x["tag"]) or x.get("label") or x["name"]) for x in keys}
+    except (AttributeError, KeyError, TypeError):
+        raise InvalidArgument(f"{path} is not the output of `gateway keys --json`.") from None

@@ -1,0 +1,153 @@
+"""The seller's page for one customer, with all that it can do to that customer."""
+
+from dataclasses import replace
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick import InvalidArgument
+from tallystick.statements import reports
+from tallystick.statements.reports import Dimension
+from tallystick_console import limits
+from tallystick_console.console import ConsoleContext
+from tallystick_console.errors import PageError
+from tallystick_console.pages.forms import amount_field, customer_of, rejections
+from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.pages.team import budget_fields
+from tallystick_console.web.site import PageRequest, Pages
+from tallystick_gateway.customers import custody
+from tallystick_gateway.customers.managed import CHARGEBACK, RETURN
+from tallystick_gateway.errors import CreditConflict, CreditFailed, CreditPending, Rejected
+from tallystick_gateway.store import withdrawals
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.logins import Role
+
+PAGES: Final = Pages[ConsoleContext]()
+_PATH: Final = "/customers/{account}"
+_SOURCE: Final = "console"
+
+
+@PAGES.get(_PATH, Role.SELLER)
+def customer_page(console: ConsoleContext, visit: PageRequest) -> Response:
+    return show_customer(console, visit, _customer(console, visit))
+
+
+def show_customer(
+    console: ConsoleContext, visit: PageRequest, customer: Customer, secret: str = ""
+) -> Response:
+    service, top_ups, period = console.customers, console.top_ups, visit.month()
+    console.follower.refresh()
+    selection = replace(visible_charges(console, visit.who, period), customers=[customer.id])
+    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
+    summary = summarize(console, sums)
+    by_key = dict([*summary.by(lambda group: group.end_user or b"").items()][: limits.TOP_ROWS])
+    debits = [*withdrawals.of_account(console.database, customer.account).values()]
+    return visit.render(
+        "customer",
+        customer=customer,
+        secret=secret,
+        period=period,
+        account=visit.attempt(lambda: console.run(service.account(customer))),
+        limit=visit.attempt(lambda: console.run(service.limit(customer))),
+        total=summary.total(),
+        by_key=by_key,
+        key_names=console.key_names(visit.who, [customer.id], by_key),
+        credits=top_ups and console.run(top_ups.credits(customer.id, limit=limits.TOP_ROWS)),
+        debits=debits[: limits.TOP_ROWS],
+        needs_copy=custody.needs_copy(console.database),
+        now_ns=console.database.now_ns(),
+        agreement=console.follower.agreement(selection.accounts),
+    )
+
+
+@PAGES.post(f"{_PATH}/details", Role.SELLER, form_page=customer_page)
+def change_details(console: ConsoleContext, visit: PageRequest) -> Response:
+    names = visit.field("display_name"), visit.field("contact")
+    with rejections(visit):
+        console.run(console.customers.rename(_customer(console, visit), *names))
+    return _done(visit)
+
+
+@PAGES.post(f"{_PATH}/limit", Role.SELLER, form_page=customer_page)
+def set_limit(console: ConsoleContext, visit: PageRequest) -> Response:
+    customer = _customer(console, visit)
+    with rejections(visit):
+        console.run(console.customers.set_limit(customer, budget_fields(console, visit)))
+    return _done(visit)
+
+
+@PAGES.post(f"{_PATH}/credit", Role.SELLER, form_page=customer_page)
+def credit(console: ConsoleContext, visit: PageRequest) -> Response:
+    customer, amount = _customer(console, visit), amount_field(console, visit)
+    if console.top_ups is None:
+        raise visit.not_found()
+    payment = _SOURCE, visit.field("reference") or visit.field("id"), customer.id, amount
+    with rejections(visit):
+        try:
+            done = console.run(console.top_ups.credit(*payment))
+        except CreditPending:
+            return _done(visit, "pending")
+        except CreditConflict:
+            raise Rejected("This ID was already used with another amount.", "reference") from None
+        except InvalidArgument:
+            message = "An ID has 1 to 128 ASCII characters, without spaces."
+            raise Rejected(message, "reference") from None
+        except CreditFailed:
+            raise PageError(visit.gettext("This account cannot receive money."), 409) from None
+    return _done(visit, "saved" if done.is_new else "repeated")
+
+
+@PAGES.post(f"{_PATH}/debit", Role.SELLER, form_page=customer_page)
+def debit(console: ConsoleContext, visit: PageRequest) -> Response:
+    customer, amount = _customer(console, visit), amount_field(console, visit)
+    kind = CHARGEBACK if visit.field("kind") == CHARGEBACK else RETURN
+    withdrawal_id = visit.field("reference") or visit.field("id")
+    with rejections(visit):
+        done = console.run(console.customers.withdraw(customer, kind, withdrawal_id, amount))
+    return _done(visit, "saved" if done.amount == done.requested else "short")
+
+
+@PAGES.post(f"{_PATH}/key", Role.SELLER, form_page=customer_page)
+def replace_key(console: ConsoleContext, visit: PageRequest) -> Response:
+    customer = _customer(console, visit)
+    with rejections(visit):
+        _, secret = console.run(console.customers.replace_key(customer))
+    return show_customer(console, visit, customer, secret)
+
+
+@PAGES.post(f"{_PATH}/pause", Role.SELLER, form_page=customer_page)
+def pause(console: ConsoleContext, visit: PageRequest) -> Response:
+    customer, is_paused = _customer(console, visit), not visit.field("resume")
+    with rejections(visit):
+        console.run(console.customers.pause(customer, is_paused=is_paused))
+    return _done(visit)
+
+
+@PAGES.post(f"{_PATH}/close", Role.SELLER, form_page=customer_page)
+def close(console: ConsoleContext, visit: PageRequest) -> Response:
+    customer = _customer(console, visit)
+    with rejections(visit):
+        if visit.field("name") != customer.name:
+            raise Rejected("Type %(name)s to confirm.", "name", name=customer.name)
+        console.run(console.customers.close(customer))
+    return _done(visit)
+
+
+@PAGES.post(f"{_PATH}/takeover", Role.SELLER, form_page=customer_page)
+def answer_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
+    """The form has the code that the seller saw, because the customer can replace its request."""
+    customer, service = _customer(console, visit), console.customers
+    with rejections(visit):
+        if visit.field("decline"):
+            console.run(service.decline_takeover(customer))
+        else:
+            console.run(service.approve_takeover(customer, visit.field("code")))
+    return _done(visit)
+
+
+def _customer(console: ConsoleContext, visit: PageRequest) -> Customer:
+    return customer_of(console, visit, visit.request.path_params["account"])
+
+
+def _done(visit: PageRequest, outcome: str = "saved") -> Response:
+    return visit.redirect(visit.path.rpartition("/")[0], done=outcome)

@@ -1,0 +1,226 @@
+"""A team's members and their budgets, for its leads and for the seller."""
+
+import base64
+import binascii
+import csv
+import io
+import json
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick import InvalidArgument
+from tallystick.statements import reports
+from tallystick.statements.reports import Dimension, Selection
+from tallystick.texts.escaping import for_csv
+from tallystick.texts.text_files import decode
+from tallystick.texts.timestamps import format_instant, parse_zone
+from tallystick_console import limits
+from tallystick_console.console import ConsoleContext
+from tallystick_console.pages.calls import check_exportable
+from tallystick_console.pages.forms import customer_of, rejections
+from tallystick_console.pages.summaries import SummaryRow, summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages
+from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
+from tallystick_gateway.customers.member_import import read_member, read_members, read_restrictions
+from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.errors import Rejected
+from tallystick_gateway.limits import MAX_TEAM_MEMBERS
+from tallystick_gateway.store import customers
+from tallystick_gateway.store.api_keys import MAIN
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.logins import Role
+
+PAGES: Final = Pages[ConsoleContext]()
+_ROLES: Final = (Role.CUSTOMER, Role.SELLER)
+
+
+@PAGES.get("/team", *_ROLES, menu=translatable("Team"), is_for_leads=True)
+def team_page(console: ConsoleContext, visit: PageRequest, secrets: str = "") -> Response:
+    team, text = _team(console, visit), visit.query("search").casefold()
+    state = visit.attempt(lambda: console.run(console.customers.state(team)))
+    keys = [x for x in (state.keys.values() if state else ()) if not x.revoked_at]
+    found = [x for x in keys if text in f"{x.label} {x.member}".casefold()]
+    found.sort(key=lambda each: (each.member != MAIN, (each.label or each.member).casefold()))
+    start, size = visit.number(visit.query("start")), limits.ROWS_PER_PAGE
+    selection, spent = _spending(console, visit, team)
+    return visit.render(
+        "team",
+        team=team,
+        state=state,
+        of_team=_query(visit, team),
+        keys=found[start : start + size],
+        count=sum(each.member != MAIN for each in keys),
+        most=MAX_TEAM_MEMBERS,
+        following=start + size if len(found) > start + size else 0,
+        period=visit.month(),
+        spent=spent,
+        default=json.loads(team.default_budget or "{}"),
+        secrets=secrets,
+        target=console.ledger.ledger_id.hex() + team.principal,
+        now_ns=console.database.now_ns(),
+        agreement=console.follower.agreement(selection.accounts),
+    )
+
+
+@PAGES.get("/team.csv", *_ROLES)
+def team_csv(console: ConsoleContext, visit: PageRequest) -> Response:
+    """Lists the month's spending by key, including that of removed members."""
+    team = _team(console, visit)
+    selection, spent = _spending(console, visit, team)
+    check_exportable(console, visit, selection)
+    keys = {x.tag: x for x in console.keys.select(account=team.account, parent="")}
+    rows: list[Iterable[object]] = [
+        ("member", "name", "key", "calls", "input_tokens", "output_tokens", "amount", "unit")
+    ]
+    for tag, row in spent.items():
+        key = keys.get(tag) or ApiKey(tag, "", "", "")
+        names = map(for_csv, ("" if key.member == MAIN else key.member, key.label, key.name))
+        amount = decimal(row.net, console.exponent), for_csv(console.settings.unit)
+        rows.append((*names, row.calls, row.input, row.output, *amount))
+    name = f"{team.name}-{visit.month().first:%Y-%m}.csv"
+    headers = {"content-disposition": f'attachment; filename="{name}"'}
+    return Response(f"\N{BYTE ORDER MARK}{_csv(rows)}", headers=headers, media_type="text/csv")
+
+
+@PAGES.post("/team/members", *_ROLES, form_page=team_page)
+def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
+    fields, amounts = {x: visit.field(x) for x in visit.form}, console.customers.amounts
+    return _add(console, visit, lambda team: [read_member(fields, amounts, team.zone)])
+
+
+@PAGES.post("/team/import", *_ROLES, form_page=team_page, has_file=True)
+def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
+    """The field `file` has a file's bytes in Base64, and `table` pasted text."""
+
+    def read(team: Customer) -> list[NewMember]:
+        try:
+            data = base64.b64decode(visit.field("file")) or visit.form.get("table", "").encode()
+            text = decode(data)
+        except (InvalidArgument, binascii.Error, ValueError):
+            raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
+        visit.form = {**visit.form, "table": text}  # to be corrected after an error
+        return read_members(text, console.customers.amounts, team.zone)
+
+    return _add(console, visit, read)
+
+
+@PAGES.post("/team/default", *_ROLES, form_page=team_page)
+def set_default(console: ConsoleContext, visit: PageRequest) -> Response:
+    team = _team(console, visit)
+    with rejections(visit):
+        console.run(console.customers.set_default_budget(team, budget_fields(console, visit)))
+    return visit.redirect("/team", done="saved", **_query(visit, team))
+
+
+@PAGES.post("/team/takeover", Role.CUSTOMER, form_page=team_page)
+def request_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
+    team = _team(console, visit)
+    with rejections(visit):
+        console.run(console.customers.request_takeover(team, visit.field("code")))
+    return visit.redirect("/team", done="saved")
+
+
+@PAGES.get("/team/member", *_ROLES)
+def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -> Response:
+    team, key = _member(console, visit)
+    state = console.run(console.customers.state(team))
+    return visit.render(
+        "member",
+        team=team,
+        key=key,
+        of_team=_query(visit, team),
+        budget=state.budgets.get(key.member, {}),
+        expires=(
+            key.expires_at
+            and format_instant(key.expires_at * 10**9, parse_zone(team.zone), "%Y-%m-%d")
+        )
+        or "",
+        secret=secret,
+        now_ns=console.database.now_ns(),
+    )
+
+
+@PAGES.post("/team/member", *_ROLES, form_page=member_page)
+def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
+    (team, key), service = _member(console, visit), console.customers
+    with rejections(visit):
+        fields = {x: visit.field(x) for x in ("models", "expires")}
+        budget = budget_fields(console, visit) if team.is_managed else {}
+        console.run(service.change(team, key.member, budget, read_restrictions(fields, team.zone)))
+    return visit.redirect("/team", done="saved", **_query(visit, team))
+
+
+@PAGES.post("/team/member/rotate", *_ROLES, form_page=member_page)
+def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
+    return member_page(console, visit, console.rotate(visit, _member(console, visit)[1]))
+
+
+@PAGES.post("/team/member/remove", *_ROLES, form_page=member_page)
+def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
+    team, key = _member(console, visit)
+    with rejections(visit):
+        console.require_other_key(team, key)
+        console.run(console.customers.remove(team, key.member))
+    return visit.redirect("/team", done="removed", **_query(visit, team))
+
+
+def budget_fields(console: ConsoleContext, visit: PageRequest) -> Budget:
+    """Returns the budget in a form. An empty field lifts that limit."""
+    return read_budget(console.customers.amounts, {x: visit.field(x) for x in WINDOWS})
+
+
+def _add(
+    console: ConsoleContext, visit: PageRequest, read: Callable[[Customer], list[NewMember]]
+) -> Response:
+    team = _team(console, visit)
+    with rejections(visit):
+        new = read(team)
+        secrets = [secret for _, secret in console.run(console.customers.add(team, new))]
+    rows = [(for_csv(x.identity), secret) for x, secret in zip(new, secrets, strict=True)]
+    return team_page(console, visit, _csv(rows).replace("\r", "") if rows[1:] else secrets[0])
+
+
+def _team(console: ConsoleContext, visit: PageRequest) -> Customer:
+    """Returns a lead's own team, or for the seller the one in the query."""
+    if visit.who.role is Role.SELLER:
+        return customer_of(console, visit, visit.query("customer"))
+    if not visit.who.is_lead:
+        raise visit.not_found()
+    return customer_of(console, visit, visit.payer.account.hex())
+
+
+def _member(console: ConsoleContext, visit: PageRequest) -> tuple[Customer, ApiKey]:
+    """The main key is not among them: its restrictions are the seller's terms for the team."""
+    team, tag = _team(console, visit), visit.query("key")
+    own = console.keys.select(account=team.account, tag=tag, revoked_at=0) if tag.isalnum() else []
+    for key in (each for each in own if each.member not in {"", MAIN} and not each.parent):
+        return team, key
+    raise visit.not_found()
+
+
+def _query(visit: PageRequest, team: Customer) -> dict[str, str]:
+    return {"customer": team.account} if visit.who.role is Role.SELLER else {}
+
+
+def _spending(
+    console: ConsoleContext, visit: PageRequest, team: Customer
+) -> tuple[Selection, dict[str, SummaryRow]]:
+    """Returns the month's sums by the tags of keys. A child key counts for its parent."""
+    console.follower.refresh()
+    selection = replace(visible_charges(console, visit.who, visit.month()), customers=[team.id])
+    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
+    parents = customers.parents_of(console.database, team.account)
+    tags = {x.end_user: (x.end_user or b"").hex() for x in sums}
+    return selection, summarize(console, sums).by(
+        lambda group: parents.get(tags[group.end_user], tags[group.end_user])
+    )
+
+
+def _csv(rows: Iterable[Iterable[object]]) -> str:
+    csv.writer(text := io.StringIO()).writerows(rows)
+    return text.getvalue()
