@@ -65,6 +65,7 @@ nav:
       - guides/marketplace.md
       - guides/console.md
       - guides/top-up.md
+      - guides/teams.md
       - guides/admin-api.md
       - guides/audit-log.md
       - guides/metering.md
@@ -83,6 +84,7 @@ nav:
       - operations/deploy.md
       - operations/containers.md
       - operations/gateway-database.md
+      - operations/custody.md
       - operations/membership.md
       - operations/upgrade.md
       - operations/backup.md

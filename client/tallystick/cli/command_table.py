@@ -190,7 +190,8 @@ def load(name: str) -> "Command":
         from tallystick.errors.missing_extras import not_installed  # noqa: PLC0415 - for --help
 
         raise not_installed(f"`tallystick {name}`", error, entry.extra) from error
-    for each in app.registered_commands:
+    groups = [each.typer_instance for each in app.registered_groups if each.typer_instance]
+    for each in (command for group in (app, *groups) for command in group.registered_commands):
         if each.callback is not None:
             each.callback = _expand_options(each.callback)
     command = typer.main.get_command(app)

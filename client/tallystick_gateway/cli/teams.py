@@ -207,18 +207,18 @@ def approve_takeover(
 
 @app.command("takeover-code")
 def write_takeover_code(
-    target: Annotated[str, typer.Argument(help="The 64 digits that the console shows.")],
+    target: Annotated[str, typer.Argument(help="The 96 digits that the console shows.")],
     out: Annotated[Path, typer.Option(help="File for your new OWNER key.")] = Path("owner.key"),
     as_json: JsonOption = False,
 ) -> None:
     """As a managed customer, create your own OWNER key, and the code with which the seller hands
     your account over to it. This needs no connection.
     """
-    if len(target) != 64 or {*target} - {*"0123456789abcdef"}:
-        raise InvalidArgument("Invalid target. Expected the 64 digits that the console shows.")
+    if len(target) != 96 or {*target} - {*"0123456789abcdef"}:
+        raise InvalidArgument("Invalid target. Expected the 96 digits that the console shows.")
     ledger, principal = (
-        LedgerId(bytes.fromhex(target[:32])),
-        PrincipalId(bytes.fromhex(target[32:])),
+        LedgerId(bytes.fromhex(target[:64])),
+        PrincipalId(bytes.fromhex(target[64:])),
     )
     is_new, held = not out.exists(), existing_or_new(out, out.stem)
     if not is_new and held.principal != principal:

@@ -159,7 +159,9 @@ class RowService(ReadService):
         (rows, recovery, zones, chains), before = await self.read(
             request.options, caller, context, MAX_READ_ROWS, read
         )
-        return pb.GetLimitsResponse(rows=rows, zones=zones, next_sequence=before, recovery=recovery, chains=chains)
+        return pb.GetLimitsResponse(
+            rows=rows, zones=zones, next_sequence=before, recovery=recovery, chains=chains
+        )
 
     async def get_netting(
         self, request: pb.GetNettingRequest, caller: Caller, context: RawContext

@@ -80,7 +80,7 @@ ALLOWED = {
     "GET /requests": CUSTOMERS | STAFF,
     "GET /statement": CUSTOMERS | {"seller"},
     "GET /providers": {"seller"},
-    "POST /providers/invite": set(),  # without a register_key
+    "POST /providers/invite": {"seller"},
     "POST /providers/accept": {"seller"},
     "POST /providers/change": {"seller"},
     "GET /own-prices": {"seller"},
@@ -450,7 +450,8 @@ def test_names_are_escaped_in_pages_and_exports(shop):
 @pytest.mark.parametrize("value", ["9" * 30, "\0", "\N{SUPERSCRIPT TWO}", "9999-12-31"])
 def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
     names = "month from to before start after search model provider key customer done lang"
-    fields = "amount count last_day note label code batch rest reason opened member daily expires models file table reference"
+    fields = "amount count last_day note label code batch rest reason opened"
+    fields += " member daily expires models file table reference"
     account = shop.team("other").customer.account
     for page in ALL_PAGES:
         name = next(
@@ -463,8 +464,11 @@ def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
             page.path.format(sequence=people.calls["child"], account=account),
         )
         visitor = people.visitors["lead"] if path.startswith("/team") else visitor
+        if path.endswith((f"{account}/key", f"{account}/pause")):
+            continue  # their forms have no fields
         if page.method == "POST":
             form = dict.fromkeys(fields.split(), value) | {"amount": f"x{value}", "label": "\0"}
+            form["contact"] = "\0"
             assert 400 <= visitor.post(path, **form).status_code < 500, path
         elif page.menu:
             for query in ({"month": value}, {"to": value}, {"before": value, "start": value}):

@@ -138,7 +138,7 @@ async def test_the_cap_shrinks_to_a_limit_or_a_mandate(place):
         account, market.payee.principal, 500, expires_in_s=3_600
     )
     keys = {
-        "rest of the limit": place.key_for(
+        "rest of this API key's daily limit": place.key_for(
             Payer(account, customer, Signer(spender, customer)), "a"
         ),
         "mandate": place.key_for(Payer(account, customer, mandate=mandate.id), "b"),

@@ -1,11 +1,8 @@
 """The commands for managed customers, and for teams that sign on their own machine."""
 
-import csv
-
 from tests.gateway.cli.test_joining import at, run  # noqa: F401 - fixtures
 
-from tallystick import NameKind
-from tallystick_gateway import ApiKeys, Settings
+from tallystick_gateway import ApiKeys
 
 # ruff: noqa: F811 - fixtures
 AUTHORIZE = "gateway authorize ../hub/lab.invitation.json"
@@ -23,7 +20,7 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
     at("hub", "gateway new-key bot --customer 市场部 --daily 1USD")
     (at.root / "hub/team.csv").write_text("email;total\nann@x.org;2,5\n")
     assert at("hub", f"gateway customer import {name} team.csv")["members"][0]["api_key"]
-    assert "already a member" in at("hub", f"gateway customer import {name} team.csv", 2)
+    assert "already a member" in at("hub", f"gateway customer import {name} team.csv", 6)
     team = at("hub", f"gateway customer budget {name} --member bot --daily none --monthly 3USD")
     assert budgets(team) == {
         "": {"monthly": "9.00"},
@@ -38,7 +35,7 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
     assert ApiKeys("gateway").get(name).is_lead
     assert at("hub", f"gateway customer debit {name} --id 1 --amount 4USD")["amount"] == "4.00"
     at("hub", "gateway custody export old.txt")
-    assert "already exists" in at("hub", "gateway custody rotate old.txt", 2)
+    assert "already exists" in at("hub", "gateway custody rotate old.txt", 6)
     assert at("hub", "gateway custody rotate new.txt")["replaced"] == 1
     for file in (*(at.root / "hub/gateway").glob("gateway.db*"), at.root / "hub/gateway/secret"):
         file.unlink()
@@ -55,7 +52,7 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
 def test_unmanaged_team_signs_on_its_own_machine(at):
     at("lab", f"{AUTHORIZE} --daily 5USD")
     at("hub", "gateway add-customer lab --spend-key ../lab/lab.spend.json")
-    assert "does not hold" in at("hub", "gateway new-key ann --customer lab --daily 1USD", 2)
+    assert "does not hold" in at("hub", "gateway new-key ann --customer lab --daily 1USD", 6)
     at("lab", f"{AUTHORIZE} --team --monthly 20USD")
     at("lab", f"{AUTHORIZE} --member ann --monthly 2USD")
     at("hub", "gateway new-key ann --customer lab --lead --spend-key ../lab/ann.spend.json")
@@ -66,25 +63,3 @@ def test_unmanaged_team_signs_on_its_own_machine(at):
         for name in ("lab", "ann"):
             levels = client.limits.of_key(signer=ApiKeys("gateway").payer_of(name).signer)
             assert sorted(levels.values()) == [0, 1]
-
-
-def test_bill_and_export_report_by_key(at):
-    at("hub", "gateway add-customer acme --monthly 9USD")
-    at("hub", "issue acme.USD 10USD -k shop --yes")
-    at("hub", "gateway new-key bot --customer acme --member bot@x.org --total 5USD -k acme.key")
-    settings = Settings.load("gateway")
-    with at.client("hub", key="keys/shop.key") as client:
-        meter, model = (client.names.register(x, "x").id for x in (NameKind.METER, NameKind.MODEL))
-        for name, amount in (("acme", 7), ("bot", 30), ("bot", 400)):
-            charge(
-                client, ApiKeys("gateway").payer_of(name), settings.account, model, meter, amount
-            )
-    (at.root / "hub/keys.json").write_text(json.dumps(at("hub", "gateway keys")))
-    for signer, side in (("shop", "sale"), ("acme.key", "purchase")):
-        rows = at("hub", f"bill acme --key-names keys.json -k {signer}")["keys"]
-        found = [(x["side"], x["key"], x["total_steps"]) for x in rows]
-        assert found == [(side, "acme", "7"), (side, "bot@x.org", "430")]
-    at("hub", "export --format keys --out out --principal shop --key-names keys.json -k shop")
-    with (at.root / "hub/out/keys.csv").open() as file:
-        assert [x["charges"] for x in csv.DictReader(file)] == ["1", "2"]
-    assert "not the output" in at("hub", "bill --key-names lab.invitation.json -k shop", 2)

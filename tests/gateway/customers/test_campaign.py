@@ -98,7 +98,7 @@ async def test_no_key_or_team_overspends(tmp_path, monkeypatch):
         )
         monkeypatch.setenv(SECRET_VARIABLE, SECRET)
         behind_ns = stack.enter_context(earlier_clock(int(time.time() - month.timestamp()) + 400))
-        stack.enter_context(ledger(home, 1))
+        await asyncio.to_thread(stack.enter_context, ledger(home, 1))
         model = await stack.enter_async_context(fake_model.running())
         model.pause_s = 0.02
         await asyncio.to_thread(sell, home, model.url)

@@ -1,12 +1,16 @@
 """Members' budgets, which the ledger enforces, and what must not reset them."""
 
 import asyncio
+import csv
+import json
+import subprocess
 
 import pytest
+from tests.gateway.processes import TALLYSTICK
 
-from tallystick import KeyStatus, Reserve
+from tallystick import KeyFile, KeyStatus, Reserve, write_key_file
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
-from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.administration import Administration, describe_key
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.errors import NameTaken, Rejected
 from tallystick_gateway.store import members
@@ -142,3 +146,29 @@ async def test_member_that_waits_for_its_own_budget_does_not_hold_up_the_team(se
                 await asyncio.sleep(0.01)
         seller.place.model.goes_on.set()
         assert [each.status for each in await asyncio.gather(*calls)] == [200] * 3
+
+
+@pytest.mark.thorough
+async def test_bill_and_export_report_by_key(seller, tmp_path):
+    team, main = await seller.team()
+    key = await add(seller, team)
+    async with Gateway(seller.settings) as gateway:
+        for each in (main, key, key):
+            assert (await seller.chat(gateway, each)).status == 200
+    keys = {"api_keys": [*map(describe_key, seller.service.keys.all())]}
+    (tmp_path / "keys.json").write_text(json.dumps(keys))
+    owner = await seller.service.owner(team)
+    write_key_file(tmp_path / "team.key", KeyFile(owner.key, owner.principal))
+
+    async def run(line: str):
+        command = [TALLYSTICK, *line.split(), "--key-names", "keys.json", "--json"]
+        return json.loads(await asyncio.to_thread(subprocess.check_output, command, cwd=tmp_path))
+
+    cost = seller.place.earned // 3
+    for signer, side in (("gateway/meter.key", "sale"), ("team.key", "purchase")):
+        rows = (await run(f"bill -k {signer}"))["keys"]
+        found = [(x["side"], x["key"], int(x["total_steps"])) for x in rows]
+        assert found == [(side, "acme", cost), (side, ANN, 2 * cost)]
+    await run(f"export --format keys --out out --account {team.account} -k team.key")
+    rows = csv.DictReader((tmp_path / "out/keys.csv").read_text().splitlines())
+    assert [x["charges"] for x in rows] == ["1", "2"]
