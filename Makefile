@@ -58,6 +58,8 @@ REPLAYED := .build/replayed-blocks
 FUZZ ?=
 # Install directory of `make test-real`.
 REAL := .build/real
+# The OpenID Connect provider of `make test-real` and `make test-browser`.
+IDENTITY := .build/identity/provider.mjs
 # Programs from conda-forge for `make test-operations`.
 OPERATIONS := .build/operations
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
@@ -208,13 +210,13 @@ $(OPERATIONS)/bin/weed:
 
 # The console in a real browser. Playwright drives the system's Chromium, and downloads none.
 .PHONY: test-browser
-test-browser: $(VENV)/.stamp-browser
+test-browser: $(VENV)/.stamp-browser $(IDENTITY)
 	@$(BIN)/pytest -m browser tests/browser \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/browser.xml) $(PYTEST_FLAGS)
 
 # Every page in .build/screenshots, and the README's picture.
 .PHONY: screenshots
-screenshots: $(VENV)/.stamp-browser
+screenshots: $(VENV)/.stamp-browser $(IDENTITY)
 	@$(BIN)/python -m tests.browser.screenshots .build/screenshots docs/console.png
 
 $(VENV)/.stamp-browser: tests/browser/requirements.txt | build
@@ -234,7 +236,7 @@ test-external: build
 # Tests the gateway with llama-server and client libraries. The first run downloads them and models.
 .PHONY: test-real
 test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
-		$(REAL)/schemathesis/.stamp
+		$(REAL)/schemathesis/.stamp $(IDENTITY)
 	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/real.xml) $(PYTEST_FLAGS)
 
@@ -266,9 +268,11 @@ $(REAL)/%.gguf: tests/real/convert.py | $(REAL)/venv/.stamp
 
 # Node looks for packages beside the script, so the script is copied there.
 $(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs package.json package-lock.json)
+$(IDENTITY): $(addprefix tests/real/identity/,provider.mjs package.json package-lock.json)
+$(REAL)/node/vercel.mjs $(IDENTITY):
 	@command -v npm >/dev/null || { \
 		echo "These tests need Node.js 18 or later: apt-get install nodejs npm" >&2; exit 1; }
-	@echo "==> the Vercel AI SDK"
+	@echo "==> npm packages for $(@F)"
 	@mkdir -p $(@D) && cp $^ $(@D)
 	@cd $(@D) && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
 

@@ -64,6 +64,7 @@ nav:
       - guides/hub.md
       - guides/marketplace.md
       - guides/console.md
+      - guides/logins.md
       - guides/top-up.md
       - guides/teams.md
       - guides/admin-api.md

@@ -18,6 +18,7 @@ from tallystick_console.web.text import compile_templates
 from tallystick_gateway import background
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.customers.sign_up import open_kinds
 from tallystick_gateway.runtime.supervisor import notify_ready, run_child
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.database import Database
@@ -44,7 +45,12 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         ALL_PAGES,
         own.notice,
         is_forwarded=True,
-        values={"unit": settings.unit, "exponent": console.exponent},
+        values={
+            "unit": settings.unit,
+            "exponent": console.exponent,
+            "oidc": own.oidc,
+            "sign_up_kinds": partial(open_kinds, keys.database, settings),
+        },
         redeem_signed=partial(signed_links.redeem_link, ledger, keys.database),
     )
     follower = console.follower

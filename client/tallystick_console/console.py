@@ -5,7 +5,8 @@ import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tallystick import AccountId, AsyncClient, CardId, Client, NameId, Signer, TallystickError
 from tallystick.statements import reports
@@ -26,6 +27,9 @@ from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
 from tallystick_gateway.top_up import TopUps
+
+if TYPE_CHECKING:
+    from tallystick_console.web.oidc import IdentityProvider
 
 _LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
@@ -68,6 +72,14 @@ class ConsoleContext:
         self._providers: tuple[object, dict[AccountId, ProviderInfo]] = (-1, {})
         self._names: dict[bytes, str] = {b"": ""}
         self._rates: dict[CardId, int] = {}
+
+    @cached_property
+    def identity_provider(self) -> "IdentityProvider | None":
+        if not (self.settings.console and self.settings.console.oidc):
+            return None
+        from tallystick_console.web import oidc  # noqa: PLC0415 - Authlib takes time and memory
+
+        return oidc.IdentityProvider(self.settings.console.oidc)
 
     def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()

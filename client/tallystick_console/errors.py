@@ -15,3 +15,13 @@ class PageError(TallystickError):
         super().__init__(message)
         self.status = status
         self.reason = reason
+
+
+class IdentityProviderError(TallystickError):
+    """An OpenID Connect provider `is_down`, has refused a login, or has sent something invalid."""
+
+    code = "IDENTITY_PROVIDER_ERROR"
+
+    def __init__(self, message: str, *, is_down: bool = False) -> None:
+        super().__init__(message)
+        self.is_down = is_down

@@ -17,6 +17,13 @@ WRITE_DEADLINE_S: Final = 10.0
 REPLAY_S: Final = 30
 MAX_REPLAYS_EACH: Final = 10
 
+# OpenID Connect.
+OIDC_TIMEOUT_S: Final = 5.0
+MAX_OIDC_REQUESTS: Final = 8  # so that a provider that hangs cannot occupy all threads
+OIDC_DISCOVERY_S: Final = 600  # how long its metadata is cached
+OIDC_FLOW_S: Final = 900  # for logging in there
+OIDC_REPLAY_S: Final = 86_400  # how long a finished flow is remembered
+
 # Following the ledger.
 FOLLOW_EVERY_S: Final = 5.0  # a page also starts a round
 FRESH_WAIT_S: Final = 0.15  # how long a page waits for that round

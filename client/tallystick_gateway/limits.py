@@ -307,6 +307,17 @@ MAX_OPAQUE_BYTES: Final = 4_096
 # New objects between two garbage collections. Python's 700 cost an eighth of a short call's time.
 GC_THRESHOLD: Final = 20_000
 
+# --- Sign-up
+
+SIGN_UP_DAYS: Final = 7  # an invitation's default life
+MAX_SIGN_UP_DAYS: Final = 365
+# For all replicas together. Each registers a principal, which nodes keep in memory permanently.
+MAX_SIGN_UPS_PER_HOUR: Final = 300
+# How long a request that has crashed blocks its code.
+SIGN_UP_HOLD_S: Final = 60
+# How long the same form can be sent again, in case its response with the API key was lost.
+SIGN_UP_REPEAT_S: Final = 600
+
 # --- The audit log, its webhook and the admin API
 
 # A larger detail of an entry, such as a provider's prices for many models, is left out.

@@ -11,7 +11,7 @@ from tallystick import InvalidArgument
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.store import audit_log, customers
+from tallystick_gateway.store import audit_log, customers, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.audit_log import Entry
 from tallystick_gateway.store.codes import RedemptionCodes
@@ -73,6 +73,10 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     "key.rotated": _rotate,
     **{f"customer.{state}": _stop_customer for state in (PAUSED, CLOSING, CLOSED)},
     "codes.revoked": lambda keys, x: RedemptionCodes(keys.database).revoke(x.subject),
+    **dict.fromkeys(
+        ("sign_up.revoked", "sign_up.completed"),
+        lambda k, x: sign_ups.revoke(k.database, x.subject),
+    ),
     "token.revoked": lambda k, x: AdminTokens(k.database).revoke(x.subject, x.text("fingerprint")),
     "provider.removed": _remove_provider,
     "provider.paused": lambda keys, x: pause_provider(keys.database, x.subject, is_paused=True),

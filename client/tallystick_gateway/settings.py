@@ -43,6 +43,7 @@ from tallystick.texts.amounts import parse_amount
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.oidc_settings import Oidc
 from tallystick_gateway.webhook_settings import Webhook
 
 FILE_NAME: Final = "gateway.toml"
@@ -321,6 +322,7 @@ class Console(Section):
         node_metrics: The nodes' Prometheus addresses, for the operator's disks and certificates.
         trusted_proxies: The networks of the proxies whose `X-Forwarded-For` is believed. None for
             all addresses that are not public.
+        oidc: Single sign-on; None for none.
     """
 
     url: Annotated[str, AfterValidator(_origin)] | None = None
@@ -329,6 +331,7 @@ class Console(Section):
     notice: str = Field(default="", max_length=300)
     node_metrics: tuple[Address, ...] = ()
     trusted_proxies: tuple[IPvAnyNetwork, ...] | None = None
+    oidc: Oidc | None = None
 
 
 class PaymentLink(Section):

@@ -18,6 +18,8 @@ from tallystick_console.pages import (
     providers,
     requests,
     revenue,
+    sign_up,
+    single_sign_on,
     statement,
     team,
     top_up,
@@ -25,6 +27,7 @@ from tallystick_console.pages import (
 
 _MODULES: Final = (
     *(account, revenue, invoice, statement, calls, call, requests, customers, customer, keys),
-    *(team, top_up, providers, own_prices, operator_page, lost_calls, audit_log, prices),
+    *(team, top_up, sign_up, single_sign_on, providers, own_prices),
+    *(operator_page, lost_calls, audit_log, prices),
 )
 ALL_PAGES: Final = [page for module in _MODULES for page in module.PAGES]

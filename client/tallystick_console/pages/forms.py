@@ -27,6 +27,7 @@ _LABELS: Final = {
     "models": translatable("Models"),
     "monthly": translatable("Monthly"),
     "name": translatable("Name"),
+    "note": translatable("Note"),
     "total": translatable("In total"),
 } | dict.fromkeys(("id", "reference"), translatable("Payment ID"))
 

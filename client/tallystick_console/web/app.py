@@ -1,7 +1,8 @@
 """The ASGI application of a console, and the checks that each request passes before its page.
 
 In order: the host (against DNS rebinding), the origin of a POST (against cross-site requests), the
-session, the rate limits, and the role. Only POST changes anything.
+session, the rate limits, and the role. Only POST changes anything, and the return from an identity
+provider.
 """
 
 import asyncio
@@ -128,7 +129,7 @@ class ConsoleApp:
         return response
 
     async def _admit(self, page: Page[Any], visit: PageRequest) -> Response:
-        viewer, is_login = visit.viewer, page.handler is login_pages.log_in
+        viewer, is_login = visit.viewer, page.is_login
         caller = self._address(visit.request)
         if viewer is not None and not is_login:
             caller = viewer.budget
@@ -147,7 +148,7 @@ class ConsoleApp:
         self, caller: Hashable, page: Page[Any], visit: PageRequest
     ) -> Response:
         """An address's logins run one at a time, so that each sees the failures before it."""
-        is_login = page.handler is login_pages.log_in
+        is_login = page.is_login
         most = 1 if is_login else limits.MAX_RUNNING_EACH
         async with self._turn:
             await self._turn.wait_for(lambda: self._running[caller] < most)
@@ -155,7 +156,7 @@ class ConsoleApp:
         try:
             is_blocked = is_login and self._failed_logins.wait_s(caller)
             # Valid keys and links still work, so that nobody can lock out others at its address.
-            # They have 256 random bits, so guessing gains nothing.
+            # They have at least 128 random bits, so guessing gains nothing.
             response = await self._run(self._respond, page, visit)
             if is_login and response.status_code == 401:
                 if is_blocked:

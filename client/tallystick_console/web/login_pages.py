@@ -39,32 +39,43 @@ def log_in(_: object, visit: PageRequest) -> Response:
         login = site.redeem_signed(visit.base_url, link)
     else:
         login = site.logins.redeem_link(link)
-    viewer = site.identify(login) if login else None
-    if viewer is None:
-        message = visit.gettext("This API key or link is invalid, used or expired.")
-        raise PageError(message, 401)
-    site.logins.end(visit.session)
-    response = visit.redirect(site.menu(viewer)[0].path)
-    _set_cookie(visit, response, site.logins.start(viewer.login))
-    return response
+    return enter(visit, login)
 
 
 @PAGES.post("/logout")
 def log_out(_: object, visit: PageRequest) -> Response:
     visit.site.logins.end(visit.session)
     response = visit.redirect("/login")
-    _set_cookie(visit, response, "")
+    set_cookie(visit, response, "")
     return response
 
 
-def _set_cookie(visit: PageRequest, response: Response, secret: str) -> None:
+def enter(visit: PageRequest, login: Login | None) -> Response:
+    """Starts a session, and redirects to its first page."""
+    viewer = visit.site.identify(login) if login else None
+    if viewer is None:
+        message = visit.gettext("This API key or link is invalid, used or expired.")
+        raise PageError(message, 401)
+    return start_session(visit, visit.redirect(visit.site.menu(viewer)[0].path), viewer.login)
+
+
+def start_session(visit: PageRequest, response: Response, login: Login) -> Response:
+    visit.site.logins.end(visit.session)
+    set_cookie(visit, response, visit.site.logins.start(login))
+    return response
+
+
+def set_cookie(
+    visit: PageRequest, response: Response, secret: str, suffix: str = "", life_s: int | None = None
+) -> None:
+    """Sets the session's cookie, or the one with this `suffix`. An empty secret deletes it."""
     is_secure = visit.origin.startswith("https:")
     response.set_cookie(
-        visit.cookie_name,
+        visit.cookie_name + suffix,
         secret,
-        max_age=None if secret else 0,
+        max_age=life_s if secret else 0,
         path="/" if visit.cookie_name.startswith("__Host-") else visit.site.prefix + CONSOLE_PATH,
         secure=is_secure,
         httponly=True,
-        samesite="lax",  # so that a customer is logged in when it returns from a payment page
+        samesite="lax",  # for the return from a payment page or an identity provider
     )

@@ -50,7 +50,7 @@ class Viewer:
     @property
     def is_lead(self) -> bool:
         """Whether it may manage its team, and see all of the team's calls."""
-        return bool(self.key and self.key.is_lead)
+        return bool(self.key and (self.key.is_lead or self.login.is_lead))
 
     @property
     def budget(self) -> Hashable:
@@ -72,6 +72,11 @@ class Page(Generic[_C]):
     form_page: Callable[[_C, "PageRequest"], Response] | None = None
     has_file: bool = False  # so its form may be larger
     is_for_leads: bool = False  # only they have it in their menu
+
+    @property
+    def is_login(self) -> bool:
+        """Whether it is a public form that takes a secret. It answers 401 to a wrong one."""
+        return self.form_page is not None and not self.roles
 
 
 class Pages(list[Page[_C]]):

@@ -1,8 +1,11 @@
 """Where the console is, and which of its logins a seller can hand out."""
 
 from tallystick_gateway import limits
+from tallystick_gateway.customers.teams import normalize
 from tallystick_gateway.errors import ConfigurationError, NotFound
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store import customers
+from tallystick_gateway.store.api_keys import MAIN, ApiKeys
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.providers import ProviderStore
@@ -32,9 +35,7 @@ def staff_login(
         ConfigurationError: The role has no links, the provider does not exist, or `person` is no
             name.
     """
-    if not person.isprintable() or len(person) > limits.MAX_PERSON_CHARACTERS:
-        most = limits.MAX_PERSON_CHARACTERS
-        raise ConfigurationError(f"Invalid person. Expected at most {most} printable characters.")
+    _require_person(person)
     if role not in {Role.SELLER, Role.OPERATOR, Role.PROVIDER}:
         raise ConfigurationError(f"Invalid role: {role}. Expected seller, operator or provider.")
     if (role is Role.PROVIDER) != bool(provider):
@@ -56,3 +57,24 @@ def staff_login(
     if provider not in joined:
         raise NotFound(f"Provider {provider} not found.")
     return Login(role, joined[provider], person)
+
+
+def customer_login(keys: ApiKeys, customer: str, member: str | None, person: str = "") -> Login:
+    """Returns the login of a member's API key, or of a customer's main or else its oldest key.
+
+    Raises:
+        NotFound: There is no such key that is valid.
+    """
+    _require_person(person)
+    found = customers.get(keys.database, customer)
+    for identity in (MAIN, "") if member is None else (normalize(member),):
+        for key in keys.select(account=found.account, parent="", member=identity):
+            if key.is_valid_at(keys.database.now_ns()):
+                return Login(Role.CUSTOMER, key.hash, person)
+    raise NotFound(f"{found.name} has no valid API key{f' for {member}' if member else ''}.")
+
+
+def _require_person(person: str) -> None:
+    if not person.isprintable() or len(person) > limits.MAX_PERSON_CHARACTERS:
+        most = limits.MAX_PERSON_CHARACTERS
+        raise ConfigurationError(f"Invalid person. Expected at most {most} printable characters.")

@@ -81,11 +81,13 @@ class Customers(Teams):
         details: CustomerDetails,
         registrar: Signer | None = None,
         hand_over: Callable[[KeyFile], None] | None = None,
+        on_create: Callable[[Customer], None] = lambda _: None,
     ) -> tuple[Customer, str]:
         """Registers a customer with an account, and returns it with its main API key.
 
         It is managed, unless `hand_over` takes its OWNER key. `registrar` defaults to the setting
         `register_key`. After an error, call this again: nobody knows the account that is left.
+        `on_create` runs in the transaction that stores the customer.
         """
         client, registrar = self.client, registrar or self.registrar()
         name, shown = split_name(details.name, details.display_name)
@@ -120,10 +122,14 @@ class Customers(Teams):
         main = NewMember(MAIN, name=name, restrictions=details.restrictions, is_lead=True)
         row = member, new_key(customer, main, None), budgets.describe(self.amounts, details.limit)
         kept = None if hand_over else owner.key
-        (secret,) = await to_thread(
-            members.issue, self.keys, customer, [row], is_new_customer=True, owner=kept
-        )
-        return customer, secret
+
+        def store() -> str:
+            with self.database.change(is_bulk=True):
+                made = members.issue(self.keys, customer, [row], is_new_customer=True, owner=kept)
+                on_create(customer)
+            return made[0]
+
+        return customer, await to_thread(store)
 
     async def account(self, customer: Customer) -> AccountRow | None:
         """Returns a customer's account, if the gateway has a key that can read it."""

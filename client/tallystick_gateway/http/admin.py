@@ -14,7 +14,7 @@ from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.apis.json_codec import Json, JsonLimits, dumps, parse_request
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.customers.logins import origin_of, staff_login
+from tallystick_gateway.customers.logins import staff_login
 from tallystick_gateway.errors import (
     ApiError,
     ConfigurationError,
@@ -26,7 +26,7 @@ from tallystick_gateway.errors import (
     NameTaken,
     NotFound,
 )
-from tallystick_gateway.http import admin_customers
+from tallystick_gateway.http import admin_customers, admin_people
 from tallystick_gateway.http.admin_auth import AdminAuthenticator
 from tallystick_gateway.http.admin_routes import (
     PAGED,
@@ -45,13 +45,13 @@ from tallystick_gateway.store.admin_tokens import AdminScope
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import Entry
 from tallystick_gateway.store.encryption import from_environment
-from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
+from tallystick_gateway.store.logins import Role
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_gateway.top_up import new_batch_id
 from tallystick_gateway.top_up.service import require_outside_source
 
 TOKEN_VARIABLE: Final = "TALLYSTICK_GATEWAY_ADMIN_TOKEN"  # noqa: S105 - its name
-ROUTES: Final = AdminRoutes(admin_customers.ROUTES)
+ROUTES: Final = AdminRoutes([*admin_customers.ROUTES, *admin_people.ROUTES])
 
 
 class NewCredit(Section):
@@ -130,11 +130,6 @@ class AddedCredit(Credit):
 class Codes(Reply):
     batch_id: str
     codes: list[str]
-
-
-class Link(Reply):
-    url: str
-    expires_at: int
 
 
 class AdminApi:
@@ -242,15 +237,11 @@ async def add_codes(call: AdminCall, given: NewCodes) -> Json:
     return {"batch_id": batch_id, "codes": codes}
 
 
-@ROUTES.add("POST /links", AdminScope.LINKS_WRITE, Link)
+@ROUTES.add("POST /links", AdminScope.LINKS_WRITE, admin_people.Link)
 async def add_link(call: AdminCall, given: NewLink) -> Json:
     """Creates a one-time login link for the console."""
-    database, origin = call.database, origin_of(call.settings)
-    arguments = database, call.settings, given.role, given.provider or "", given.person
-    login = await asyncio.to_thread(staff_login, *arguments)
-    expires_at = database.now_s() + LINK_LIFE_S
-    url = await asyncio.to_thread(Logins(database).create_link, origin, login)
-    return {"url": url, "expires_at": expires_at}
+    arguments = call.database, call.settings, given.role, given.provider or "", given.person
+    return await admin_people.link_to(call, await asyncio.to_thread(staff_login, *arguments))
 
 
 @ROUTES.add("GET /audit-log", AdminScope.AUDIT_READ, PageOf[Entry], (*PAGED, "search"))

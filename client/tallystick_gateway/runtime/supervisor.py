@@ -224,11 +224,14 @@ async def open_console(settings: Settings) -> AsyncIterator[ConsoleProcess]:
     """Opens the console's socket, and stops its process on exit.
 
     Raises:
-        ConfigurationError: A package or Stripe's secret is missing, or the socket cannot be opened.
+        ConfigurationError: A package or a secret is missing, or the socket cannot be opened.
     """
-    if missing := [name for name in _CONSOLE_PACKAGES if find_spec(name) is None]:
+    needed = _CONSOLE_PACKAGES + ("authlib",) * bool(settings.console and settings.console.oidc)
+    if missing := [name for name in needed if find_spec(name) is None]:
         raise not_installed("The console", ModuleNotFoundError(name=", ".join(missing)), "console")
     require_stripe_secret(settings)
+    if settings.console and settings.console.oidc:
+        settings.console.oidc.read_secret()
     try:
         is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES
         parent = None if is_short else "/tmp"  # noqa: S108 - gets a private folder

@@ -30,6 +30,7 @@ class AdminScope(StrEnum):
     CREDITS_WRITE = "credits:write"
     CODES_WRITE = "codes:write"
     LINKS_WRITE = "links:write"
+    LOGINS_WRITE = "logins:write"  # of customers only
     AUDIT_READ = "audit:read"
 
 

@@ -14,7 +14,7 @@ from tallystick.environment import MACHINE
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
-from tallystick_gateway.store.schema import LOGINS
+from tallystick_gateway.store.schema import API_KEYS, LOGINS
 
 CONSOLE_PATH: Final = "/console"
 LINK_LIFE_S: Final = 15 * 60
@@ -35,12 +35,13 @@ class Role(StrEnum):
 @dataclass(frozen=True, slots=True)
 class Login:
     """Who is logged in. `subject` is the hash of a customer's API key, or a provider's account.
-    `person` is who the audit log names.
+    `person` is who the audit log names. `is_lead` lets this login manage its key's team.
     """
 
     role: Role
     subject: str = ""
     person: str = ""
+    is_lead: bool = False
 
 
 class Logins:
@@ -113,19 +114,23 @@ class Logins:
         secret, now = MACHINE.random_bytes(32).hex(), self._database.now_s()
         row = {"hash": hash_of(secret), "role": login.role.value, "subject": login.subject}
         row["person"] = login.person
-        times = {"created_at": now, "expires_at": now + life_s}
+        values = {"created_at": now, "expires_at": now + life_s, "is_lead": login.is_lead}
         with self._database.change(is_quiet=True) as change:
-            self._database.put(change, LOGINS, [row], is_link=is_link, **times)
+            self._database.put(change, LOGINS, [row], is_link=is_link, **values)
             if is_link:
                 _record(change, "link.created", login, expires_at=now + life_s)
-            elif login.role is not Role.CUSTOMER:
+            elif login.person or login.role is not Role.CUSTOMER:
                 _record(change, "login.started", login)
         return secret
 
 
 def _login_of(row: Row) -> Login:
-    return Login(Role(row["role"]), row["subject"], row["person"])
+    return Login(Role(row["role"]), row["subject"], row["person"], bool(row["is_lead"]))
 
 
 def _record(change: WriteTransaction, action: str, login: Login, **details: int) -> None:
-    audit_log.record(change, action, login.role, of=login.subject, person=login.person, **details)
+    whose: dict[str, object] = {"of": login.subject}
+    for key in change.database.rows(API_KEYS, hash=login.subject):
+        whose = {"of": key["name"], "account": key["account"]}
+        whose["is_lead"] = login.is_lead or bool(key["is_lead"])
+    audit_log.record(change, action, login.role, **whose, person=login.person, **details)

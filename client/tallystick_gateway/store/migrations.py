@@ -152,6 +152,11 @@ CREATE TABLE audit_cursors (
 CREATE TABLE admin_tokens (
     hash TEXT NOT NULL PRIMARY KEY, name TEXT NOT NULL, scopes TEXT NOT NULL,
     created_at BIGINT NOT NULL, revoked_at BIGINT NOT NULL, mac {bytes});
+CREATE TABLE sign_ups (
+    id TEXT NOT NULL PRIMARY KEY, kind TEXT NOT NULL, note TEXT NOT NULL, account TEXT NOT NULL,
+    attempt TEXT NOT NULL, created_at_ns BIGINT NOT NULL, expires_at BIGINT NOT NULL,
+    held_until BIGINT NOT NULL, is_revoked BOOLEAN NOT NULL, mac {bytes});
+ALTER TABLE logins ADD is_lead INTEGER NOT NULL DEFAULT '0';
 ALTER TABLE logins ADD person TEXT NOT NULL DEFAULT ''
 """
 

@@ -136,6 +136,14 @@ LOGINS: Final = _define_bound_table(
     Column("created_at", BigInteger, nullable=False),
     Column("expires_at", BigInteger, nullable=False, index=True),
     Column("person", Text, nullable=False, server_default=""),
+    Column("is_lead", Integer, nullable=False, server_default="0"),
+)
+SIGN_UPS: Final = _define_bound_table(
+    "sign_ups",
+    Column("id", Text, primary_key=True),
+    *(Column(x, Text, nullable=False) for x in ("kind", "note", "account", "attempt")),
+    *(Column(x, BigInteger, nullable=False) for x in ("created_at_ns", "expires_at", "held_until")),
+    Column("is_revoked", Boolean, nullable=False),
 )
 # Outside payments, which are never deleted: see `payments.py`. Amounts have 128 bits, so
 # they are text. `sequence` is 0 until the transfer is known to be committed.

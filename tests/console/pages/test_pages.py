@@ -28,6 +28,7 @@ from tallystick_console.reports.projection_sync import FILE_NAME
 from tallystick_console.web import login_pages
 from tallystick_console.web.site import Period
 from tallystick_gateway import Restrictions, Route
+from tallystick_gateway.store import sign_ups
 from tallystick_gateway.store.providers import ProviderStore
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -41,6 +42,11 @@ ALLOWED = {
     "GET /": EVERYBODY,
     "GET /login": EVERYBODY,
     "GET /link": EVERYBODY,
+    **dict.fromkeys(
+        ("GET /oidc", "GET /oidc/callback", "GET /sign-up", "POST /sign-up"), EVERYBODY
+    ),
+    "GET /invitations": {"seller"},
+    **{f"POST /invitations{x}": {"seller"} for x in ("", "/revoke", "/allow")},
     "GET /prices": EVERYBODY,
     "POST /login": EVERYBODY,
     "POST /logout": EVERYBODY,
@@ -198,6 +204,7 @@ def test_every_route_enforces_role_permissions(shop, people):
     spare = shop.keys.children(shop.keys.get("ann"))[-1]
     people.visitors["seller"].post("/codes", amount="1", nonce="batch")
     form = {"key": spare.tag, "batch": "batch"}  # otherwise invalid, so that nothing is paid
+    form["invitation"] = sign_ups.invite(shop.keys.database, "", 1)[0].id
     team, other = shop.team("lead"), shop.team("other").customer.account
     for route, allowed in ALLOWED.items():
         method, path = route.format(sequence=people.calls["child"], account=other).split()

@@ -16,7 +16,7 @@ from tallystick_gateway.http import openapi
 from tallystick_gateway.http.admin import ROUTES, TOKEN_VARIABLE
 from tallystick_gateway.http.admin_routes import PREFIX
 from tallystick_gateway.settings import FILE_NAME, as_toml
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminScope, AdminTokens
 
 # ruff: noqa: F811 - fixtures
@@ -32,6 +32,15 @@ def _takeover(shop):
 CASES = [
     ("POST /customers", "", {"name": "ann", "daily_limit": "1"}, "customer.created"),
     ("GET /customers", "", None, ""),
+    ("POST /logins", "", {"customer": "ann", "person": "Ann"}, "link.created"),
+    ("POST /invitations", "", {"note": "李安"}, "sign_up.invited"),
+    ("GET /invitations", "", None, ""),
+    (
+        "DELETE /invitations/{name}",
+        lambda x: sign_ups.invitations(x.keys.database, 1)[0].id,
+        None,
+        "sign_up.revoked",
+    ),
     ("POST /keys", "", {"name": "two", "like": "ann"}, "key.created"),
     ("GET /keys", "", None, ""),
     ("GET /keys/{name}", "two", None, ""),
@@ -100,7 +109,8 @@ async def test_each_route_needs_its_scope_and_records_its_change(shop):
     await shop.start()
     for line, name, given, action in CASES:
         route, body = BY_LINE[line], given(shop) if callable(given) else given
-        request = f"{route.method} {re.sub('{[a-z]+}', name, route.path)}"
+        named = name(shop) if callable(name) else name
+        request = f"{route.method} {re.sub('{[a-z]+}', named, route.path)}"
         before = audit_log.last_number(database)
         assert (await shop.send("", request, body)).status == 401
         for token in (y for x, y in tokens.items() if x != route.scope):
@@ -113,7 +123,9 @@ async def test_each_route_needs_its_scope_and_records_its_change(shop):
         wanted = {(action, f"token:{route.scope.replace(':', '-')}")} if action else set()
         assert wanted <= {(x.action, x.actor) for x in new}, line
         assert action or not new
-        secrets += re.findall(r"(?:sk-tally-|link#)(\w+)", reply.text) + reply.json.get("codes", [])
+        secrets += re.findall(r"(?:sk-tally-|link#|invite-)(\w+)", reply.text) + reply.json.get(
+            "codes", []
+        )
     exported = "".join(each.line for each in audit_log.entries(database))
     assert not [each for each in secrets if each in exported]
     assert audit_log.verify(database) == []

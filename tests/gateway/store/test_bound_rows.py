@@ -16,7 +16,14 @@ from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired
-from tallystick_gateway.store import customers, members, schema, uncharged_calls, withdrawals
+from tallystick_gateway.store import (
+    customers,
+    members,
+    schema,
+    sign_ups,
+    uncharged_calls,
+    withdrawals,
+)
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.admission import claim_payment
 from tallystick_gateway.store.changes import changes_since
@@ -54,6 +61,7 @@ def store(database):  # noqa: F811
     withdrawals.begin(database, withdrawals.Withdrawal("cd", "1", "return", "1", "1", 1, b"e"))
     with database.change() as change:
         members.save_owner(database, change, "cd", SigningKey(bytes(32)))
+    sign_ups.invite(database, "Ann", 1)
     AdminTokens(database).create("shop", ["all"])
     transfer = CachedTransfer("ab", "f", "cd", "1", 1, 1)
     FloatCache(database, "f").advance(FloatCursor(), FloatCursor(1), [transfer], [], is_last=True)
@@ -107,8 +115,8 @@ def test_forged_rows_grant_nothing_and_hide_nothing(store, caplog):
         store,
         FORGED_CREDIT,
         "INSERT INTO logins SELECT "
-        f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac, person "
-        "FROM logins",
+        f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac, person, "
+        "is_lead FROM logins",
         "INSERT INTO providers SELECT 'a', name, sealed, is_removed, is_suspended, totals, 0, 999, "
         "mac FROM providers",
     )

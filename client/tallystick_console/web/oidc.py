@@ -1,0 +1,105 @@
+"""The authorization code flow of OpenID Connect, with PKCE. All of it blocks.
+
+A flow's state, nonce and code verifier are derived from a secret in the browser's cookie. So only
+that browser can finish it, at any replica.
+"""
+
+import hmac
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final
+
+from authlib.integrations.base_client import (
+    BaseApp,
+    FrameworkIntegration,
+    OAuth2Mixin,
+    OpenIDMixin,
+)
+from authlib.integrations.requests_client import OAuth2Session
+
+from tallystick_console import limits
+from tallystick_console.errors import IdentityProviderError
+from tallystick_gateway.oidc_settings import Oidc
+
+_ENDPOINTS: Final = ("authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint")
+
+
+class _App(OAuth2Mixin[Any], OpenIDMixin, BaseApp[Any]):
+    client_cls = OAuth2Session
+
+
+class IdentityProvider:
+    """Raises IdentityProviderError if the provider fails, or its response is invalid."""
+
+    def __init__(self, settings: Oidc) -> None:
+        self.settings = settings
+        self._slots = threading.BoundedSemaphore(limits.MAX_OIDC_REQUESTS)
+        self._cached: tuple[float, _App] | None = None
+
+    def authorization_url(self, callback: str, flow: str) -> str:
+        values = {name: _derive(flow, name) for name in ("state", "nonce", "code_verifier")}
+        with self._app() as app:
+            return str(app.create_authorization_url(callback, **values)["url"])
+
+    def is_state(self, flow: str, state: str) -> bool:
+        return hmac.compare_digest(_derive(flow, "state").encode(), state.encode())
+
+    def claims(self, callback: str, flow: str, code: str) -> Mapping[str, Any]:
+        """Redeems an authorization code, and returns what the provider says about the person."""
+        verifier, wanted = _derive(flow, "code_verifier"), {"email", self.settings.groups_claim}
+        with self._app() as app:
+            token = app.fetch_access_token(callback, code=code, code_verifier=verifier)
+            app.fetch_jwk_set(force=True)  # so that a withdrawn key stops working at once
+            claims = app.parse_id_token(token, _derive(flow, "nonce"))
+            if not (claims and claims["sub"] and isinstance(claims["sub"], str)):
+                raise ValueError("no ID token with a subject")
+            if wanted <= claims.keys() or "userinfo_endpoint" not in app.server_metadata:
+                return claims
+            more = app.userinfo(token={**token, "userinfo": claims})
+        # An address counts as verified only by the response that has it.
+        of_address = claims if "email" in claims else more
+        return {**more, **claims, "email_verified": of_address.get("email_verified")}
+
+    @contextmanager
+    def _app(self) -> Iterator[_App]:
+        if not self._slots.acquire(blocking=False):
+            raise IdentityProviderError("too many requests are waiting for it", is_down=True)
+        try:
+            if self._cached is None or self._cached[0] < time.monotonic():
+                self._cached = time.monotonic() + limits.OIDC_DISCOVERY_S, self._discover()
+            yield self._cached[1]
+        except Exception as error:  # noqa: BLE001 - a malformed response can cause any
+            reason = f"{type(error).__name__}: {error}"
+            raise IdentityProviderError(reason, is_down=isinstance(error, OSError)) from None
+        finally:
+            self._slots.release()
+
+    def _discover(self) -> _App:
+        own = self.settings
+        is_secure, secret = own.issuer.startswith("https:"), own.read_secret()
+        app = _App(
+            FrameworkIntegration("oidc"),
+            client_id=own.client_id,
+            client_secret=secret or None,
+            server_metadata_url=f"{own.issuer.rstrip('/')}/.well-known/openid-configuration",
+            issuer=own.issuer,
+            client_kwargs={
+                "scope": " ".join(dict.fromkeys(("openid", *own.scopes))),
+                "code_challenge_method": "S256",
+                "default_timeout": limits.OIDC_TIMEOUT_S,
+                "trust_env": is_secure,  # loopback needs no proxy
+            },
+        )
+        found = app.load_server_metadata()
+        if is_secure and not all(found[x].startswith("https:") for x in _ENDPOINTS if x in found):
+            raise ValueError("an endpoint does not use https")
+        methods = found.get("token_endpoint_auth_methods_supported")
+        if secret and methods and "client_secret_basic" not in methods:
+            app.client_kwargs["token_endpoint_auth_method"] = "client_secret_post"  # noqa: S105
+        return app
+
+
+def _derive(flow: str, name: str) -> str:
+    return hmac.digest(flow.encode(), name.encode(), "sha256").hex()

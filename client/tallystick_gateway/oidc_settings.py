@@ -1,0 +1,68 @@
+"""The section `[console.oidc]` of a gateway's settings."""
+
+import os
+import re
+from typing import Annotated
+
+from pydantic import AfterValidator, Field
+
+from tallystick.texts.settings_files import Section
+from tallystick_gateway.errors import ConfigurationError
+
+
+def _issuer(text: str) -> str:
+    origin = r"https://[\w.:\[\]-]+|http://(localhost|127\.0\.0\.1|\[::1\])(:\d+)?"
+    if not re.fullmatch(rf"(?a)({origin})(/[\w.~%:/-]*)?", text):
+        raise ValueError("must be an address such as https://login.example.com")
+    return text
+
+
+class OidcTeam(Section):
+    """Who belongs to a team.
+
+    Attributes:
+        members: The groups of its members.
+        leads: The groups of those who manage it.
+        creates_keys: Whether a first login adds a member. False: only the members that it already
+            has can log in, and its leads.
+    """
+
+    members: tuple[str, ...] = ()
+    leads: tuple[str, ...] = ()
+    creates_keys: bool = True
+
+
+class Oidc(Section):
+    """Single sign-on with OpenID Connect.
+
+    Attributes:
+        issuer: The identity provider, exactly as its tokens name it.
+        client_id: The console's id there.
+        secret_variable: The environment variable with the client secret; empty for a public client.
+        label: The provider's name on the login page.
+        scopes: What to request besides `openid`.
+        groups_claim: The claim that lists a person's groups.
+        sellers: The groups that log in as the seller.
+        operators: The groups that log in as the operator.
+        teams: By a customer's name or account id.
+    """
+
+    issuer: Annotated[str, AfterValidator(_issuer)]
+    client_id: str = Field(min_length=1)
+    secret_variable: str = "TALLYSTICK_GATEWAY_OIDC_SECRET"  # noqa: S105 - its name
+    label: str = Field(default="SSO", min_length=1, max_length=30)
+    scopes: tuple[str, ...] = ("email", "profile")
+    groups_claim: str = "groups"
+    sellers: tuple[str, ...] = ()
+    operators: tuple[str, ...] = ()
+    teams: dict[str, OidcTeam] = Field(default_factory=dict)
+
+    def read_secret(self) -> str:
+        """Returns the client secret. Raises ConfigurationError if its variable is empty."""
+        secret = os.environ.get(self.secret_variable, "").strip()
+        if self.secret_variable and not secret:
+            raise ConfigurationError(
+                f"The settings have [console.oidc], but {self.secret_variable} is empty.",
+                advice="Set it to the client secret from the identity provider.",
+            )
+        return secret
