@@ -29,7 +29,10 @@ PAGES: Final = Pages[ConsoleContext]()
 
 @PAGES.get("/sign-up")
 def form(console: ConsoleContext, visit: PageRequest) -> Response:
-    return visit.render("sign_up", kinds=open_kinds(console.database, console.settings), secret="")
+    # An error can come after the customer was created. Only the same nonce then gets its key.
+    kept = {"nonce": visit.field("nonce")} if visit.field("nonce") else {}
+    kinds = open_kinds(console.database, console.settings)
+    return visit.render("sign_up", kinds=kinds, secret="", **kept)
 
 
 @PAGES.post("/sign-up", form_page=form)

@@ -77,7 +77,8 @@ def test_a_code_makes_a_funded_customer_and_a_bad_form_does_not_use_it(shop):
     shop.run(shop.service.rename(shop.team("taken").customer, "known", None))
     before = registered(shop)
     for name, contact in (("", "a"), ("taken", "a"), ("known", "a"), ("fine", "a" * 300)):
-        response = stranger.post("/sign-up", code=code, name=name, contact=contact)
+        response = stranger.post("/sign-up", code=code, name=name, contact=contact, nonce="one")
+        assert 'name="nonce" value="one"' in response.text
         assert response.status_code in {400, 409}
         assert re.search(r'role="alert">(Name|Contact):', response.text)
         assert f'value="{code}"' in response.text
