@@ -1,6 +1,6 @@
 """Who pays for a call, who is paid, and how much that payer can still spend."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Flag, auto
 from typing import Final
@@ -9,6 +9,7 @@ from tallystick import (
     AccountId,
     AccountRow,
     AsyncClient,
+    LimitExceeded,
     LimitOf,
     LimitRow,
     LimitTarget,
@@ -99,12 +100,23 @@ class SpendableAmount:
     """The largest amount that a payer's next hold can reserve, in minor units.
 
     `after_holds` is the same once the payer's running calls have released their holds. `source`
-    names the bound for a message, such as "The available balance".
+    names the bound for a message, such as "The available balance", and `rests` has all bounds by
+    their names.
     """
 
     amount: int
     after_holds: int
     source: str
+    rests: Mapping[str, int]
+
+    def refused_by(self, error: TallystickError) -> tuple[str, int]:
+        """Returns the name and the rest of the bound that caused an error. Another can be lower at
+        the moment, because of running calls.
+        """
+        source = self.source
+        if isinstance(error, LimitExceeded):
+            source = _rest_of("team" if error.above else error.scope.name.lower(), error.window)
+        return (source, self.rests[source]) if source in self.rests else (self.source, self.amount)
 
 
 async def read_allowance(
@@ -133,13 +145,15 @@ async def read_allowance(
             for limit, whose in (await read_limits(client, payer.signer, account, [payee])).items():
                 rest = limit.amount - limit.used_at(client.now_ns())
                 later = min(limit.amount, rest + (held_by_key if whose == "key" else held))
-                bounds.append((rest, later, f"The rest of {limit_name(whose, limit.window)}"))
+                bounds.append((rest, later, _rest_of(whose, limit.window)))
     except TallystickError:
         return None
     if not bounds:
         return None
     amount, _, source = min(bounds)
-    return SpendableAmount(max(0, amount), max(0, min(later for _, later, _ in bounds)), source)
+    after_holds = min(later for _, later, _ in bounds)
+    rests = {name: max(0, rest) for rest, _, name in sorted(bounds, reverse=True)}
+    return SpendableAmount(max(0, amount), max(0, after_holds), source, rests)
 
 
 async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> MandateRow | None:
@@ -172,8 +186,7 @@ async def read_limits(
     }
 
 
-def limit_name(whose: str, window: LimitWindow) -> str:
-    """Returns a phrase such as "the team's monthly limit"."""
+def _rest_of(whose: str, window: LimitWindow) -> str:
     period = {LimitWindow.DAY: "daily ", LimitWindow.MONTH: "monthly ", LimitWindow.TOTAL: "total "}
     owner = "this API key" if whose == "key" else f"the {whose}"
-    return f"{owner}'s {period.get(window, '')}limit"
+    return f"The rest of {owner}'s {period.get(window, '')}limit"

@@ -104,7 +104,8 @@ class HoldSizer:
         refusal, field = refusals.for_hold(error), request.api.cap_field
         sentences = [refusal.message, f"This call can cost up to {self._amounts.format(amount)}."]
         if allowance is not None:
-            sentences.append(f"{allowance.source} is {self._amounts.format(allowance.amount)}.")
+            source, rest = allowance.refused_by(error)
+            sentences.append(f"{source} is {self._amounts.format(rest)}.")
         if request.api.generates and allowance is not None and not fit:
             sentences.append(f"No {field} would fit: the prompt alone can cost more.")
         elif request.api.generates:

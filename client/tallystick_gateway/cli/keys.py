@@ -44,7 +44,7 @@ from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.api_keys import MAIN
-from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.customers import Customer, get
 
 app = typer.Typer()
 _Name = Annotated[str, typer.Argument(help="The API key's name.")]
@@ -322,7 +322,7 @@ def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> N
     stop working within a second.
     """
     key, spender = administration.revoke_key(keys_in(directory), name)
-    if spender is not None and key.member:
+    if spender is not None and get(keys_in(directory).database, key.account).is_managed:
         shared.administer(directory, lambda each: each.revoke(name))
     elif spender is not None:
         with options.session(sends=True) as opened:

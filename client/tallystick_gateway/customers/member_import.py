@@ -28,6 +28,8 @@ _HEADINGS: Final = {
 # An ignored column must not be a misspelled budget, or its members would get another one.
 _LIKE_BUDGET: Final = re.compile("budget|limit|quota|expir|model|预算|额度")
 _AMOUNT: Final = re.compile(r"\W?\s*\d[\d\s.,']*(\W|[A-Za-z]{3})?")
+_YEAR_FIRST: Final = re.compile(r"(?P<year>\d{4})[-/.年](?P<month>\d\d?)[-/.月](?P<day>\d\d?)日?")
+_DAY_FIRST: Final = re.compile(r"(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})")
 _SIGNS: Final = {"USD": "$", "EUR": "€", "GBP": "£", "CNY": "¥"}
 _MAX_TITLE_LINES: Final = 10
 
@@ -76,6 +78,8 @@ def read_member(given: Mapping[str, str], amounts: AmountFormat, zone: str) -> N
 def read_restrictions(given: Mapping[str, str], zone: str) -> Restrictions:
     """Reads the fields `models` and `expires`."""
     expires, expires_at = given.get("expires", ""), 0
+    if found := _YEAR_FIRST.fullmatch(expires) or _DAY_FIRST.fullmatch(expires):
+        expires = f"{found['year']}-{found['month']:0>2}-{found['day']:0>2}"
     try:
         if expires.lower() not in {"", "never"}:
             expires_at = max(1, parse_instant(expires, parse_zone(zone)) // 10**9)

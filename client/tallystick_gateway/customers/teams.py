@@ -210,13 +210,16 @@ class Teams:
 
     async def retire_spend_key(self, key: ApiKey) -> bool:
         """Replaces the SPEND key of a revoked API key, if it is a managed customer's."""
-        team = await self.customer(key.account)
-        known = await to_thread(members.of_team, self.database, team.account, identity=key.member)
-        if not (team.is_managed and known):
+        if not (team := await self.customer(key.account)).is_managed:
             return False
-        if SigningKey(known[key.member].seed).public_key.hex() == key.spend_key:
-            await self.replace_spend_key(team, await self.owner(team), known[key.member])
-        return True
+        only = {"identity": key.member} if key.member else {}  # a copy has only the SPEND key
+        for each in (
+            await to_thread(members.of_team, self.database, team.account, **only)
+        ).values():
+            if SigningKey(each.seed).public_key.hex() == key.spend_key:
+                await self.replace_spend_key(team, await self.owner(team), each)
+                return True
+        return bool(key.member)  # it was already replaced
 
     async def replace_spend_key(self, team: Customer, owner: Signer, member: Member) -> PublicKey:
         """Revokes a managed member's SPEND key by rotating it, so that its spending still counts.

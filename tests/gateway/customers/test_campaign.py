@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 ZONE, CALLERS = "Asia/Shanghai", 200
 # The small budgets bind first, and the team's limit stops the others.
 BUDGETS = {f"m{x}": 200_000 if x < 10 else 2_000_000 for x in range(20)}
-LIMIT = 6_000_000
+LIMIT = 4_000_000
 
 
 class Load:
@@ -78,14 +78,16 @@ class Load:
 async def charges(service, team, boundary_ns: int) -> Counter:
     """Returns what the ledger's history charged, by the month of the hold and by member."""
     members = {bytes.fromhex(x.tag): x.member for x in (await service.state(team)).keys.values()}
-    holds, found, owner = {}, Counter(), await service.owner(team)
+    holds, charged, found, owner = {}, {}, Counter(), await service.owner(team)
     async for each in service.client.history(
         team.id, oldest_first=True, with_conts=True, signer=owner
     ):
         if each.ok and isinstance(each.record, Reserve):
             holds[each.made] = each.timestamp_ns >= boundary_ns, members[each.record.terms.end_user]
         elif each.ok and isinstance(each.record, Capture):
-            found[holds[each.record.hold]] += each.record.amount
+            charged[each.record.hold] = each.record.amount  # a total, which a recovery repeats
+    for hold, amount in charged.items():
+        found[holds[hold]] += amount
     return found
 
 

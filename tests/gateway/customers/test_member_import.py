@@ -24,12 +24,13 @@ def test_forms_of_one_table(text):
     assert (ann.identity, ann.label, ann.budget) == ("ann@example.com", "安", {"monthly": 120050})
 
 
-def test_bare_addresses_and_restrictions():
+@pytest.mark.parametrize("day", ["1970-01-02", "1970/1/2", "1970年1月2日", "02.01.1970"])
+def test_bare_addresses_and_restrictions(day):
     assert [x.identity for x in read_members("a@x.org\n\nb@x.org", CENTS, "UTC")] == [
         "a@x.org",
         "b@x.org",
     ]
-    (bot,) = read_members('member,expires,models\nbot,1970-01-02,"a, b"', CENTS, "Asia/Shanghai")
+    (bot,) = read_members(f'member,expires,models\nbot,{day},"a, b"', CENTS, "Asia/Shanghai")
     assert (bot.restrictions.expires_at, bot.restrictions.models) == (16 * 3_600, ("a", "b"))
 
 

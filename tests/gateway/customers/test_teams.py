@@ -10,7 +10,7 @@ from tests.gateway.processes import TALLYSTICK
 
 from tallystick import KeyFile, KeyStatus, Reserve, write_key_file
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
-from tallystick_gateway.customers.administration import Administration, describe_key
+from tallystick_gateway.customers.administration import Administration, copy_key, describe_key
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.errors import NameTaken, Rejected
 from tallystick_gateway.store import members
@@ -43,7 +43,9 @@ async def test_nothing_resets_what_a_member_has_spent(seller):
             return await add(seller, team, monthly=500)
 
         async def revoke() -> str:
-            await Administration(service.client, service.keys, seller.settings).revoke(first.name)
+            copy_key(service.keys, "copy", first.name, Restrictions())
+            for name in (first.name, "copy"):
+                await Administration(service.client, service.keys, seller.settings).revoke(name)
             rows = await service.client.keys(signer=await service.owner(team))
             assert {x.key.hex(): x.status for x in rows}[first.spend_key] is KeyStatus.REVOKED
             return await add(seller, team, monthly=500)
