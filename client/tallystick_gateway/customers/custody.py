@@ -100,7 +100,7 @@ async def register(client: AsyncClient, database: Database, registrar: Signer) -
             return Signer(key, (await client.principals.register(key, signer=registrar)).id)
         except AlreadyExists:  # revoked, and the database is from before that
             continue
-        except (KeyRefused, UnknownKey):
+        except (RecordRefused, UnknownKey):
             await to_thread(_give_back, database, index)
             raise
 
@@ -111,26 +111,38 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
     """
     client, database, unit = teams.client, teams.database, await teams.unit()
     found, end = [], 0
+
+    def adopt(*, is_newer: bool = False) -> None:
+        """Derives new customers' keys from this seed, unless the database uses another one."""
+
+        def advance(old: dict[str, object]) -> object:
+            if old["seed"] == seed.hex():
+                return old | {"next": max(end, int(str(old["next"]))), "is_exported": True}
+            is_replaced = (is_newer or not old["next"]) and not old.get("is_replacing")
+            return _new_document(seed) | {"next": end} if is_replaced else old
+
+        database.update_document(_DOCUMENT, advance, _new_document(seed))
+
     async for index, owner in _scan(client, seed, gap):
         end = index + 1
         for row in [each async for each in client.rows(AccountRow, signer=owner)]:
             account = row.account.hex()
             known = await to_thread(customers.find, database, account)
-            is_used = row.credits_posted and AccountFlags.CLOSED not in row.flags
+            is_used = (
+                row.credits_posted or row.credit_limit
+            ) and AccountFlags.CLOSED not in row.flags
             stored = await to_thread(members.owner_seeds, database, account)
             if row.unit != unit or not (is_used or known) or stored[:1] == [owner.key.seed]:
                 continue
             customer = known or await _recovered(teams, owner, account)
+            if stored:  # the database is from before `replace_seed`, so its seed is the stolen one
+                await to_thread(adopt, is_newer=True)
+                for member in (await to_thread(members.of_team, database, account)).values():
+                    await teams.replace_spend_key(customer, owner, member)
             await to_thread(_save, database, customer, owner.key, "recovered")
             found.append((customer, row.available))
-
-    def advance(old: dict[str, object]) -> object:
-        is_same = old["seed"] == seed.hex()
-        if is_same or not old["next"]:  # otherwise both seeds are in use
-            return _new_document(seed) | {"next": max(end, int(str(old["next"])))}
-        return old
-
-    await to_thread(database.update_document, _DOCUMENT, advance, _new_document(seed))
+    if end:  # a seed without customers may be a replaced one
+        await to_thread(adopt)
     return found
 
 
@@ -144,9 +156,11 @@ async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
     await to_thread(
         database.update_document, _DOCUMENT, lambda x: x if x["seed"] == seed.hex() else new, new
     )
+    used = (await to_thread(database.read_document, _DOCUMENT))["next"]
+    derived = {owner_key(seed, index).seed for index in range(used)}
     for customer in await to_thread(customers.managed, database):
         try:
-            await _replace_keys(teams, customer)
+            await _replace_keys(teams, customer, derived)
             count += 1
         except (AccessDenied, UnknownKey, RecordRefused):
             lost.append(customer.name)
@@ -154,12 +168,17 @@ async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
     return count, lost
 
 
-async def _replace_keys(teams: Teams, customer: Customer) -> None:
+async def _replace_keys(teams: Teams, customer: Customer, derived: set[bytes]) -> None:
+    """An OWNER key that is already `derived` from the new seed stays. Replacing it again would
+    leave a gap of revoked indexes, which ends a recovery.
+    """
     client, database = teams.client, teams.database
     old, *pending = map(
         SigningKey, await to_thread(members.owner_seeds, database, customer.account)
     )
-    new = pending[0] if pending else (await _next_key(client, database))[0]
+    new = pending[0] if pending else old
+    if not (pending or old.seed in derived):
+        new, _ = await _next_key(client, database)
     await to_thread(_save, database, customer, old, "", new)
     owner = members.signer_of(customer, new.seed)
     with suppress(AlreadyExists, KeyRefused, UnknownKey):  # an earlier attempt has done it

@@ -29,6 +29,7 @@ from tallystick import (
     Scope,
     Signer,
     SigningKey,
+    TallystickError,
     TooLate,
     Transfer,
     UnknownKey,
@@ -206,7 +207,9 @@ class Customers(Teams):
             own = await to_thread(self.keys.select, account=customer.account, parent="", member="")
             key = next((each for each in own if not each.revoked_at), None)
         if key and not key.revoked_at:
-            return key.name, await to_thread(self.keys.rotate, key.name)
+            if not customer.is_managed or await self._is_active(customer, key.spend_key):
+                return key.name, await to_thread(self.keys.rotate, key.name)
+            await self.remove(customer, MAIN)  # a thief or a restore has left it unable to pay
         is_taken = await to_thread(self.keys.select, name=customer.name, revoked_at=0)
         rows = (await self.state(customer)).budgets.get(MAIN, {})
         budget = {name: row.amount for name, row in rows.items()}
@@ -238,6 +241,8 @@ class Customers(Teams):
         credit and closes the account, permanently. It is safe to repeat.
         """
         state = CLOSING if customer.is_managed else CLOSED
+        if customer.is_managed and await self.account(customer) is None:
+            raise Rejected("The gateway's OWNER key no longer controls this account.")
         customer = await to_thread(customers.set_state, self.keys, customer, state)
         if customer.state == CLOSED:
             return customer
@@ -246,6 +251,9 @@ class Customers(Teams):
         row = await self.account(customer)
         if row and row.debits_pending:
             raise Rejected("Its keys are revoked, but calls are running. Close it again later.")
+        disputes, now_ns = await self.client.disputes(signer=owner), self.client.now_ns()
+        if any(each.is_open_at(now_ns) for each in disputes):  # a closed account gets no refund
+            raise Rejected("Its keys are revoked. Answer its open disputes, and close it again.")
         if row and row.credits_posted > row.debits_posted:
             await self.withdraw(customer, RETURN, f"close-{row.credits_posted}-{row.debits_posted}")
         if row and AccountFlags.CLOSED not in row.flags:
@@ -282,6 +290,16 @@ class Customers(Teams):
                 if row and (row.scope, row.status) == (Scope.OWNER, KeyStatus.ACTIVE):
                     return await to_thread(members.release, self.database, customer, key.hex())
         raise Rejected("Another key has already taken over this account.", "code")
+
+    async def _is_active(self, customer: Customer, key: str) -> bool:
+        owner = await self.owner(customer)
+        try:
+            (row,) = await self.client.rows.get(
+                KeyRow, [bytes.fromhex(key)], signer=owner, deadline_s=limits.PROBE_DEADLINE_S
+            )
+        except TallystickError:  # replacing a leaked secret must work without the ledger
+            return True
+        return row is not None and row.status is KeyStatus.ACTIVE
 
     def _read_code(self, customer: Customer, code: str) -> bytes:
         customers.require_open(customer)

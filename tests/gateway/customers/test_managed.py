@@ -2,7 +2,7 @@
 
 import pytest
 
-from tallystick import KeyStatus, Scope, Signer, SigningKey
+from tallystick import CorrectionReason, KeyStatus, Scope, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.administration import Administration
@@ -165,3 +165,82 @@ async def test_new_seed_revokes_all_that_a_thief_has(seller):
     async with Gateway(seller.settings) as gateway:
         assert (await seller.chat(gateway, key)).status == 200
     assert await seller.used(team, "ann") == seller.place.earned
+
+
+async def test_repeated_replacement_of_the_seed_leaves_no_gap(seller, monkeypatch):
+    monkeypatch.setattr(custody, "_READS_AT_ONCE", 1)
+    teams = [(await seller.team(f"c{x}"))[0] for x in range(3)]
+    for _ in range(2):
+        await custody.replace_seed(seller.service, b"n" * 32)
+    lose_database(seller)
+    found = await custody.recover(seller.service, b"n" * 32, gap=2)
+    assert {x.account for x, _ in found} == {x.account for x in teams}
+
+
+async def test_backup_from_before_a_theft_gets_the_new_seed_and_keys(seller, tmp_path):
+    _, key = await seller.team()
+    maintenance.back_up(seller.service.database, tmp_path / "backup")
+    await custody.replace_seed(seller.service, b"n" * 32)
+    lose_database(seller, tmp_path / "backup")
+    await custody.recover(seller.service, b"n" * 32, gap=2)
+    new, _ = await seller.team("new")
+    assert (await seller.service.owner(new)).public_key == custody.owner_key(
+        b"n" * 32, 1
+    ).public_key
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, key)).status == 200
+
+
+async def test_seed_that_recovers_nobody_is_not_used_for_new_customers(seller):
+    assert await custody.recover(seller.service, b"s" * 32, gap=2) == []
+    new, _ = await seller.team()
+    assert (await seller.service.owner(new)).public_key != custody.owner_key(
+        b"s" * 32, 0
+    ).public_key
+    assert custody.needs_copy(seller.service.database)
+
+
+async def test_customer_that_buys_on_credit_is_recovered(seller, tmp_path):
+    custody.export_seed(seller.service.database, file := tmp_path / "custody.txt")
+    (team, _), market = await seller.team(money=0), seller.place.market
+    await market.client.units.set_credit_limit(market.unit, team.id, 500, signer=market.payer)
+    lose_database(seller)
+    ((found, _),) = await custody.recover(seller.service, custody.read_seed(file), gap=2)
+    assert found.account == team.account
+
+
+async def test_new_main_key_works_after_a_restore_has_undone_a_revocation(seller, tmp_path):
+    service, (team, _) = seller.service, await seller.team()
+    maintenance.back_up(service.database, tmp_path / "backup")
+    await Administration(service.client, service.keys, seller.settings).revoke("acme")
+    lose_database(seller, tmp_path / "backup")
+    name, key = await seller.service.replace_key(team)
+    async with Gateway(seller.settings) as gateway:
+        assert (name, (await seller.chat(gateway, key)).status) == ("acme", 200)
+
+
+async def test_account_that_is_out_of_reach_is_not_reported_as_closed(seller, tmp_path):
+    service, (team, _) = seller.service, await seller.team()
+    maintenance.back_up(service.database, tmp_path / "backup")
+    ids = service.client.ledger_id, (await service.owner(team)).principal
+    await service.approve_takeover(team, code := takeover_code(SigningKey(b"o" * 32), *ids))
+    lose_database(seller, tmp_path / "backup")
+    with pytest.raises(Rejected, match="no longer controls"):
+        await seller.service.close(team)
+    team = await seller.service.customer("acme")
+    assert not (await seller.service.approve_takeover(team, code)).is_managed
+
+
+async def test_closing_waits_for_the_answer_to_a_dispute(seller):
+    service, (team, key) = seller.service, await seller.team()
+    async with Gateway(seller.settings) as gateway:
+        number = (await seller.chat(gateway, key)).json["tallystick"]["receipt"]
+    await service.client.disputes.open(
+        number, 1, CorrectionReason.OTHER, answer_within_s=600, signer=await service.owner(team)
+    )
+    with pytest.raises(Rejected, match="dispute"):
+        await service.close(team)
+    assert service.keys.payer(key) is None
+    await service.client.disputes.answer(number, 1)
+    assert (await service.close(team)).state == "closed"
+    assert (await service.account(team)).debits_posted == 10_000 + 1
