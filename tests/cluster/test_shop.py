@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 from contextlib import contextmanager
+from dataclasses import replace
 
 import httpx
 import pytest
@@ -15,6 +16,7 @@ from tests.gateway import fake_model
 from tests.gateway.conftest import HELLO
 from tests.gateway.processes import TALLYSTICK
 
+from tallystick import ConfigurationError
 from tallystick_cluster.dev import shop as setup
 from tallystick_cluster.dev.directory import DevMarket, running_nodes
 from tallystick_cluster.layout import ClusterLayout, free_addresses
@@ -161,5 +163,7 @@ def test_an_interrupted_set_up_continues_and_funds_the_float_once(tmp_path, monk
                 with pytest.raises(ZeroDivisionError):
                     setup.set_up(place, plan)
             assert not setup.is_ready(place)
+        with pytest.raises(ConfigurationError, match="begun a shop in EUR"):
+            setup.set_up(place, replace(plan, unit="USD"))
         setup.set_up(place, plan)
         assert client.accounts.balance("float.EUR", signer=place.owner("float")) == 70

@@ -23,7 +23,8 @@ _ID: Final = re.compile("[0-9a-f]{32}")  # servers put it into their own ids, as
 def requests(console: ConsoleContext, visit: PageRequest) -> Response:
     viewer, search, size = visit.who, visit.query("id"), limits.ROWS_PER_PAGE
     keys = {tag.hex(): label_of(key) for tag, key in console.own_keys(viewer).items()}
-    allowed = {"account": [viewer.payer.account.hex()], "tag": [*keys]} if viewer.payer else {}
+    allowed = {"account": [viewer.payer.account.hex()]} if viewer.payer else {}
+    allowed |= {"tag": [*keys]} if viewer.payer and not viewer.is_lead else {}
     allowed |= {"provider": [viewer.account.hex()]} if viewer.account else {}
     if search:
         allowed["id"] = _ID.findall(search.lower())[:1]
@@ -32,6 +33,11 @@ def requests(console: ConsoleContext, visit: PageRequest) -> Response:
     charged = _find_charge(console, visit, allowed["id"][0]) if allowed.get("id") else None
     if charged and not found:
         return visit.redirect(f"/calls/{charged}")
+    if viewer.payer:
+        tags = {bytes.fromhex(each.tag) for each in found}
+        keys |= {
+            x.hex(): y for x, y in console.key_names(viewer, [viewer.payer.account], tags).items()
+        }
     names = console.customer_names(viewer, {bytes.fromhex(each.account) for each in found})
     return visit.render(
         "requests",

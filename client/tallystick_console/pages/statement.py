@@ -7,7 +7,7 @@ from starlette.responses import Response
 
 from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
-from tallystick_console.console import ConsoleContext, label_of
+from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.forms import account_of
 from tallystick_console.pages.summaries import summarize, visible_charges
@@ -36,8 +36,7 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
         check_exportable(console, visit, selection)
     by = Dimension.MODEL, Dimension.END_USER, Dimension.COUNTERPARTY
     summary = summarize(console, console.follower.read(lambda x: reports.sums(x, selection, *by)))
-    keys = console.keys.select(account=customer.account)
-    labels = {bytes.fromhex(each.tag): label_of(each) for each in keys}
+    labels = console.key_names(viewer, [customer.id], {x.end_user or b"" for x in summary.sums})
     total = summary.total()
     paid = summary.where(lambda group: group.counterparty == customer.id).total().net
     digits = min(console.exponent, _CENT_DIGITS)

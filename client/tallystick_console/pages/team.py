@@ -135,11 +135,7 @@ def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -
         key=key,
         of_team=_query(visit, team),
         budget=state.budgets.get(key.member, {}),
-        expires=(
-            key.expires_at
-            and format_instant(key.expires_at * 10**9, parse_zone(team.zone), "%Y-%m-%d")
-        )
-        or "",
+        expires=_expiry_day(team, key),
         secret=secret,
         now_ns=console.database.now_ns(),
     )
@@ -151,7 +147,10 @@ def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
     with rejections(visit):
         fields = {x: visit.field(x) for x in ("models", "expires")}
         budget = budget_fields(console, visit) if team.is_managed else {}
-        console.run(service.change(team, key.member, budget, read_restrictions(fields, team.zone)))
+        wanted = read_restrictions(fields, team.zone)
+        if fields["expires"] == _expiry_day(team, key):  # the form has no time of day
+            wanted = wanted.model_copy(update={"expires_at": key.expires_at})
+        console.run(service.change(team, key.member, budget, wanted))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
@@ -201,6 +200,11 @@ def _member(console: ConsoleContext, visit: PageRequest) -> tuple[Customer, ApiK
     for key in (each for each in own if each.member not in {"", MAIN} and not each.parent):
         return team, key
     raise visit.not_found()
+
+
+def _expiry_day(team: Customer, key: ApiKey) -> str:
+    time_ns = key.expires_at * 10**9
+    return format_instant(time_ns, parse_zone(team.zone), "%Y-%m-%d") if time_ns else ""
 
 
 def _query(visit: PageRequest, team: Customer) -> dict[str, str]:

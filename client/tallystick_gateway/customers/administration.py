@@ -406,15 +406,21 @@ def revoke_key(keys: ApiKeys, name: str) -> tuple[ApiKey, Signer | None]:
     return key, None if key.parent or keys.is_spend_key_used(key) else keys.signer(key)
 
 
-def set_discount(
+def set_discount(keys: ApiKeys, settings: Settings, name: str, percent: str) -> int:
+    """Gives an API key a discount, and returns it in basis points."""
+    keys.set_discount(name, discount := read_discount(keys, settings, name, percent))
+    return discount
+
+
+def read_discount(
     keys: ApiKeys,
     settings: Settings,
     name: str,
     percent: str,
     restrictions: Restrictions | None = None,
 ) -> int:
-    """Gives an API key a discount, and returns it in basis points. `restrictions` are those that
-    the key is about to get.
+    """Returns a discount for an API key in basis points. `restrictions` are those that the key is
+    about to get.
 
     Raises:
         InvalidArgument: It is invalid, or a rate card prices a model that the key can call.
@@ -438,7 +444,6 @@ def set_discount(
                 advice="Set `prices` on the model's route, or limit the key to other models or "
                 "providers: see docs/guides/gateway.md.",
             )
-    keys.set_discount(name, discount)
     return discount
 
 

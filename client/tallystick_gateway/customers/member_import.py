@@ -27,6 +27,11 @@ _HEADINGS: Final = {
 }
 # An ignored column must not be a misspelled budget, or its members would get another one.
 _LIKE_BUDGET: Final = re.compile("budget|limit|quota|expir|model|预算|额度")
+_LIKE_NUMBER: Final = re.compile(
+    r"#|.*(\b(id|no|nr|number|phone)\b|工号|序号|电话).*", re.IGNORECASE
+)
+_NOTE: Final = re.compile(r"#(\D.*)?|(grand )?total:?|sum|合计|总计", re.IGNORECASE)
+_ADDRESS: Final = re.compile(r"(?:[^@]*<(?=.*>))?(?:mailto:)?([^\s<>,;|]+@[^\s<>,;|]+)>?")
 _AMOUNT: Final = re.compile(r"\W?\s*\d[\d\s.,']*(\W|[A-Za-z]{3})?")
 _YEAR_FIRST: Final = re.compile(r"(?P<year>\d{4})[-/.年](?P<month>\d\d?)[-/.月](?P<day>\d\d?)日?")
 _DAY_FIRST: Final = re.compile(r"(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})")
@@ -45,13 +50,14 @@ def read_members(text: str, amounts: AmountFormat, zone: str) -> list[NewMember]
     try:
         for row in reader:
             cells = [each.strip() for each in row]
-            if not any(cells) or cells == header or _is_note(cells):
+            named = {x: cell for x, cell in zip(columns, cells, strict=False) if x and cell}
+            has_address = columns[0] != "member" and "@" in named.get("member", "")
+            if not any(cells) or cells == header or (_NOTE.fullmatch(cells[0]) and not has_address):
                 continue
             if any(cells[len(header) :]):
                 raise Rejected("It has more cells than the header.")
-            named = {x: cell for x, cell in zip(columns, cells, strict=False) if x and cell}
             for heading, column, cell in zip(header, columns, cells, strict=False):
-                if not column and _AMOUNT.fullmatch(cell):
+                if not column and _AMOUNT.fullmatch(cell) and not _LIKE_NUMBER.fullmatch(heading):
                     raise _unknown_column_error(heading)
             for name in named.keys() & WINDOWS.keys():
                 named[name] = _plain_amount(named[name], amounts.decimals[0], delimiter)
@@ -70,7 +76,7 @@ def read_members(text: str, amounts: AmountFormat, zone: str) -> list[NewMember]
 def read_member(given: Mapping[str, str], amounts: AmountFormat, zone: str) -> NewMember:
     """Reads a member from a file's or a form's fields. Without any budget, it gets the default."""
     budget = read_budget(amounts, {x: given[x] for x in WINDOWS if given.get(x)})
-    member = NewMember(normalize(given.get("member", "")), budget)
+    member = NewMember(_identity(given.get("member", "")), budget)
     label = clean(given.get("name", ""), "name")
     return replace(member, label=label, restrictions=read_restrictions(given, zone))
 
@@ -117,8 +123,9 @@ def _columns(header: list[str], unit: str) -> list[str]:
     for heading, column in zip(header, columns, strict=True):
         stated = re.search(r"[(\[](.*)[)\]]", unicodedata.normalize("NFKC", heading))
         is_foreign = column in WINDOWS and stated and stated[1] not in {unit, _SIGNS.get(unit)}
+        signs = {x for x in heading if x in _SIGNS.values()} - {_SIGNS.get(unit)}
         if (
-            is_foreign or columns.count(column) > 1
+            is_foreign or signs or columns.count(column) > 1
             if column
             else _LIKE_BUDGET.search(heading.lower())
         ):
@@ -126,9 +133,13 @@ def _columns(header: list[str], unit: str) -> list[str]:
     return columns
 
 
-def _is_note(cells: list[str]) -> bool:
-    """Whether a row is a comment or a spreadsheet's total."""
-    return bool(re.fullmatch(r"#.*|(grand )?total:?|sum|合计|总计", cells[0], re.IGNORECASE))
+def _identity(text: str) -> str:
+    """Also reads an address as mail programs copy it. Refuses a row that was not split."""
+    if address := _ADDRESS.fullmatch(normalize(text)):
+        return address[1]
+    if re.search(r"[@,;\t]", text):
+        raise Rejected("%(value)s is not one address or name.", "member", value=text[:40])
+    return normalize(text)
 
 
 def _plain_amount(text: str, unit: str, delimiter: str) -> str:

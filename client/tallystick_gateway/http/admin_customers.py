@@ -14,8 +14,8 @@ from tallystick_gateway.customers.administration import (
     add_any_customer,
     copy_key,
     describe_key,
+    read_discount,
     revocation_warning,
-    set_discount,
 )
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_amount
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
@@ -318,7 +318,11 @@ async def get_key(call: AdminCall, name: str) -> Json:
 @ROUTES.add("PATCH /keys/{name}", _WRITE, Key)
 async def change_key(call: AdminCall, name: str, given: KeyChange) -> Json:
     """Changes an API key's restrictions, discount or budget."""
-    if budget := _budget(call, given):
+    budget, discount = _budget(call, given), None
+    if given.discount is not None:
+        arguments = call.keys, call.settings, name, given.discount, _restrictions(given)
+        discount = await asyncio.to_thread(read_discount, *arguments)
+    if budget:
         key = await asyncio.to_thread(call.keys.get, name)
         if not key.member or key.parent or key.revoked_at:
             raise invalid_request(
@@ -326,9 +330,8 @@ async def change_key(call: AdminCall, name: str, given: KeyChange) -> Json:
             )
         service, team = await _find(call, key.account)
         await service.set_budget(team, key.member, budget)
-    if given.discount is not None:
-        arguments = call.keys, call.settings, name, given.discount, _restrictions(given)
-        await asyncio.to_thread(set_discount, *arguments)
+    if discount is not None:
+        await asyncio.to_thread(call.keys.set_discount, name, discount)
     return describe_key(await asyncio.to_thread(call.keys.restrict, name, _restrictions(given)))
 
 

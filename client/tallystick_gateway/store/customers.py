@@ -211,13 +211,16 @@ def spenders(keys: ApiKeys, accounts: Iterable[bytes]) -> list[Payer]:
 def key_names(
     database: Database, accounts: Iterable[bytes], tags: Iterable[bytes]
 ) -> dict[bytes, str]:
-    """Returns the titles of these accounts' API keys with these tags."""
+    """Returns the titles of these accounts' API keys with these tags. Each names its member,
+    because labels are not unique, and a member chooses those of its child keys.
+    """
     ids, found = (each.hex() for each in tags), dict[bytes, str]()
     of_accounts = API_KEYS.c.account.in_([each.hex() for each in accounts])
     while part := [*islice(ids, _IDS_PER_QUERY)]:
         for row in database.rows(API_KEYS, of_accounts, API_KEYS.c.tag.in_(part)):
             member = "" if row["member"] == MAIN else row["member"]
-            found[bytes.fromhex(row["tag"])] = row["label"] or member or row["name"]
+            title = f"{row['label']} ({member})" if row["label"] and member else row["label"]
+            found[bytes.fromhex(row["tag"])] = title or member or row["name"]
     return found
 
 

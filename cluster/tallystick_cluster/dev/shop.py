@@ -16,6 +16,7 @@ from typing import Final
 from tallystick import (
     AccountId,
     Client,
+    ConfigurationError,
     LimitOf,
     NameKind,
     ReferenceUsed,
@@ -66,6 +67,13 @@ def is_ready(place: DevMarket) -> bool:
 
 
 def set_up(place: DevMarket, plan: ShopPlan) -> None:
+    if (place.gateway / FILE_NAME).exists() and (
+        old := Settings.load(place.gateway).unit
+    ) != plan.unit:
+        raise ConfigurationError(
+            f"An interrupted run has begun a shop in {old}.",
+            advice=f"Pass --unit {old}, or another --dir.",
+        )
     with place.client() as client:
         issuer, book = place.register(client, TREASURY), load_book(place.directory)
         if plan.unit not in book.units:

@@ -126,3 +126,23 @@ def test_seller_approves_only_the_takeover_that_it_saw(shop):
     assert "holds its own OWNER key" in seller.page(path)
     assert "does not hold" in alert(lead.post("/team/members", member="ann"))
     assert shop.chat(key).status_code == 200
+
+
+def test_member_cannot_book_its_calls_on_another_and_its_lead_sees_its_failures(shop):
+    lead = shop.visit(add_customer(shop, "namesakes")[2])
+    rows = "email,name,expires\nw1@x.org,Wei,2099-01-31T18:00\nw2@x.org,Wei,\nbob@x.org,,"
+    keys, (first,) = (
+        secrets(lead.post("/team/import", table=rows)),
+        shop.keys.select(member="w1@x.org"),
+    )
+    for key in (*keys, shop.keys.make_child(first, "bob@x.org")):
+        shop.call(key)
+    names = {row[0] for row in table(lead.page("/statement"), "API key")}
+    assert names >= {"Wei (w1@x.org)", "Wei (w2@x.org)", "bob@x.org", "bob@x.org (w1@x.org)"}
+
+    assert shop.chat(keys[2], model="unknown").status_code == 404
+    eventually(lambda: "bob@x.org" in lead.page("/requests"))
+    assert "bob@x.org" not in shop.visit(keys[1]).page("/requests")
+
+    lead.post(f"/team/member?key={first.tag}", monthly="1", expires="2099-01-31")
+    assert shop.keys.get(first.name).expires_at == first.expires_at

@@ -17,6 +17,9 @@ CENTS = SimpleNamespace(decimals=("USD", 2))
         "sep=;\nStaff\n\nE-Mail;Name;Monthly budget (USD);Team\nann@example.com;安;1.200,50;R&D",
         '"姓名","邮箱","月预算"\n安, ann@example.com ,"$1,200.50",\n,,\nTotal,,1200.50\n',
         "name\tuser\tmonthly_limit\tdaily\n# a comment\n安\tann@example.com\t1200.5 USD\n",
+        'email,name,monthly\n"Lee, Ann <Ann@example.com>",安,1200.50\n',
+        "#,Employee ID,email,name,monthly\n#1,1001,mailto:ann@example.com,安,1200.50\n",
+        "Surname,email,name,monthly\nSum,ann@example.com,安,1200.50\nTotal,1 member,,1200.50\n",
     ],
 )
 def test_forms_of_one_table(text):
@@ -42,6 +45,11 @@ def test_bare_addresses_and_restrictions(day):
         ("email,montly\na@x,5", "Line 2: .*column montly"),
         ("email,weekly budget\na@x,", "column weekly budget"),
         ("email,monthly (EUR)\na@x,5", r"column monthly \(EUR\)"),
+        ("email,monthly €\na@x,5", "column monthly €"),
+        ('"email,monthly"\n"a@x,5"', "Line 2: a@x,5 is not one"),
+        ("member,monthly\nbot;5", "Line 2: bot;5 is not one"),
+        ("email\na@x b@x", "is not one"),
+        ("email,expires\na@x,47514", "Invalid date"),
         ("email,daily,daily\na@x,1,2", "column daily"),
         ("email\na@x\nb@x\nA@x", "Line 4: a@x is listed twice"),
         ("email;monthly\na@x;1.000", "1.000 is ambiguous"),
