@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from openai import OpenAI
-from tests.browser.tour import DESKTOP, chromium, every_page, log_in, variants
+from tests.browser.tour import chromium, click, every_page, log_in, new_page, variants
 from tests.console.browsing import steps
 from tests.gateway.processes import TALLYSTICK
 
@@ -41,19 +41,13 @@ def dev(tmp_path_factory):
 
 
 def with_key(browser, dev, key):
-    page = browser.new_context(viewport=DESKTOP, locale="en-US").new_page()
-    page.set_default_timeout(120_000)
+    page = new_page(browser)
     page.goto(dev.console_url)
     page.get_by_role("link", name="Log in").click()
     page.get_by_label("API key or login link").fill(key)
     page.keyboard.press("Enter")
     page.wait_for_url("**/account")
     return page
-
-
-def click(page, role, name):
-    with page.expect_navigation():
-        page.get_by_role(role, name=name, exact=True).first.click()
 
 
 def available(page) -> int:
@@ -126,9 +120,8 @@ def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, de
         [*add, "-p", dev.directory], cwd=dev.directory.parent, text=True
     )
     keys = [dev.api_key, re.search("sk-tally-[0-9a-f]+", added)[0]] * 10
-    pages = [browser.new_context(locale="en-US").new_page() for _ in keys]
+    pages = [new_page(browser) for _ in keys]
     for page, key in zip(pages, keys, strict=True):
-        page.set_default_timeout(120_000)
         same_origin = {"sec-fetch-site": "same-origin"}
         page.request.post(f"{dev.console_url}login", form={"secret": key}, headers=same_origin)
         page.goto(f"{dev.console_url}top-up")
@@ -166,4 +159,4 @@ def test_pages_are_accessible_and_fit_a_phone_screen(browser, tmp_path):
                         (name, variant, x["id"], x["nodes"][0]["html"]) for x in violations
                     ]
     assert findings == []
-    assert names >= {"customer-call", "seller-call", "operator-health", "auditor-subsidies"}
+    assert names >= {"customer-call", "lead-member", "operator-health", "auditor-subsidies"}

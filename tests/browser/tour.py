@@ -1,5 +1,6 @@
 """Starts Chromium and both consoles, and opens every page."""
 
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ DESKTOP, PHONE = {"width": 1280, "height": 860}, {"width": 390, "height": 844}
 _FLAGS = (
     "--disable-background-networking",
     "--disable-component-update",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
     "--no-proxy-server",
 )
 
@@ -41,10 +42,32 @@ def auditors_link(dev: DevLedger) -> Iterator[str]:
             process.terminate()
 
 
-def log_in(browser: Any, link: str, **options: object) -> Any:
-    """Returns the page of a new browser profile that has followed a login link."""
-    page = browser.new_context(**{"viewport": DESKTOP, "locale": "en-US"} | options).new_page()
+def new_page(browser: Any) -> Any:
+    """Returns the page of a new browser profile."""
+    page = browser.new_context(viewport=DESKTOP, locale="en-US").new_page()
     page.set_default_timeout(120_000)
+    return page
+
+
+def click(page: Any, role: str, name: str) -> None:
+    with page.expect_navigation():
+        page.get_by_role(role, name=name, exact=True).first.click()
+
+
+def submit(page: Any, button: str, **fields: str) -> None:
+    """Fills in and sends the first form with this button, which must succeed."""
+    named = page.get_by_role("button", name=button, exact=True)
+    form = page.locator("form", has=named).first
+    for name, value in fields.items():
+        form.locator(f"[name={name}]").fill(value)
+    with page.expect_navigation():
+        form.locator(named).click()
+    assert page.get_by_role("alert").all_inner_texts() == []
+
+
+def log_in(browser: Any, link: str) -> Any:
+    """Returns the page of a new browser profile that has followed a login link."""
+    page = new_page(browser)
     page.goto(link)
     with page.expect_navigation():
         page.keyboard.press("Enter")  # the button has the focus
@@ -72,7 +95,42 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
                     page.locator("tbody a").first.click()
                     page.wait_for_url("**/calls/*")
                     yield f"{role}-call", page
+            if role == "seller":
+                yield from _pages_of_a_team(browser, dev, page)
             page.context.close()
+
+
+def _pages_of_a_team(browser: Any, dev: DevLedger, seller: Any) -> Iterator[tuple[str, Any]]:
+    seller.goto(f"{dev.console_url}invitations")
+    seller.get_by_label("Anybody with an invitation").check()
+    submit(seller, "Save")
+    submit(seller, "Create invitation", note="市场部")
+    lead = new_page(browser)
+    lead.goto(f"{dev.console_url}sign-up")
+    yield "public-sign-up", lead
+    lead.goto(seller.locator("pre").first.inner_text())
+    submit(lead, "Sign up", name="市场部", contact="desk@example.com")
+    click(seller, "link", "Customers")
+    click(seller, "link", "市场部")
+    submit(seller, "Add credit", amount="50")
+    submit(seller, "Save limit", monthly="40")
+    lead.goto(f"{dev.console_url}team")
+    members = "email,name,monthly\na@example.com,成员 A,0.002\nb@example.com,Member B,5"
+    submit(lead, "Import", table=members)
+    for key in re.findall("sk-tally-[0-9a-f]+", lead.locator("pre").first.inner_text()):
+        for model in (*[dev.model] * 20, "missing"):
+            body = {"model": model, "messages": [{"role": "user", "content": "Hello!"}]}
+            url, headers = f"{dev.base_url}/chat/completions", {"x-api-key": key}
+            lead.request.post(url, data=body, headers=headers)
+    seller.reload()
+    yield "seller-customer", seller
+    for path in ("team", "account", "keys", "requests", "statement"):
+        lead.goto(dev.console_url + path)
+        yield f"lead-{path}", lead
+    click(lead, "link", "Team")
+    click(lead, "link", "成员 A")
+    yield "lead-member", lead
+    lead.context.close()
 
 
 def variants(page: Any) -> Iterator[str]:

@@ -266,7 +266,7 @@ def _api_error(error: TallystickError) -> ApiError:
         (RecordRefused, 400, "refused_by_ledger"),
     ):
         if isinstance(error, kind):
-            return ApiError(status, code, error.message)
+            return ApiError(status, code, error.message, param=getattr(error, "field", "") or None)
     if isinstance(error, Refused) and not error.retryable:
         return ApiError(400, "refused_by_ledger", error.message)
     return refusals.ledger_unreachable()
