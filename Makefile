@@ -236,7 +236,7 @@ test-external: build
 # Tests the gateway with llama-server and client libraries. The first run downloads them and models.
 .PHONY: test-real
 test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
-		$(REAL)/schemathesis/.stamp $(IDENTITY)
+		$(REAL)/schemathesis/.stamp $(IDENTITY) $(VENV)/.stamp-browser
 	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/real.xml) $(PYTEST_FLAGS)
 

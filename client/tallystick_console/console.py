@@ -22,7 +22,7 @@ from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.api_keys import MAIN
-from tallystick_gateway.store.customers import Customer, key_names, names_of
+from tallystick_gateway.store.customers import Customer, find, key_names, names_of
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
@@ -108,7 +108,9 @@ class ConsoleContext:
             found = self.keys.find_by_hash(login.subject)
             if found is None or not found[0].is_valid_at(self.database.now_ns()):
                 return None
-            return Viewer(login, label_of(found[0]), *found)
+            key = found[0]
+            team = find(self.database, key.account) if key.member == MAIN else None
+            return Viewer(login, team.title if team else label_of(key), *found)
         if login.role is Role.PROVIDER:
             account = AccountId(bytes.fromhex(login.subject)) if login.subject else self.account
             provider = self.providers().get(account)

@@ -42,6 +42,12 @@ def _remove_provider(keys: ApiKeys, entry: Entry) -> None:
     store.remove(files[0].name if files else "", *files)
 
 
+def _pause_provider(keys: ApiKeys, entry: Entry) -> None:
+    joined = ProviderStore(keys.database).all()
+    names = [x.file.name for x in joined if x.file.account == entry.text("account")]
+    pause_provider(keys.database, names[0] if names else "", is_paused=True)
+
+
 def _stop_customer(keys: ApiKeys, entry: Entry) -> None:
     customer, state = (
         customers.get(keys.database, entry.text("account")),
@@ -79,7 +85,7 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     ),
     "token.revoked": lambda k, x: AdminTokens(k.database).revoke(x.subject, x.text("fingerprint")),
     "provider.removed": _remove_provider,
-    "provider.paused": lambda keys, x: pause_provider(keys.database, x.subject, is_paused=True),
+    "provider.paused": _pause_provider,
     "logins.ended": _end_logins,
     "payment.cancelled": _cancel,
     "payment.refunded": _refund,

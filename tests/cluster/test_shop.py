@@ -156,7 +156,7 @@ def test_an_interrupted_set_up_continues_and_funds_the_float_once(tmp_path, monk
         setup.ShopPlan("EUR", {"m": route}, "127.0.0.1:0", Console(), 7),
     )
     with running_nodes(place), place.client() as client:
-        for step in ("open_gateway", "write_key_file", "open_float", "note_account"):
+        for step in ("open_gateway", "write_text", "open_float", "note_account"):
             with monkeypatch.context() as patch:
                 real = getattr(setup, step)
                 patch.setattr(setup, step, lambda *x, real=real, **y: (real(*x, **y), 1 / 0))

@@ -464,6 +464,7 @@ async def recount(_: Market, options: argparse.Namespace, hubs: list[Server]) ->
         file.write(f'\n[routes.m]\nmax_output = 200\ntokenizer = "{options.tokenizer}"\n')
     await asyncio.gather(*(each.restart() for each in hubs))
     prose = PACED.prompt + (Path(__file__).parents[2] / "README.md").read_text()[:4_000]
+    prose = prose.replace(ONE_CHUNK.prompt, "Howdy!")
     run = partial(Server.load, seconds=options.seconds, shape=replace(PACED, prompt=prose))
     servers = dict(zip(("no tokenizer", "recounting"), hubs, strict=True))
     await compare(servers, options.rounds, "Paced calls with 4 kB of prompt", run)

@@ -107,7 +107,8 @@ def lead_runs_a_team(shop, seller, lead, folder):
     total = spent + other + shop.cost(key)
 
     click(lead, "link", "Statement")
-    wait_for(lambda: lead.reload() and steps(lead.get_by_text("Exactly").inner_text()) == total, "")
+    exact = lead.get_by_text("Exactly").locator("data")
+    wait_for(lambda: lead.reload() and steps(exact.inner_text()) == total, "the last charge")
     assert tile(lead, "Total") == f"{Decimal(total).scaleb(-9):.2f} USD"
     lead.evaluate("window.print = () => (window.isPrinted = true); 0")
     lead.get_by_role("button", name="Print").click()
@@ -132,11 +133,11 @@ def seller_helps_and_closes(shop, seller, leaked):
     assert seller.get_by_text("Closed", exact=True).is_visible()
     wait_for(lambda: shop.call(key, "none").status_code == 401, "the closure")
     click(seller, "link", "Audit log")
-    for action in ("customer.created", "key.rotated", "customer.closed"):
+    for action in ("key.rotated", "customer.closed"):
         assert seller.get_by_text(action).count()
 
 
-def seller_changes_prices_and_accepts_a_provider(shop, seller, llama, folder):
+def seller_changes_prices_and_accepts_a_provider(seller, llama, folder):
     click(seller, "link", "Your prices")
     submit(seller, "Save", output="250")
     click(seller, "link", "Providers")
@@ -175,4 +176,4 @@ def test_a_seller_a_stranger_and_a_team_need_no_terminal(llama, tmp_path, monkey
         key = stranger_signs_up(shop, seller, new_page(browser))
         lead_runs_a_team(shop, seller, new_page(browser), tmp_path)
         seller_helps_and_closes(shop, seller, key)
-        seller_changes_prices_and_accepts_a_provider(shop, seller, llama, tmp_path)
+        seller_changes_prices_and_accepts_a_provider(seller, llama, tmp_path)

@@ -8,7 +8,7 @@ from starlette.responses import Response
 from tallystick.statements import reports
 from tallystick.statements._holds import charge_of_hold
 from tallystick_console import limits
-from tallystick_console.console import ConsoleContext, label_of
+from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import ROLES
 from tallystick_console.pages.summaries import visible_charges
 from tallystick_console.web.site import PageRequest, Pages
@@ -22,9 +22,9 @@ _ID: Final = re.compile("[0-9a-f]{32}")  # servers put it into their own ids, as
 @PAGES.get("/requests", *ROLES, menu=translatable("Failed requests"))
 def requests(console: ConsoleContext, visit: PageRequest) -> Response:
     viewer, search, size = visit.who, visit.query("id"), limits.ROWS_PER_PAGE
-    keys = {tag.hex(): label_of(key) for tag, key in console.own_keys(viewer).items()}
     allowed = {"account": [viewer.payer.account.hex()]} if viewer.payer else {}
-    allowed |= {"tag": [*keys]} if viewer.payer and not viewer.is_lead else {}
+    if viewer.payer and not viewer.is_lead:
+        allowed["tag"] = [tag.hex() for tag in console.own_keys(viewer)]
     allowed |= {"provider": [viewer.account.hex()]} if viewer.account else {}
     if search:
         allowed["id"] = _ID.findall(search.lower())[:1]
@@ -33,18 +33,15 @@ def requests(console: ConsoleContext, visit: PageRequest) -> Response:
     charged = _find_charge(console, visit, allowed["id"][0]) if allowed.get("id") else None
     if charged and not found:
         return visit.redirect(f"/calls/{charged}")
-    if viewer.payer:
-        tags = {bytes.fromhex(each.tag) for each in found}
-        keys |= {
-            x.hex(): y for x, y in console.key_names(viewer, [viewer.payer.account], tags).items()
-        }
-    names = console.customer_names(viewer, {bytes.fromhex(each.account) for each in found})
+    accounts = {bytes.fromhex(each.account) for each in found}
+    names = console.customer_names(viewer, accounts)
+    keys = console.key_names(viewer, accounts, {bytes.fromhex(each.tag) for each in found})
     return visit.render(
         "requests",
         failures=found[:size],
         following=found[size - 1].time_ns if len(found) > size else 0,
         charged=charged,
-        keys=keys,
+        keys={tag.hex(): name for tag, name in keys.items()},
         customers={account.hex(): name for account, name in names.items()},
         providers={account.hex(): each.name for account, each in console.providers().items()},
     )

@@ -104,6 +104,8 @@ def set_up_gateway(
                 name=SHOP,
             )
         note_account(load_book(place.directory), settings)
+        if settings.register_key is None:
+            settings = settings.model_copy(update={"register_key": place.add_register_key(client)})
         settings = console.set_up(place, client, settings)
         if not place.api_key:
             account, owner = f"{CUSTOMER}.{UNIT}", place.owner(CUSTOMER)

@@ -17,7 +17,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from tallystick import Client, KeyFile, Signer, SigningKey, read_key_file, write_key_file
+from tallystick import (
+    Client,
+    KeyFile,
+    Scope,
+    Signer,
+    SigningKey,
+    new_key_file,
+    read_key_file,
+    write_key_file,
+)
 from tallystick.cli.commands.marketplace import apply_plan
 from tallystick.cli.support.options import session
 from tallystick.environment import MACHINE
@@ -69,6 +78,14 @@ class DevMarket:
             book.save(replace=True)  # an interrupted start may have left the name
             write_key_file(self.key_file(name), KeyFile(key, book.principals[name], name))
         return self.owner(name)
+
+    def add_register_key(self, client: Client) -> Path:
+        """Lets the gateway add customers. Returns the value for its setting `register_key`."""
+        if not (path := self.gateway / "register.key").exists():
+            made = new_key_file(MACHINE.random_bytes(32), "register", client.principal)
+            client.keys.add(made.key, Scope.REGISTER)
+            write_key_file(path, made)
+        return Path(path.name)
 
     def client(self) -> Client:
         """Creates a client that signs as the operator."""

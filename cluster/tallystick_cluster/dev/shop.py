@@ -20,12 +20,8 @@ from tallystick import (
     LimitOf,
     NameKind,
     ReferenceUsed,
-    Scope,
-    new_key_file,
     read_key_file,
-    write_key_file,
 )
-from tallystick.environment import MACHINE
 from tallystick.marketplace import TREASURY
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts import zone_tables
@@ -44,7 +40,6 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import open_float
 
 CUSTODY_SEED: Final = "custody.seed"
-_REGISTER_KEY: Final = "register.key"
 _FLOAT: Final = "float"
 _FLOAT_DAYS: Final = 10  # the float starts with this many daily limits
 _ZONE_YEARS: Final = 20
@@ -121,10 +116,8 @@ def _open_gateway(place: DevMarket, client: Client, plan: ShopPlan) -> Settings:
         client.names.ensure([(NameKind.METER, "cache_read")], signer=owner)  # for the price page
         meter = LimitOf.key(read_key_file(settings.file(settings.key)).key.public_key)
         client.limits.set(meter, plan.unit, plan.daily, signer=owner)
-        made = new_key_file(MACHINE.random_bytes(32), "register", client.principal)
-        client.keys.add(made.key, Scope.REGISTER)
-        write_key_file(directory / _REGISTER_KEY, made, replace=True)
-        changes = {"register_key": Path(_REGISTER_KEY), "profile": Path("..")}  # it can be moved
+        # With a relative profile, the directory can be moved.
+        changes = {"register_key": place.add_register_key(client), "profile": Path("..")}
         write_text(directory / FILE_NAME, as_toml(settings.model_copy(update=changes)))
     return Settings.load(directory)
 
