@@ -134,7 +134,7 @@ def seller_helps_and_closes(shop, seller, leaked):
     wait_for(lambda: shop.call(key, "none").status_code == 401, "the closure")
     click(seller, "link", "Audit log")
     for action in ("key.rotated", "customer.closed"):
-        assert seller.get_by_text(action).count()
+        assert "市场部" in seller.locator("tr", has_text=action).first.inner_text()
 
 
 def seller_changes_prices_and_accepts_a_provider(seller, llama, folder):
