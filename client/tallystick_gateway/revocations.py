@@ -64,6 +64,13 @@ def _end_logins(keys: ApiKeys, entry: Entry) -> None:
         raise NotFound(entry.subject)
 
 
+def _narrow_sign_up(keys: ApiKeys, entry: Entry) -> None:
+    old = sign_ups.allowed(keys.database)
+    if (new := [each for each in old if each in entry.details["allowed"]]) == old:
+        raise NotFound(entry.subject)
+    sign_ups.allow(keys.database, new)
+
+
 def _cancel(keys: ApiKeys, entry: Entry) -> None:
     Payments(keys.database).cancel_again(entry.text("source"), entry.subject)
 
@@ -83,6 +90,7 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
         ("sign_up.revoked", "sign_up.completed"),
         lambda k, x: sign_ups.revoke(k.database, x.subject),
     ),
+    "sign_up.changed": _narrow_sign_up,
     "token.revoked": lambda k, x: AdminTokens(k.database).revoke(x.subject, x.text("fingerprint")),
     "provider.removed": _remove_provider,
     "provider.paused": _pause_provider,
@@ -92,6 +100,7 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
 }
 # An action, and the earlier ones on the same account that it undoes.
 _UNDOES: Final = {
+    "sign_up.changed": ["sign_up.changed"],
     "provider.added": ["provider.removed"],
     "provider.resumed": ["provider.paused"],
     "customer.resumed": ["customer.paused", "customer.closed"],
@@ -124,6 +133,6 @@ def repeat(keys: ApiKeys, exported: Sequence[Entry]) -> tuple[list[Entry], list[
                     _REPEATS[entry.action](keys, entry)
                     audit_log.notify(database, *marker, repeats=entry.action, by=entry.actor)
                     repeated.append(entry)
-            except (KeyError, ValueError) as error:
+            except (KeyError, TypeError, ValueError) as error:
                 raise InvalidArgument(f"Entry {entry.number} is malformed: {error}") from error
     return repeated, [each for each in lost if each.action not in _REPEATS]

@@ -112,6 +112,7 @@ def dispute(console: ConsoleContext, visit: PageRequest) -> Response:
         charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - console.database.now_ns()
     )
     within_s = max(1, min(left_ns, _ANSWER_WITHIN_NS) // 10**9)
+    _record(console, "call.dispute_requested", charge, amount)
     with _refusals(visit):
         console.ledger.disputes.open(
             charge.sequence,

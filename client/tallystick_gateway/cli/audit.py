@@ -25,11 +25,15 @@ _Name = Annotated[str, typer.Argument(help="The token's name.")]
 _EXPORT_HELP = "A file from `gateway export-audit-log`."
 
 
+def command_actor() -> str:
+    user = os.environ.get("SUDO_USER") or os.environ.get("USER") or os.environ.get("USERNAME")
+    return f"command:{user or os.getuid()}"
+
+
 def act_as_user(context: typer.Context) -> None:
     """Attributes a command's changes to the operating system's user."""
-    user = os.environ.get("SUDO_USER") or os.environ.get("USER") or os.environ.get("USERNAME")
     if context.invoked_subcommand != "run":
-        context.with_resource(audit_log.acting_as(f"command:{user or os.getuid()}"))
+        context.with_resource(audit_log.acting_as(command_actor()))
 
 
 @app.command("audit-log")

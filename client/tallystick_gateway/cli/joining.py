@@ -38,6 +38,7 @@ from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile
 from tallystick_gateway.customers.budgets import WINDOWS
 from tallystick_gateway.hub import joining
 from tallystick_gateway.settings import Route, Settings, commission_rate
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.providers import ProviderFile
 from tallystick_gateway.upstreams.server_check import check_server
 
@@ -92,8 +93,7 @@ def invite(
 
     A new party needs a REGISTER or OPERATE key: -k, or the setting `register_key`.
     """
-    shared.keys_in(directory)
-    settings = Settings.load(directory)
+    database, settings = shared.keys_in(directory).database, Settings.load(directory)
     options = shared.as_registrar(options, settings)
     with options.session(sends=True) as opened:
         own = load_signer(settings.file(settings.key), opened.client.genesis).principal
@@ -109,6 +109,9 @@ def invite(
         invitations.invite(
             options, opened, names, endpoints, replaces=replace, registers=not existing, hub=hub
         )
+        for each in names:
+            principal = opened.book.principals.get(each, b"").hex()
+            audit_log.notify(database, "party.invited", each, "", principal=principal)
 
 
 @app.command()

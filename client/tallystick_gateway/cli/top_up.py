@@ -30,7 +30,7 @@ from tallystick_gateway.cli.shared import (
 )
 from tallystick_gateway.runtime.replicas import is_replica
 from tallystick_gateway.settings import FILE_NAME, Settings, TopUp, toml_section
-from tallystick_gateway.store.customers import account_of
+from tallystick_gateway.store.customers import account_of, find
 from tallystick_gateway.top_up import MAX_CODES, Credit, TopUps, new_batch_id, open_float
 from tallystick_gateway.top_up.service import require_outside_source
 
@@ -134,6 +134,14 @@ def credit(
     database, profile = keys_in(directory).database, find_profile(Settings.load(directory).profile)
     book = load_book(Path() if profile is None else profile.parent)
     account = account_of(database, customer) or book.account(customer)
+    if (found := find(database, account.hex())) and (found.is_managed or found.name != customer):
+        entry, principal = book.accounts.get(customer), book.principals.get(customer)
+        # A stranger who signs up chooses its own name.
+        if entry.id != account if entry else principal and principal.hex() != found.principal:
+            raise InvalidArgument(
+                f"{customer} is a customer, and also somebody else in the address book.",
+                advice=f"Pass the account's id. The customer's is {found.account}.",
+            )
 
     async def work(top_ups: TopUps) -> Report:
         paid = top_ups.read_amount(with_unit(*amount))

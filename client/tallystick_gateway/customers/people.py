@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 from urllib.parse import quote
 
+from tallystick import InvalidArgument
 from tallystick_gateway.customers.teams import NewMember, Teams, normalize
 from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
 from tallystick_gateway.oidc_settings import Oidc, OidcTeam
-from tallystick_gateway.store import customers
+from tallystick_gateway.store import audit_log, customers, members
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database
@@ -58,7 +59,7 @@ def teams_of(person: Person, settings: Oidc, database: Database) -> dict[Custome
     found = {}
     for name, rule in settings.teams.items():
         if person.groups & {*rule.members, *rule.leads}:
-            with suppress(NotFound):
+            with suppress(NotFound, InvalidArgument):
                 team = customers.get(database, name)
                 if name in {team.name, team.account}:  # anybody may choose a display name
                     found[team] = rule
@@ -84,8 +85,9 @@ async def member_login(teams: Teams, person: Person, team: Customer, rule: OidcT
     ):
         raise Rejected("Your identity provider has not verified your e-mail address.")
     if key is None and team.is_managed and (rule.creates_keys or is_lead):
-        with suppress(AlreadyTaken):  # by a concurrent login
-            await teams.add(team, [NewMember(identity)])
+        if not (bound or await to_thread(_had_key, database, team, identity)):
+            with suppress(AlreadyTaken):  # by a concurrent login
+                await teams.add(team, [NewMember(identity)])
         key = await teams.key_of(team, identity)
     if key and not bound:
         await to_thread(database.write_document, binding, identity)
@@ -96,3 +98,11 @@ async def member_login(teams: Teams, person: Person, team: Customer, rule: OidcT
             team=team.title,
         )
     return Login(Role.CUSTOMER, key.hash, person.identity, is_lead)
+
+
+def _had_key(database: Database, team: Customer, identity: str) -> bool:
+    """A removed member's key is gone once another key takes its name. Its row in `members` proves
+    nothing, because an interrupted first login leaves one too.
+    """
+    known = members.of_team(database, team.account, identity=identity).values()
+    return any(audit_log.page(database, 1, search=each.tag) for each in known)

@@ -102,6 +102,7 @@ def _hold(service: Customers, code: str, details: CustomerDetails) -> SignUp:
     is_taken = True
     with suppress(InvalidArgument):  # commands also find a customer by its display name
         is_taken = any(customers.account_of(database, each) for each in (name, shown))
+    is_taken |= bool(service.keys.select(name=name))  # it would replace another's revoked key
     if is_taken or (console and console.oidc and name in console.oidc.teams):
         raise AlreadyTaken("A customer or an API key is already named %(name)s.", "name", name=name)
     with database.change(is_quiet=True):

@@ -181,6 +181,7 @@ class Teams:
     async def set_budget(self, team: Customer, identity: str, budget: Budget) -> None:
         key, owner = await self._active_key(team, identity), await self.owner(team)
         known = await to_thread(members.of_team, self.database, team.account, identity=key.member)
+        await self._record("key.budget_requested", key.name, team, budget)  # in case of a crash
         await self._set_limits(team, owner, known[key.member].first_key, budget)
         await self._record("key.budget_set", key.name, team, budget)
 
@@ -188,6 +189,7 @@ class Teams:
         """Changes the limit for all of a team's members together."""
         owner = await self.owner(team)
         team = await self._with_team_key(team, owner)
+        await self._record("customer.limit_requested", team.name, team, budget)
         await self._set_limits(team, owner, team.team_key, budget)
         await self._record("customer.limited", team.name, team, budget)
 

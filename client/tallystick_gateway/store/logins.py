@@ -96,7 +96,8 @@ class Logins:
         `person`, it deletes everybody's. It spares those that were created after `until`.
         """
         where = [LOGINS.c.role == login.role, LOGINS.c.subject == login.subject]
-        where += [LOGINS.c.person == login.person] if login.person else []
+        names = login.person, login.person.lower()  # single sign-on stores addresses in lower case
+        where += [LOGINS.c.person.in_(names)] if login.person else []
         with self._database.change(is_quiet=True) as change:
             if count := self._delete(*where, LOGINS.c.created_at <= until):
                 _record(change, "logins.ended", login, count=count)

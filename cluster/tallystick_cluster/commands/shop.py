@@ -24,10 +24,12 @@ from tallystick_cluster.dev.directory import DECIMALS, DevMarket, running_nodes
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_gateway import Route, Settings
 from tallystick_gateway.cli import shared
+from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers.logins import origin_of
 from tallystick_gateway.runtime.server import run
 from tallystick_gateway.runtime.supervisor import LOG_FORMAT
 from tallystick_gateway.settings import FILE_NAME, FREE, Console
+from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.upstreams.server_check import read_status, warnings_of
@@ -98,7 +100,8 @@ def shop(
     try:
         with suppress(KeyboardInterrupt), interrupt_on_signals(), running_nodes(place):
             if plan is not None:
-                setup.set_up(place, plan)
+                with acting_as(command_actor()):
+                    setup.set_up(place, plan)
             settings = Settings.load(place.gateway)
             with setup.restarting_nodes(directory):
                 run(settings, ready=lambda _: typer.echo(_ready_message(place, settings)))
@@ -157,7 +160,10 @@ def _amount(text: str, unit: str, what: str) -> int:
 
 def _ready_message(place: DevMarket, settings: Settings) -> str:
     origin, keys = origin_of(settings), place.directory / KEYS_DIRECTORY
-    with closing(Database(place.gateway, settings.database)) as database:
+    with (
+        closing(Database(place.gateway, settings.database)) as database,
+        acting_as(command_actor()),
+    ):
         link = Logins(database).create_link(origin, Login(Role.SELLER))
     prices = [
         f"  {for_terminal(name)}: {', '.join(map(' '.join, (route.prices or {}).items()))}"

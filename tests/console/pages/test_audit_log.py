@@ -6,6 +6,7 @@ import pytest
 from tests.console.browsing import table
 
 from tallystick_console import limits
+from tallystick_gateway.customers import budgets
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.logins import Login, Logins, Role
 
@@ -29,7 +30,7 @@ def test_changes_name_their_person_and_the_seller_can_page_search_and_export(sho
     staff = "codes.created", "codes.revoked", "dispute.answer_requested", "dispute.answered"
     staff += "call.refund_requested", "call.refunded"
     assert [(x.actor, x.action) for x in audit_log.page(database, 99, after=before)] == [
-        *(("customer:ann", x) for x in ("key.created", "call.disputed")),
+        *(("customer:ann", x) for x in ("key.created", "call.dispute_requested", "call.disputed")),
         *((f"seller:{PERSON}", x) for x in staff),
     ]
     found = seller.get("/audit-log", search=f"seller:{PERSON}").text
@@ -56,3 +57,22 @@ def test_changes_name_their_person_and_the_seller_can_page_search_and_export(sho
         with database.connect() as connection:
             connection.exec_driver_sql(statement)
         assert ["altered or removed: 1." in page for page in pages()] == warnings
+
+
+def test_a_budget_has_an_entry_despite_a_crash_after_the_ledgers_record(shop, monkeypatch):
+    team, send = shop.team("crashing"), budgets.send
+    team.add("bo")
+
+    async def crash(*arguments):
+        await send(*arguments)
+        raise OSError
+
+    monkeypatch.setattr(budgets, "send", crash)
+    for action, change in (
+        ("key.budget_requested", shop.service.set_budget(team.customer, "bo", {"daily": 10**9})),
+        ("customer.limit_requested", shop.service.set_limit(team.customer, {"daily": 10**9})),
+    ):
+        with pytest.raises(OSError):  # noqa: PT011 - from `crash`
+            shop.run(change)
+        (last,) = audit_log.page(shop.keys.database, 1)
+        assert (last.action, float(last.details["daily"])) == (action, 1)

@@ -12,7 +12,14 @@ from tests.console.conftest import eventually
 from tallystick_gateway import limits, revocations
 from tallystick_gateway.customers import sign_up as service
 from tallystick_gateway.customers.managed import CustomerDetails
-from tallystick_gateway.errors import CodeExpired, CodeUsed, DatabaseUnavailable, Rejected
+from tallystick_gateway.errors import (
+    AlreadyTaken,
+    CodeExpired,
+    CodeUsed,
+    DatabaseUnavailable,
+    Rejected,
+)
+from tallystick_gateway.settings import Console
 from tallystick_gateway.store import audit_log, customers, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes, new_batch_id
@@ -146,6 +153,19 @@ def test_an_invitation_ends_by_revocation_expiry_or_a_restores_repetition(shop, 
             sign_up(shop, code, "never")
     assert "&lt;i&gt;" in seller.page("/invitations")
     assert seller.post("/invitations", days="0").status_code == 400
+
+
+@pytest.mark.usefixtures("seller")
+def test_a_stranger_gets_no_name_of_a_revoked_key_or_of_a_team_in_the_settings(shop, monkeypatch):
+    shop.customer("firm")
+    shop.keys.make("old-bot", shop.keys.payer_of("firm"))
+    shop.keys.revoke("old-bot")
+    oidc = {"issuer": "https://login.test", "client_id": "shop", "teams": {"planned": {}}}
+    settings = shop.settings.model_copy(update={"console": Console(oidc=oidc)})
+    monkeypatch.setattr(shop.service, "settings", settings)
+    for name in ("old-bot", "Old Bot", "planned", "Planned!"):
+        with pytest.raises(AlreadyTaken):
+            sign_up(shop, new_code(shop), name)
 
 
 def test_attempts_are_limited(shop, seller, monkeypatch):

@@ -162,6 +162,25 @@ def test_a_member_keeps_its_spending_and_stays_removed_with_another_address(shop
     assert members(shop).keys.keys() == before.keys.keys()
 
 
+def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_in):
+    team, payer = shop.team("research"), shop.keys.payer_of("listed")
+    log_in("bea", "research")
+    team.add("cy@example.com")  # it never logs in before its removal
+    for name in ("bea", "cy"):
+        key = members(shop).keys[f"{name}@example.com"]
+        shop.run(shop.service.remove(team.customer, key.member))
+        shop.keys.make(key.name, payer)
+        shop.keys.revoke(key.name)
+        log_in(name, "research", status=400)
+        team.add(key.member)
+        log_in(name, "research")
+
+
+def test_a_display_name_that_two_customers_share_is_no_team(shop, log_in):
+    shop.run(shop.service.rename(shop.team("twin").customer, "Shown Name", None))
+    log_in("sue", "admins", "shown")
+
+
 def test_a_lead_has_its_power_only_from_its_group_and_until_it_is_removed(shop, log_in):
     team, lead = shop.team("research").customer, log_in("lee", "leads")
     assert lead.get("/team").status_code == 200

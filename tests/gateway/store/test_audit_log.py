@@ -14,7 +14,7 @@ from tallystick_gateway import revocations
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired, NameTaken
 from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.store import audit_log, customers, outbox
+from tallystick_gateway.store import audit_log, customers, outbox, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -192,6 +192,27 @@ def test_a_provider_is_paused_again_unless_it_was_resumed(store, tmp_path, monke
     restore(new := Database(tmp_path / "new"), tmp_path / "backup")
     revocations.repeat(keys(new), [*audit_log.entries(store)])
     assert ProviderStore(new).all()[0].terms.get("is_paused", False) == pauses[-1]
+
+
+@pytest.mark.parametrize(
+    ("changes", "left"), [([[]], []), ([[], ["codes"]], ["codes"]), ([["invitations"]], [])]
+)
+def test_sign_up_is_turned_off_again_but_never_on(store, tmp_path, monkeypatch, changes, left):
+    sign_ups.allow(store, ["codes"])
+    back_up(store, tmp_path / "backup")
+    for kinds in changes:
+        sign_ups.allow(store, kinds)
+    monkeypatch.delenv(URL_VARIABLE, raising=False)
+    restore(new := Database(tmp_path / "new"), tmp_path / "backup")
+    revocations.repeat(keys(new), [*audit_log.entries(store)])
+    assert sign_ups.allowed(new) == left
+
+
+def test_an_address_in_capitals_ends_the_logins_from_single_sign_on(store):
+    logins = Logins(store)
+    cookie = logins.start(Login(Role.SELLER, "", "ann@example.com"))
+    logins.end_all(Login(Role.SELLER, "", "Ann@Example.com"))
+    assert logins.resume(cookie) is None
 
 
 def test_a_persons_logins_end_alone_and_again_after_the_database_goes_back(store, tmp_path):
