@@ -18,6 +18,7 @@ from tests.gateway.top_up.conftest import database, on_both, server  # noqa: F40
 from tallystick import AsyncClient, ConfigurationError, LimitOf, Scope, Signer, SigningKey
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import background, limits
+from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.monitoring import expiry_scan
@@ -201,3 +202,25 @@ async def test_a_members_budget_and_its_teams_are_reported(shop, receiver, monke
         ([name], "month"),
         ([], "month"),
     ]
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+async def test_a_team_without_its_main_key_is_reported_once(shop, receiver, monkeypatch):
+    monkeypatch.setattr(limits, "ALERTS_EVERY_S", 0.1)
+    receiver.is_answering.set()
+    await receiver.listen(shop.hub.stack)
+    await shop.start(webhook=Webhook(url=f"http://{receiver.address}"))
+    key = shop.settings.file(shop.settings.key)
+    async with AsyncClient.from_profile(shop.hub.home, key=key) as client:
+        teams = Customers(client, shop.keys, shop.settings)
+        team, _ = await teams.create(CustomerDetails("team"))
+        ((name, secret),) = await teams.add(team, [NewMember("ann")])
+        await Administration(client, shop.keys, shop.settings).revoke("team")
+        await shop.hub.client.units.issue("USD", team.id, 10**6, signer=shop.hub.issuer)
+        receipt = await shop.receipt(secret, provider="lab-a")
+        await client.disputes.open(receipt, 5, signer=shop.keys.payer_of(name).signer)
+    await until(lambda: receiver.of("dispute") and receiver.of("low_balance"))
+    await asyncio.sleep(1)
+    for kind in ("dispute", "low_balance"):
+        assert [each["account"] for each in receiver.of(kind)] == [team.account]
