@@ -88,6 +88,8 @@ def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model
     with running_shop(tmp_path, *words) as (said, link):
         assert "shop/keys" not in said
         assert "already running" in run(tmp_path, "shop").stderr
+        logged = json.loads(run(home, "gateway", "audit-log", "--json").stdout)["entries"]
+        assert {each["actor"].partition(":")[0] for each in logged} == {"command"}
         added = run(
             home, "gateway", "add-customer", "ann", "--managed", "--monthly", "5 USD", "--json"
         )
