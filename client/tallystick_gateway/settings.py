@@ -562,6 +562,8 @@ def as_toml(settings: Settings) -> str:
     said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
     if settings.profile == settings.directory.resolve():
         said["profile"] = "."  # a container may mount the directory at another path
+    elif (profile := settings.profile) and profile.is_relative_to(settings.directory):
+        said["profile"] = str(profile.relative_to(settings.directory))  # as `load` reads it
     if settings.routes:
         said["routes"] = routes = tomlkit.table(is_super_table=True)
         for name, route in settings.routes.items():

@@ -129,7 +129,12 @@ class Hub:
     def request(self, customer: str, path: str, body: dict | None = None) -> httpx.Response:
         headers = {"authorization": f"Bearer {self.api_keys[customer]}"}
         method, url = "POST" if body else "GET", f"http://{self.address}{path}"
-        response = self.http.request(method, url, json=body, headers=headers)
+
+        def attempt() -> httpx.Response | None:
+            response = self.http.request(method, url, json=body, headers=headers)
+            return None if '"no_price"' in response.text else response
+
+        response = clock.wait_for(attempt, "the hub to read the accepted prices")
         assert response.status_code == 200, f"{path} for {customer}: {response.text}"
         return response
 
@@ -171,4 +176,5 @@ class Hub:
         lines = register_prices(client, {"joined": route}, "USD", lab)
         old = client.cards.current("lab", "joined").row.card
         client.cards.publish("USD", lines, effective_in_s=NOTICE_S, supersedes=old, signer=lab)
+        self._ledger.command("gateway accept-provider lab")  # they may have more than doubled
         clock.jump(2 * NOTICE_S)

@@ -39,12 +39,14 @@ _EXPORTERS = {
     Format.PARQUET: ["buyer"],
     Format.FOCUS: ["buyer", "sponsor"],
     Format.INVOICE: ["seller"],
+    Format.KEYS: ["shop"],
 }
 # They describe the present, so they only have to succeed.
 _OF_THE_PRESENT = (
     *("status", "cluster status", "rules show", "proposal list", "trail reads", "market"),
     *("principal list", "unit list", "key list", "name list model", "card list --all"),
     *("gateway keys", "gateway customers", "gateway providers", "checkpoint latest.note"),
+    "gateway customer show team",
     "account list -k buyer",
     "account show buyer.USD -k buyer",
     "card show {card}",

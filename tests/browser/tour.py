@@ -62,7 +62,7 @@ def submit(page: Any, button: str, **fields: str) -> None:
         form.locator(f"[name={name}]").fill(value)
     with page.expect_navigation():
         form.locator(named).click()
-    assert page.get_by_role("alert").all_inner_texts() == []
+    assert not (errors := page.get_by_role("alert").all_inner_texts()), errors
 
 
 def log_in(browser: Any, link: str) -> Any:

@@ -34,6 +34,7 @@ CONSOLE = {
     "time_zone": "Asia/Shanghai",
     "node_metrics": ["127.0.0.1:1", "[::1]:2"],
     "trusted_proxies": ["100.64.0.0/10", "::1"],
+    "oidc": {"issuer": "https://example.com", "client_id": "a", "teams": {TEXT: {"leads": [TEXT]}}},
 }
 STRIPE = {"currency": "usd", "links": [LINK | {"credit": "20 USD"}, LINK], "secret_variable": "S"}
 ALL = {

@@ -33,6 +33,7 @@ class UnpricedReason(Enum):
     NOT_IN_FORCE = "the rate card is not in force at that time"
     NO_CARD = "the model is not on any of this provider's rate cards in force"
     NO_BAND = "the price list covers only shorter requests"
+    NOT_ACCEPTED = "the hub has not accepted the rate card's prices"
 
 
 class Unpriced(PriceError):  # noqa: N818 - a public name

@@ -43,6 +43,8 @@ def providers(
         "providers",
         members=members,
         offer=offer,
+        # A page escapes control characters, such as the carriage returns that a browser sends.
+        file=json.dumps(_json_of(visit)) if offer else visit.field("file").replace("\r", ""),
         problems=[each for each in problems if each.startswith("The provider ")],
         may_invite=settings.register_key is not None,
         endpoints=", ".join(console.ledger.endpoints),
@@ -122,12 +124,15 @@ def _naming(field: str) -> Iterator[None]:
         raise PageError(f"{field}: {error.message.removeprefix('The options: ')}") from None
 
 
-def _provider_file(visit: PageRequest) -> ProviderFile:
+def _json_of(visit: PageRequest) -> object:
     try:
-        content = json.loads(visit.field("file").removeprefix("\N{BYTE ORDER MARK}"))
+        return json.loads(visit.field("file").removeprefix("\N{BYTE ORDER MARK}"))
     except (ValueError, RecursionError):
-        content = None
-    if not isinstance(content, dict):
+        return None
+
+
+def _provider_file(visit: PageRequest) -> ProviderFile:
+    if not isinstance(content := _json_of(visit), dict):
         raise InvalidArgument(visit.gettext("Expected the file NAME.provider.json."))
     return validate_settings(ProviderFile, content, "The options")
 

@@ -50,7 +50,10 @@ class Upstream:
     def require_accepted(self, pricing: Pricing) -> Pricing:
         """Returns a rate card's prices, or raises Unpriced if they have risen too far."""
         if self.accepted is not None and self.accepted.problem(pricing):
-            raise Unpriced(self.provider.name, self.model, "a request", UnpricedReason.NOT_IN_FORCE)
+            name = self.provider.name
+            error = Unpriced(name, self.model, "a request", UnpricedReason.NOT_ACCEPTED)
+            error.advice = f"See `tallystick gateway accept-provider {name} --dry-run`."
+            raise error
         return pricing
 
     @property
