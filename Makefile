@@ -62,6 +62,8 @@ REAL := .build/real
 IDENTITY := .build/identity/provider.mjs
 # Programs from conda-forge for `make test-operations`.
 OPERATIONS := .build/operations
+# ClickHouse's engine, with which these tests query an export.
+CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 
 .PHONY: help
@@ -194,7 +196,7 @@ test-faults: build
 # Deployment, object storage and monitoring, with the real programs. Needs root, for network
 # namespaces and small file systems.
 .PHONY: test-operations
-test-operations: build $(OPERATIONS)/bin/weed
+test-operations: build $(OPERATIONS)/bin/weed $(CHDB)/.stamp
 	@for program in ip nft bwrap caddy prometheus promtool systemd-analyze; do \
 		command -v $$program >/dev/null || { echo "These tests need $$program: apt-get install" \
 			"iproute2 nftables bubblewrap caddy prometheus systemd" >&2; exit 1; }; done
@@ -207,6 +209,12 @@ $(OPERATIONS)/bin/weed:
 	@echo "==> SeaweedFS, Docker Compose and actionlint from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
 		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
+
+$(CHDB)/.stamp:
+	@echo "==> chdb"
+	@"$(PYTHON)" -m venv $(@D)
+	@$(@D)/bin/pip install --quiet --no-compile chdb==4.6.0
+	@touch $@
 
 # The console in a real browser. Playwright drives the system's Chromium, and downloads none.
 .PHONY: test-browser

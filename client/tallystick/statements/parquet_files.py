@@ -122,11 +122,8 @@ class _PartitionWriter:
         file = self._root.joinpath(_ZONE_FILE)
         has_some = any(self._root.glob("unit=*"))
         known = file.read_text(encoding="utf-8").strip() if file.exists() else "UTC"
-        if has_some and known != str(self._zone):
-            raise InvalidArgument(
-                f"{self._root} is partitioned by days in {known}, not in {self._zone}.",
-                advice=f"Add --zone {known}, or choose another directory.",
-            )
+        if has_some:
+            _require_same_zone(str(self._root), known, self._zone)
         if self._zone is not UTC:
             file.write_text(f"{self._zone}\n", encoding="utf-8")
 
@@ -185,6 +182,25 @@ class _CountingIterator:
         self.count += 1
         self.last_ns = row["timestamp_ns"]
         return row
+
+
+def _require_same_zone(location: str, known: str, zone: tzinfo) -> None:
+    if known != str(zone):
+        raise InvalidArgument(
+            f"{location} is partitioned by days in {known}, not in {zone}.",
+            advice=f"Add --zone {known}, or choose another directory.",
+        )
+
+
+def _write_rows(path: Path, columns: Sequence[str], rows: Iterable[Row]) -> int:
+    """Writes a whole Parquet file, and returns its row count."""
+    arrow, parquet = _import_pyarrow()
+    schema, count = _schema(arrow, columns), 0
+    with parquet.ParquetWriter(path, schema) as writer:
+        for batch in _batches(rows):
+            writer.write_table(arrow.Table.from_pylist(batch, schema))
+            count += len(batch)
+    return count
 
 
 def _read_rows(path: Path) -> Iterator[Row]:

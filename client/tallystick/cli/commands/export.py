@@ -5,11 +5,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeAlias
 
 import typer
 
 from tallystick.cli.support import key_report
+from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.cli.support.report_period import (
@@ -32,6 +33,8 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, provider_names
 from tallystick.statements import finops_focus_export
+from tallystick.statements._export_store import Store, is_url, open_store
+from tallystick.statements._finished_days import FinishedDays, restore_epoch
 from tallystick.statements.csv_files import write_rows
 from tallystick.statements.posting import Posting
 from tallystick.statements.projection_sync import compare
@@ -71,6 +74,22 @@ _FILES: Final = {
     Format.KEYS: ("keys.csv",),
 }
 _ROWS: Final = {Format.FOCUS: "charge", Format.INVOICE: "row", Format.KEYS: "key"}
+_OutOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--out",
+        metavar="PATH",
+        help="Output directory. With --finished-days, also s3://BUCKET/PREFIX.",
+    ),
+]
+_FinishedDaysOption: TypeAlias = Annotated[
+    bool,
+    typer.Option(
+        "--finished-days",
+        help="Write only the days that have ended. A rerun adds missing days, and replaces "
+        "those that a restore has changed. For --format parquet.",
+    ),
+]
 
 
 @app.command()
@@ -84,7 +103,7 @@ def export(
             "daily totals, keys for totals by API key.",
         ),
     ],
-    out: Annotated[Path, typer.Option("--out", help="Output directory.")],
+    out: _OutOption,
     account: AccountsOption = None,
     principal: PrincipalOption = "",
     start: FromOption = "",
@@ -113,6 +132,7 @@ def export(
     ] = False,
     rebuild: RebuildOption = False,
     key_names: key_report.KeyNamesOption = None,
+    finished_days: _FinishedDaysOption = False,
 ) -> None:
     """Export an account's balance changes and usage as CSV, Parquet, FOCUS (FinOps) or invoice
     files.
@@ -121,7 +141,9 @@ def export(
     behind the charges goes to usage.csv, or to Parquet partitions in _usage.
     """
     period = parse_period(start, end, zone)
+    store = _open_store(kind, out, period, finished_days=finished_days)
     with options.session(owner=owner_selector(account, principal)) as opened:
+        epoch = restore_epoch(opened.client) if store else 0
         accounts = resolve_accounts(opened, account, principal, period)
         with open_projection(opened, accounts, rebuild=rebuild) as kept:
             compared = compare(opened.client, kept, accounts)
@@ -130,19 +152,70 @@ def export(
                     "The local history cache does not match the ledger; nothing was written.",
                     advice="Rebuild it with --rebuild.",
                 )
-            job = _ExportJob(opened, kept, accounts, period, out, reader, overwrite=overwrite)
+            if store:
+                when = period.zone, (period.from_ns, period.to_ns), epoch, compared.log_time_ns
+                days = FinishedDays(opened.client, kept, store, *when, overwrite)
+                _write_days(options, days, iter_exports(opened, kept, accounts, period))
+                return
+            job = _ExportJob(opened, kept, accounts, period, Path(out), reader, overwrite=overwrite)
             try:
                 with kept.snapshot():
                     count, usage_count = job.write(kind, service, key_names, is_daily=daily)
             except OSError as error:
                 raise ConfigurationError(f"Failed to write {out}: {error}.") from error
             why = job.why_no_charges() if kind is Format.FOCUS and not count else ""
+    _report(options, kind, job.out, count, usage_count, why)
+
+
+def _report(
+    options: Options, kind: Format, out: Path, count: int, usage_count: int, why: str
+) -> None:
     rows = f"{_ROWS.get(kind, 'posting')}{'' if count == 1 else 's'}"
     if usage_count:
         rows += f" and {usage_count} row{'' if usage_count == 1 else 's'} of usage"
     options.report(
         {"rows": count, "usage_rows": usage_count, "out": str(out)},
         f"{count} {rows} written to {out}.{why}",
+    )
+
+
+def _open_store(kind: Format, out: str, period: Period, *, finished_days: bool) -> Store | None:
+    """Checks the options of an export of finished days, and returns None for other exports."""
+    if not finished_days and not is_url(out):
+        return None
+    if not finished_days or kind is not Format.PARQUET:
+        raise InvalidArgument(
+            "--finished-days writes only Parquet files."
+            if finished_days
+            else "Only finished days can be exported to a URL.",
+            advice="Pass --format parquet --finished-days.",
+        )
+    if not _is_whole_days(period):
+        raise InvalidArgument(
+            "--finished-days exports only whole days.",
+            advice="Pass --from and --to without a time of day.",
+        )
+    return open_store(out)
+
+
+def _is_whole_days(period: Period) -> bool:
+    return all(
+        at_ns in (0, LAST_NS) or start_of(in_zone(at_ns, period.zone).date(), period.zone) == at_ns
+        for at_ns in (period.from_ns, period.to_ns)
+    )
+
+
+def _write_days(options: Options, days: FinishedDays, exported: Iterator[Exported]) -> None:
+    out = days.store.location
+    try:
+        written = days.write(exported)
+    except OSError as error:
+        raise ConfigurationError(f"Failed to write {out}: {error}.") from error
+    counts = {"rows": written.rows, "usage_rows": written.usage_rows}
+    options.report(
+        counts | {"out": out, "days": sorted(written.days), "complete_before": str(days.end)},
+        f"{counted(len(written.days), 'day')} with {counted(written.rows, 'posting')} written to "
+        f"{out}. The export is complete before {days.end}, {days.zone}.",
     )
 
 
@@ -157,7 +230,7 @@ class _ExportJob:
     overwrite: bool = field(kw_only=True)
 
     def write(
-        self, kind: Format, service: str, key_names: Path | None, *, is_daily: bool
+        self, kind: Format, service: str, key_names: Path | None = None, *, is_daily: bool
     ) -> tuple[int, int]:
         """Writes the export files, and returns the row counts of the main export and of the usage
         export.
@@ -216,17 +289,12 @@ class _ExportJob:
                 continue
             if not self.overwrite:
                 raise InvalidArgument(f"{path} already exists.", advice="Add --overwrite.")
-            bounds = self.period.from_ns, self.period.to_ns
-            if not all(map(self._is_between_days, bounds)) and self._has_others(path):
+            if not _is_whole_days(self.period) and self._has_others(path):
                 raise InvalidArgument(
                     f"{path} has records outside this period, which would be lost if it were "
                     "overwritten.",
                     advice="Export whole days, or choose another directory with --out.",
                 )
-
-    def _is_between_days(self, at_ns: int) -> bool:
-        zone = self.period.zone
-        return at_ns in (0, LAST_NS) or start_of(in_zone(at_ns, zone).date(), zone) == at_ns
 
     def _has_others(self, path: Path) -> bool:
         """Returns whether an existing export file has rows outside the export period."""
