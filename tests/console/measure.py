@@ -54,11 +54,13 @@ PAGES = {
         *("/revenue", "/customers", "/customers?search=key-99", "/calls", "/calls?model=none"),
         *("/calls?model=model-1&provider=lab-b", "/calls?customer={large}", "/disputes", "/codes"),
         *("/customers?search=team", "/customers/{large}", "/customers/{team}"),
+        *("/statement?customer={large}", "/audit-log", "/audit-log?search=none", "/requests"),
+        *(f"/requests?id={'0' * 32}", "/providers", "/own-prices", "/invitations"),
     ],
     "provider": ["/earnings", "/calls"],
     "operator": ["/health"],
     "largest customer": CUSTOMER_PAGES,
-    "lead": ["/account", "/team", "/team?search=m49", "/team.csv", "/calls", "/keys"],
+    "lead": ["/account", "/team", "/team?search=m49", "/team.csv", "/calls", "/keys", "/statement"],
     "typical customer": CUSTOMER_PAGES[:4],
 }
 

@@ -89,7 +89,8 @@ async def review(
         warnings.append(
             f"{url} is link-local, like a cloud's metadata service, and was not tested."
         )
-    tests = (check_server(url, file.upstream_secret, names) for url, names in servers.items())
+    secret = file.upstream_secret
+    tests = (check_server(x, secret, names, terms.networks_for(x)) for x, names in servers.items())
     warnings += [each for found in await asyncio.gather(*tests) for each in found]
     return OfferReview(file.name, file.account, terms.hidden_reasoning, models, warnings)
 

@@ -3,13 +3,16 @@
 from collections.abc import Iterable
 
 from tallystick.texts.escaping import for_terminal
-from tallystick_gateway.settings import Route
+from tallystick_gateway.settings import JoinedLimits, Route
 from tallystick_gateway.upstreams.client import ServerStatus, Upstreams
 
 
-async def check_server(url: str, secret: str, models: Iterable[str]) -> list[str]:
+async def check_server(
+    url: str, secret: str, models: Iterable[str], networks: frozenset[str] | None = None
+) -> list[str]:
     """Asks a server for its models, and returns a warning for each thing that seems wrong."""
     route = Route(upstream=url, max_output=0).with_secret(secret, {})
+    route = route.with_limits(JoinedLimits(0, networks), {})
     return warnings_of(route, await read_status(route), models)
 
 

@@ -189,6 +189,9 @@ def test_addresses_are_classified_without_a_connection(network, addresses):
 
 async def test_a_server_is_tested_without_a_paid_call(place):
     assert await check_server(place.model.url, "", ["any"]) == []
+    named = place.model.url.replace("127.0.0.1", "localhost")
+    assert await check_server(named, "", [], frozenset({"loopback"})) == []
+    assert "does not respond" in (await check_server(named, "", [], frozenset({"public"})))[0]
     first, second = await check_server(place.model.url.removesuffix("/v1"), "", [])
     assert ("/v1" in first, "lists no models (status 404)" in second) == (True, True)
     assert not place.model.asked
