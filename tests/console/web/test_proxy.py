@@ -110,7 +110,7 @@ def visit_of(url):
     [("", "__Host-tallystick", "/"), ("/ai", "__Secure-tallystick-ai", "/ai/console")],
 )
 def test_an_https_cookie_is_not_sent_to_other_services_of_the_host(prefix, name, path):
-    login_pages._set_cookie(visit_of(f"https://a.example{prefix}"), response := Response(), "s")
+    login_pages.set_cookie(visit_of(f"https://a.example{prefix}"), response := Response(), "s")
     assert {f"{name}=s", f"Path={path}", "Secure"} < {*response.headers["set-cookie"].split("; ")}
 
 
