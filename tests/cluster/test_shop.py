@@ -60,15 +60,8 @@ def model():
 
 def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model):
     (listen,), home = free_addresses(1), tmp_path / "shop"
-    words = (
-        model.url,
-        "--listen",
-        listen,
-        "--time-zone",
-        "Asia/Shanghai",
-        "--price",
-        "input=1,output=4",
-    )
+    words = model.url, "--listen", listen, "--price", "input=1,output=4"
+    words += "--time-zone", "Asia/Shanghai"
     origin, safe = f"http://{listen}", tmp_path / "safe"
     with running_shop(tmp_path, *words) as (said, _):
         assert "shop/keys" in said

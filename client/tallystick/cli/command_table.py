@@ -54,7 +54,6 @@ OWN: Final[Panels] = {
         "principal": _sdk_entry("principal:app", "Register companies, people and services."),
         "unit": _sdk_entry("unit:app", "Register currencies and tokens."),
         "account": _sdk_entry("account:app", "Open, show, freeze and close accounts."),
-        "address-book": _sdk_entry("address_book:app", "Import another party's names."),
         "transfer": _sdk_entry("payments:transfer_app", "Pay from one account to another."),
         "status": _sdk_entry("status:app", "Show the status of all nodes."),
     },
@@ -113,6 +112,7 @@ OWN: Final[Panels] = {
             "Log a model server's calls for `reconcile`.",
             "gateway",
         ),
+        "address-book": _sdk_entry("address_book:app", "Import another party's names."),
         "follow": _sdk_entry("statement:follow_app", "Keep the local history cache current."),
         "marketplace": _sdk_entry(
             "marketplace:app", "Set up an internal marketplace from a plan file."

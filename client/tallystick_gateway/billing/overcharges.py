@@ -38,7 +38,8 @@ async def refund_overcharge(
     with suppress(TallystickError):
         for sequence, amount in await _captures(client, row, payee):
             if part := min(amount, excess):
-                await client.refund(sequence, part, CorrectionReason.ERROR, signer=payee.signer)
+                reason = CorrectionReason.ERROR
+                await client.payments.refund(sequence, part, reason, signer=payee.signer)
                 excess -= part
     _LOG.error(
         "The provider %s captured %d of the hold %s, which cost %d. The hub has refunded %d.",

@@ -354,7 +354,7 @@ def _amounts(command: Any, path: str) -> Iterator[str]:
 
 
 def test_every_amount_parameter_has_a_test_case() -> None:
-    # These pay no one, or have their tests in tests/gateway.
-    ours = entries().keys() - {"demo", "bench", "backup", "gateway", "top-up"}
+    # These pay no one, or have their tests in tests/gateway or tests/cluster.
+    ours = entries().keys() - {"demo", "bench", "backup", "gateway", "top-up", "shop"}
     there = {each for name in ours for each in _amounts(load(name), name)}
     assert there == CASES.keys() | FACTORS | CROSS_LEDGER

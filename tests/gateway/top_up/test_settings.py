@@ -48,7 +48,7 @@ def layout(database: Database) -> dict[str, object]:
         found = inspect(connection)
         return {
             table: (
-                [x | {"type": str(x["type"])} for x in found.get_columns(table)],
+                {x["name"]: x | {"type": str(x["type"])} for x in found.get_columns(table)},
                 found.get_pk_constraint(table),
                 found.get_unique_constraints(table),
                 found.get_indexes(table),
