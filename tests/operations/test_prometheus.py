@@ -156,6 +156,7 @@ def _check_healthy(prometheus: Prometheus) -> None:
     used = {
         name for rule in rules for name in re.findall(r"tallystick_(?!bridge)\w+", rule["query"])
     }
+    used.remove("tallystick_gateway_count_ratio")  # needs a tokenizer: see tests/real/test_hub.py
     assert used <= set(prometheus.get("label/__name__/values"))
     assert prometheus.query("sum(increase(tallystick_gateway_tokens_total[1m])) > 0")
     assert prometheus.query('last_over_time(ALERTS{alertstate="firing"}[10m])') == []

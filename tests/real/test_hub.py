@@ -2,11 +2,13 @@
 
 import os
 import random
+import re
 import shutil
 import socket
 from contextlib import contextmanager
 from pathlib import Path
 
+import httpx
 import pytest
 from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
@@ -18,6 +20,7 @@ from tests.real.llama import Usage, total_usage, wait_for
 from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano
 
 from tallystick import Client, Signer, SigningKey
+from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Route, issue_api_key, open_gateway
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.providers import ProviderStore
@@ -77,7 +80,7 @@ def test_fallback_provider_is_paid_for_its_reported_usage(llama, tmp_path):
 
 
 @contextmanager
-def recounting_hub(home, labs, recount):
+def recounting_hub(home, labs, recount, **settings):
     """Yields a hub's `Shop`. `labs` has each provider's URL and prices."""
     folder = home.with_name("tokenizer")
     folder.mkdir()
@@ -87,7 +90,7 @@ def recounting_hub(home, labs, recount):
     with processes.ledger(home, 1), Client.from_profile(home) as client:
         hub = Signer(processes.SHOP, processes.whose(home, "shop"))
         buyer = Signer(processes.ACME, processes.whose(home, "acme"))
-        settings = {"unit": "USD", "routes": routes, "profile": home, "listen": "127.0.0.1:0"}
+        settings |= {"unit": "USD", "routes": routes, "profile": home, "listen": "127.0.0.1:0"}
         open_gateway(client, home / "gateway", owner=hub, commission="0", **settings)
         with (home / "gateway/gateway.toml").open("a") as file:
             file.write("\n[console]\n")
@@ -159,7 +162,8 @@ def test_a_proxy_that_inflates_by_a_fifth_is_flagged_and_loses_new_conversations
                 "cheat": (f"http://127.0.0.1:{server.port}/v1", {"input": "1", "output": "4"}),
                 "rival": (llama.url, {"input": "1.1", "output": "4.4"}),
             }
-            with recounting_hub(home, labs, "report") as shop:
+            (metrics,) = free_addresses(1)
+            with recounting_hub(home, labs, "report", metrics=metrics) as shop:
                 served = [
                     calls.post(
                         shop.url,
@@ -171,3 +175,5 @@ def test_a_proxy_that_inflates_by_a_fifth_is_flagged_and_loses_new_conversations
                 ]
                 assert served == ["cheat"] * 10 + ["rival"] * 5
                 assert 1.15 <= shown_ratio(home, "cheat") <= 1.25
+                scraped = httpx.get(f"http://{metrics}/metrics", trust_env=False).text
+                assert re.search(r'tallystick_gateway_count_ratio{.*"cheat".*} 1\.[12]', scraped)
