@@ -141,10 +141,10 @@ async def test_invalid_responses_from_one_node_do_not_stop_a_route(scene, monkey
 async def test_a_hold_that_appears_between_two_reads_keeps_its_destination(scene, monkeypatch):
     hold, honest, early = await scene.send(), Confirmed.rows, [True]
 
-    async def rows(self, kind, keys):
+    async def rows(self, kind, keys, **options):
         if kind is DestinationRow and keys and early and early.pop():
             return [None] * len(keys)
-        return await honest(self, kind, keys)
+        return await honest(self, kind, keys, **options)
 
     monkeypatch.setattr(Confirmed, "rows", rows)
     async with scene.agent():
