@@ -458,7 +458,7 @@ def test_names_are_escaped_in_pages_and_exports(shop):
 def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
     names = "month from to before start after search model provider key customer done lang"
     fields = "amount count last_day note label code batch rest reason opened"
-    fields += " member daily expires models file table reference"
+    fields += " member daily expires models file table reference days"
     account = shop.team("other").customer.account
     for page in ALL_PAGES:
         name = next(
@@ -471,8 +471,8 @@ def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
             page.path.format(sequence=people.calls["child"], account=account),
         )
         visitor = people.visitors["lead"] if path.startswith("/team") else visitor
-        if path.endswith((f"{account}/key", f"{account}/pause")):
-            continue  # their forms have no fields
+        if path.endswith((f"{account}/key", f"{account}/pause", "/invitations/allow")):
+            continue  # their forms have no text fields
         if page.method == "POST":
             form = dict.fromkeys(fields.split(), value) | {"amount": f"x{value}", "label": "\0"}
             form["contact"] = "\0"
