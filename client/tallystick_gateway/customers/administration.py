@@ -29,7 +29,7 @@ from tallystick import (
 from tallystick.environment import MACHINE
 from tallystick.profile import find_profile
 from tallystick.statements.commission import fee_rate
-from tallystick.texts.address_book import load_book
+from tallystick.texts.address_book import load_book, require_name
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
 from tallystick_gateway.apis.json_codec import Json
@@ -316,7 +316,7 @@ async def add_any_customer(
     daily = details.limit.get("daily")
     if hand_over is None or daily is None or len(details.limit) > 1:
         return await service.create(details, registrar, hand_over)
-    name, shown = split_name(details.name, details.display_name)
+    name, shown = split_name(require_name(details.name), details.display_name)
     details = replace(details, display_name=shown, contact=clean_contact(details.contact))
     new = await Administration(service.client, service.keys, service.settings).add_customer(
         *(name, registrar, daily),
