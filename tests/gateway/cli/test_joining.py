@@ -31,6 +31,7 @@ from tallystick_gateway.store.providers import ProviderFile
 from tallystick_ledger.records import Account, AccountOperation
 
 __all__ = ["run"]  # a fixture
+pytestmark = pytest.mark.thorough
 OFFER = "--upstream http://127.0.0.1:1/v1 --model m --price"
 JOIN = f"gateway join ../hub/lab.invitation.json {OFFER}"
 AUTHORIZE = "gateway authorize ../hub/lab.invitation.json --daily"

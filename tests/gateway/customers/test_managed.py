@@ -18,7 +18,7 @@ from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
 from tallystick_gateway.store import maintenance, members, withdrawals
 from tallystick_gateway.store.database import Database
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
 
 
 def crash(*_, **__):

@@ -26,9 +26,7 @@ from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.top_up import refunds
 
 # ruff: noqa: F811 - fixtures
-pytestmark = pytest.mark.parametrize(
-    "kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.thorough)]
-)
+pytestmark = [pytest.mark.thorough, pytest.mark.parametrize("kind", ["sqlite", "postgresql"])]
 
 
 def run(store, *words, code=0):
