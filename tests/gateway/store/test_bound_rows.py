@@ -115,8 +115,8 @@ def test_forged_rows_grant_nothing_and_hide_nothing(store, caplog):
         store,
         FORGED_CREDIT,
         "INSERT INTO logins SELECT "
-        f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac, person, "
-        "is_lead FROM logins",
+        f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac, is_lead, "
+        "person FROM logins",
         "INSERT INTO providers SELECT 'a', name, sealed, is_removed, is_suspended, totals, 0, 999, "
         "mac FROM providers",
     )

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -66,12 +67,12 @@ def test_one_timeout_replaces_all_silent_connections(database):
 
 
 def test_a_lost_replica_loses_its_lock(database):
-    with (
-        pytest.raises(DatabaseUnavailable),
-        database.change(),
-        database.change(is_bulk=True) as waiting,
-    ):
-        assert waiting.revision == 1
+    def wait():  # in the same thread, it would join the first change
+        with database.change(is_bulk=True) as waiting:
+            return waiting.revision
+
+    with ThreadPoolExecutor() as pool, pytest.raises(DatabaseUnavailable), database.change():
+        assert pool.submit(wait).result() == 1
     assert revision(database) == 1
 
 
