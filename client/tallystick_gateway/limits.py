@@ -199,7 +199,7 @@ UNSENT_TOKENS: Final = 64
 TOOL_CALL_TOKENS: Final = 32
 ARGUMENT_TOKENS: Final = 8
 MAX_TOOL_CALLS: Final = 128  # that get this allowance
-# A count is lowered only if it exceeds the tolerance by so many tokens for each prompt or choice.
+# A count is lowered only if it exceeds the tolerance by this number of tokens per prompt or choice.
 RECOUNT_SLACK_TOKENS: Final = 4
 # The same with tools or a grammar. Servers add instructions, and force unusual tokens.
 STRUCTURED_SLACK_TOKENS: Final = 256
