@@ -34,11 +34,13 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import (
+    ARCHIVE_POLL_S,
     CHECKPOINT_EVERY_BYTES,
     DAILY_LOG_BYTES,
     MAX_BLOCK_BODY_BYTES,
     MAX_BULK_QUEUE_BYTES,
     MAX_SIZE_PER_MESSAGE,
+    MIN_KEEP_DAYS,
     NEWCOMER_BYTES_PER_S,
     SCRUB_BYTES_PER_S,
     SCRUB_PAUSE_S,
@@ -176,6 +178,20 @@ class WorkSettings(_ConfigSection):
         return self.verify_threads or core_count
 
 
+class ArchiveSettings(_ConfigSection):
+    """Settings for moving old log to the archive that `tallystick backup --follow` writes.
+
+    Attributes:
+        url: The archive: `s3://BUCKET/PREFIX`, or a directory, relative to the node's.
+        keep_days: The days of log to keep before the oldest snapshot from which the node replays.
+        poll_s: The pause between two checks of the archive for new epochs.
+    """
+
+    url: str = Field(min_length=1)
+    keep_days: int = Field(default=100, ge=MIN_KEEP_DAYS, le=100_000)
+    poll_s: float = Field(default=ARCHIVE_POLL_S, ge=0.01, le=3_600)
+
+
 class LogSettings(_ConfigSection):
     """Logging settings.
 
@@ -202,6 +218,7 @@ class NodeConfig(BaseSettings):
         reflection: Whether to enable gRPC reflection, for tools such as grpcurl.
         nodes: The addresses of every node in the genesis, including this one, by Raft id. Entries
             for other members are optional. An address in the ledger is tried first.
+        archive: Where old log goes. If unset, the node keeps the whole log.
     """
 
     model_config: ClassVar[SettingsConfigDict] = SettingsConfigDict(
@@ -221,6 +238,7 @@ class NodeConfig(BaseSettings):
     raft: RaftSettings = RaftSettings()
     work: WorkSettings = WorkSettings()
     log: LogSettings = LogSettings()
+    archive: ArchiveSettings | None = None
 
     @property
     def direct_address(self) -> str:

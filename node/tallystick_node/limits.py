@@ -226,6 +226,13 @@ CHECKPOINTS_KEPT: Final = 2
 # keys of one span.
 ID_SPAN_BITS: Final = 13
 
+# --- old log in the archive -----------------------------------------------------------------------
+
+# The 90 days in which a payment can be corrected, and a margin for leader changes.
+MIN_KEEP_DAYS: Final = 97
+# The default pause between a node's checks of the archive, and the writer's interval.
+ARCHIVE_POLL_S: Final = 20.0
+
 # --- the leader's write path ----------------------------------------------------------------------
 
 # A half-full block is proposed without waiting. Under bulk load, three can be uncommitted.

@@ -33,6 +33,7 @@ from tallystick_node.errors import (
 )
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import WRITE_TURNS
+from tallystick_node.storage.archive_rows import ArchiveRows
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.derived_rows import APPLIED_KEY, DerivedRows
 from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open, total_bytes
@@ -76,7 +77,7 @@ class StoreOwner(Protocol):
         """The node's incarnation (16 bytes)."""
 
 
-class Store(LogRows, DerivedRows, HistoryRows):
+class Store(LogRows, DerivedRows, HistoryRows, ArchiveRows):
     """All durable state of one node.
 
     Log writes and syncs run on the persist thread, `write_applied` on the apply thread, and
@@ -102,6 +103,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
         LogRows.__init__(self, database, mark, state, sealed)
         DerivedRows.__init__(self, database)
         HistoryRows.__init__(self, database)
+        ArchiveRows.__init__(self, database)
         self._checkpoints = checkpoints
         self._recovered = RecoveredState(state.hard_state, runs, state.last_index)
         self.room = room
