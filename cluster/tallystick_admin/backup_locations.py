@@ -1,8 +1,6 @@
 """Opens the backup that a command's argument names, and reads the members file in it."""
 
-import re
 from pathlib import Path
-from typing import Final
 
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
@@ -12,10 +10,13 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
-
-_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|s3:/")
-_S3: Final = re.compile(r"s3://(?P<bucket>[\w.-]{3,255})(?P<prefix>(/[^/?#@]+)*)/?", re.ASCII)
+from tallystick_node.backups.storage import (
+    DirectoryStorage,
+    InvalidLocationError,
+    Storage,
+    StorageError,
+    open_location,
+)
 
 
 def open_storage(location: str | Path) -> Storage:
@@ -26,22 +27,19 @@ def open_storage(location: str | Path) -> Storage:
         ConfigurationError: The S3 library is not installed.
         CommandFailed: The AWS settings are invalid.
     """
-    if isinstance(location, Path) or not _URL.match(location):
-        return DirectoryStorage(Path(location))
-    found = _S3.fullmatch(location)
-    if found is None or {".", ".."} & {*found["prefix"].split("/")}:
+    if isinstance(location, Path):
+        return DirectoryStorage(location)
+    try:
+        return open_location(location, Path())
+    except InvalidLocationError:
         raise InvalidArgument(  # without the value, which may contain a password
             "Invalid backup location. Expected a directory or s3://BUCKET/PREFIX.",
             advice="Set the server and the credentials with AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID "
             "and AWS_SECRET_ACCESS_KEY.",
-        )
-    try:
-        from tallystick_admin.s3_storage import Bucket  # noqa: PLC0415 - optional, and slow
-    except ModuleNotFoundError as error:
-        raise not_installed("A backup in S3", error, "s3") from error
-    try:
-        return Bucket(found["bucket"], f"{found['prefix']}/"[1:])
+        ) from None
     except StorageError as error:
+        if isinstance(error.__cause__, ModuleNotFoundError):
+            raise not_installed("A backup in S3", error.__cause__, "s3") from error
         raise CommandFailed(f"{location}: {error}.") from error
 
 

@@ -186,6 +186,13 @@ SEALED_AT_ONCE_BYTES: Final = 1 * _MIB
 SEALED_ROWS_BYTES: Final = 128 * _MIB
 # The unit of decompression, also part of the format. Larger chunks compress no better.
 SEGMENT_CHUNK_BYTES: Final = 256 * _KIB
+# These four are part of the archive's format (format.md section 20), since all nodes must compute
+# the same files. An epoch has at most about 2^22 records, which bounds the memory to build it.
+EPOCH_RECORD_BITS: Final = 22
+EPOCH_CHUNK_BYTES: Final = 256 * _KIB
+# An epoch gets a snapshot after this many times the last snapshot's size in log, or this time.
+SNAPSHOT_LOG_FACTOR: Final = 8
+SNAPSHOT_EVERY_NS: Final = 14 * 86_400 * 10**9
 # Decompressed chunks kept in memory: usually 8 MiB, and 40 MiB with the largest blocks.
 CACHED_CHUNKS: Final = 32
 # The scrubber's default rate, which covers 180 GB of log a day, and its pause after each pass.

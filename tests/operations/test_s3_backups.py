@@ -17,9 +17,9 @@ from typer.testing import CliRunner
 
 from tallystick.cli import app
 from tallystick_admin.backup_locations import open_storage
-from tallystick_admin.s3_storage import Bucket
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.backups.files import Backup, BackupError
+from tallystick_node.backups.s3_storage import Bucket
 from tallystick_node.backups.storage import StorageError
 from tallystick_node.backups.writer import BackupWriter
 

@@ -127,9 +127,9 @@ _S3: Final = frozenset({"boto3", "botocore", "urllib3"})
 THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset({"nacl"}),
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
-    "tallystick_node": _SDK | _NODE,
+    "tallystick_node": _SDK | _NODE | _S3,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
-    "tallystick_admin": _SDK | _NODE | _COMMAND_LINE | _S3,
+    "tallystick_admin": _SDK | _NODE | _COMMAND_LINE,
     "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 

@@ -26,6 +26,7 @@ from tallystick.resources.base import Resource
 from tallystick.transport.nodes import (
     GET_BLOCKS,
     GET_CHECKPOINT,
+    GET_EPOCH_SIGNATURE,
     GET_LABELS,
     GET_MEMBERS,
     GET_RECEIPT,
@@ -329,6 +330,35 @@ class Proofs(Resource):
         else:
             answer = await reader.ask_node(endpoint, GET_BLOCKS, request, within_s, key)
         return [(each.block, each.applied) for each in answer.blocks]
+
+    async def epoch_signature(
+        self,
+        number: int,
+        *,
+        endpoint: str,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float = 5.0,
+    ) -> tuple[bytes, int]:
+        """Returns a node's unverified note for an epoch of the archive. Used for backups.
+
+        Args:
+            number: The epoch's number.
+            endpoint: The node to query, from `client.endpoints`.
+            signer: An AUDIT key that signs the request.
+            deadline_s: Timeout in seconds.
+
+        Returns:
+            The note, which is empty if the node has not verified that epoch, and the number of the
+            last epoch that it has verified.
+
+        Raises:
+            AccessDenied: The key is not an AUDIT key.
+            ConnectionFailed, ProtocolError: The read failed, or the node is of an earlier release.
+        """
+        request = ledger_pb2.GetEpochSignatureRequest(number=number)
+        key, reader = self._connection.signers.key_to_read(signer), self._connection.reader
+        answer = await reader.ask_once(endpoint, GET_EPOCH_SIGNATURE, request, key, deadline_s)
+        return answer.signed, answer.verified
 
     async def report_backup(
         self, *, signer: Signer | SigningKey | None = None, deadline_s: float = 5.0

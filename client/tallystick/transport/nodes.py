@@ -94,6 +94,7 @@ LIST_OPERATOR_ACTS: Final = _read_method(ledger_pb2.ListOperatorActsResponse)
 GET_ORDERS: Final = _read_method(ledger_pb2.GetOrdersResponse)
 NAME_LOST: Final = _read_method(ledger_pb2.NameLostResponse)
 GET_BLOCKS: Final = _read_method(ledger_pb2.GetBlocksResponse)
+GET_EPOCH_SIGNATURE: Final = _read_method(ledger_pb2.GetEpochSignatureResponse)
 LIST_READS: Final = _read_method(ledger_pb2.ListReadsResponse)
 WATCH: Final = _read_method(ledger_pb2.WatchResponse)
 _MONITORING: Final = "tallystick.v1.Monitoring"

@@ -4,7 +4,7 @@ Its rows never change after that, and they say when it ended, so a copy cannot l
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, Protocol
 
 from tallystick_core import Kernel
 
@@ -13,13 +13,17 @@ from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_CARD_LINES, RECORD_
 from tallystick_ledger.records import CardPublish, Kind
 from tallystick_ledger.state_rows import CardRow, Table
 from tallystick_node.limits import MAX_PAGE_RECORDS
-from tallystick_node.storage import Store
 
 _PUBLISH: Final = Kind.CARD_PUBLISH.to_bytes(2, "little")
 _CARD: Final = CardPublish.LAYOUT.slice_of("card")
 
 
-def save_of_block(kernel: Kernel, store: Store, block: bytes, timestamp_ns: int) -> None:
+class CardStore(Protocol):
+    def write_superseded_card(self, row: bytes, lines: bytes) -> None:
+        """Keeps a card's row and its price lines."""
+
+
+def save_of_block(kernel: Kernel, store: CardStore, block: bytes, timestamp_ns: int) -> None:
     """Saves the cards that a block, which was just applied, has superseded."""
     for card in {*_named_by_publishes(block)}:
         row = kernel.row(Table.CARD, card)
@@ -27,7 +31,7 @@ def save_of_block(kernel: Kernel, store: Store, block: bytes, timestamp_ns: int)
             _save(kernel, store, new.supersedes)
 
 
-def save_of_snapshot(kernel: Kernel, store: Store) -> None:
+def save_of_snapshot(kernel: Kernel, store: CardStore) -> None:
     """Saves the superseded cards of a state, whose blocks an earlier release may have applied."""
     after: bytes = NO_ID
     while rows := kernel.card_list(after, MAX_PAGE_RECORDS):
@@ -49,6 +53,6 @@ def _named_by_publishes(block: bytes) -> Iterator[bytes]:
             yield block[start : start + RECORD_BYTES][_CARD]
 
 
-def _save(kernel: Kernel, store: Store, card: bytes) -> None:
+def _save(kernel: Kernel, store: CardStore, card: bytes) -> None:
     if row := kernel.row(Table.CARD, card):
         store.write_superseded_card(row, kernel.card_lines(card, 0, MAX_CARD_LINES))

@@ -809,3 +809,17 @@ class GetBlocksResponse(_message.Message):
     blocks: _containers.RepeatedCompositeFieldContainer[LogBlock]
     next_sequence: int
     def __init__(self, blocks: _Optional[_Iterable[_Union[LogBlock, _Mapping]]] = ..., next_sequence: _Optional[int] = ...) -> None: ...
+
+class GetEpochSignatureRequest(_message.Message):
+    __slots__ = ("number",)
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    def __init__(self, number: _Optional[int] = ...) -> None: ...
+
+class GetEpochSignatureResponse(_message.Message):
+    __slots__ = ("signed", "verified")
+    SIGNED_FIELD_NUMBER: _ClassVar[int]
+    VERIFIED_FIELD_NUMBER: _ClassVar[int]
+    signed: bytes
+    verified: int
+    def __init__(self, signed: _Optional[bytes] = ..., verified: _Optional[int] = ...) -> None: ...

@@ -194,6 +194,11 @@ class LedgerStub:
                 request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetBlocksRequest.SerializeToString,
                 response_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetBlocksResponse.FromString,
                 _registered_method=True)
+        self.GetEpochSignature = channel.unary_unary(
+                '/tallystick.v1.Ledger/GetEpochSignature',
+                request_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetEpochSignatureRequest.SerializeToString,
+                response_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetEpochSignatureResponse.FromString,
+                _registered_method=True)
 
 
 class LedgerServicer:
@@ -418,6 +423,13 @@ class LedgerServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetEpochSignature(self, request, context):
+        """Returns the node's signature on an epoch of the archive. Requires an AUDIT key.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_LedgerServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -580,6 +592,11 @@ def add_LedgerServicer_to_server(servicer, server):
                     servicer.GetBlocks,
                     request_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetBlocksRequest.FromString,
                     response_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetBlocksResponse.SerializeToString,
+            ),
+            'GetEpochSignature': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetEpochSignature,
+                    request_deserializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetEpochSignatureRequest.FromString,
+                    response_serializer=tallystick__proto_dot_v1_dot_ledger__pb2.GetEpochSignatureResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1446,6 +1463,33 @@ class Ledger:
             '/tallystick.v1.Ledger/GetBlocks',
             tallystick__proto_dot_v1_dot_ledger__pb2.GetBlocksRequest.SerializeToString,
             tallystick__proto_dot_v1_dot_ledger__pb2.GetBlocksResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetEpochSignature(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/tallystick.v1.Ledger/GetEpochSignature',
+            tallystick__proto_dot_v1_dot_ledger__pb2.GetEpochSignatureRequest.SerializeToString,
+            tallystick__proto_dot_v1_dot_ledger__pb2.GetEpochSignatureResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -11,7 +11,7 @@ import pytest
 from botocore.exceptions import ClientError
 from tests.node.backup_tools import SignedLog
 
-from tallystick_admin import s3_storage
+from tallystick_node.backups import s3_storage
 from tallystick_node.backups.files import CONTENTS_FILE, Backup
 from tallystick_node.backups.storage import StorageError
 from tallystick_node.backups.writer import BackupWriter

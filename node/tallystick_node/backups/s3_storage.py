@@ -34,6 +34,7 @@ from http import HTTPStatus
 from typing import IO, Any, Final
 
 import boto3
+from boto3.s3.transfer import TransferConfig
 from botocore import exceptions
 from botocore.config import Config
 from urllib3.exceptions import HTTPError
@@ -55,6 +56,8 @@ _CONFIG: Final = Config(
     request_checksum_calculation="when_required",
     response_checksum_validation="when_required",
 )
+# Large files are uploaded in parts, one at a time.
+_TRANSFER: Final = TransferConfig(PART_BYTES, multipart_chunksize=PART_BYTES, use_threads=False)
 # Cloudflare R2 allows one write to a key per second, and the library retries sooner than that.
 _THROTTLED_PAUSE_S: Final = 1.0
 _MAX_THROTTLED_ATTEMPTS: Final = 5
@@ -190,6 +193,17 @@ class Bucket:
         file.seek(end)
 
     replace = save
+
+    def read_range(self, name: str, offset: int, size: int) -> bytes:
+        buffer = bytearray(size)
+        reader = _ObjectReader(self._client, self._key(name))
+        reader.seek(offset)
+        return bytes(buffer[: reader.readinto(buffer)]) if size else b""
+
+    def put_file(self, name: str, file: IO[bytes]) -> None:
+        file.seek(0)
+        with _translate_errors():
+            self._client.upload_fileobj(file, **self._key(name), Config=_TRANSFER)
 
     def _key(self, name: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + name}

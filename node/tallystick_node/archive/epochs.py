@@ -1,0 +1,272 @@
+"""Reads a chain of epochs: the log, its results and indexes, and the snapshots.
+
+Each epoch names the previous one, so the last epoch's name authenticates every byte that is
+returned. A missing or wrong byte raises `DamagedFileError`, and an argument outside the chain
+raises `ValueError`: neither is ever reported as "not found".
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import accumulate, islice
+from typing import TYPE_CHECKING, Final, NamedTuple, Self, cast
+
+from tallystick_core import HistorySearch
+
+from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
+from tallystick_ledger.proofs.merkle_tiles import LEVEL_BITS, LEVEL_WIDTH
+from tallystick_node.archive.boundaries import (
+    EPOCH_HEADER,
+    EPOCH_MAGIC,
+    NO_NAME,
+    EpochRows,
+    SnapshotRows,
+    Summary,
+    epoch_path,
+    id_time_ms,
+    snapshot_path,
+)
+from tallystick_node.archive.table_file import DamagedFileError, ReadRange, TableFile
+from tallystick_node.backups.merkle_leaves import leaf_hashes
+from tallystick_node.storage.derived_rows import _find
+from tallystick_node.storage.history import SortedRun, search_run
+from tallystick_node.storage.row_encoding import KEY_BYTES, index_key, index_of_key
+
+if TYPE_CHECKING:
+    from tallystick_node.storage.indexes import Cursor
+
+_OPEN_FILES: Final = 64
+
+
+class _Header(NamedTuple):
+    previous: bytes
+    snapshot: bytes
+    root: bytes
+    summary: Summary
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """The state after epoch `number`. `summaries` ends with that epoch's, which is `summary`."""
+
+    number: int
+    summary: Summary
+    summaries: list[Summary]
+    file: TableFile
+
+    def state(self) -> bytes:
+        """Returns the argument for `Kernel.restore`."""
+        return b"".join(piece for _, piece in self.file.rows(SnapshotRows.STATE))
+
+
+class Epochs:
+    """A thread-safe reader of the epochs in `summaries`, which starts with epoch 1.
+
+    It is an `AppliedLog` whose indexes are block numbers, counted from 1 over the whole ledger.
+    `end` is the last summary.
+    """
+
+    def __init__(self, read: ReadRange, summaries: Sequence[Summary]) -> None:
+        self.summaries = summaries
+        self.end = summaries[-1] if summaries else Summary()
+        self._read = read
+        self._open = lru_cache(_OPEN_FILES)(lambda path, name: TableFile(read, path, name))
+        # Id times are only roughly ordered, so a search needs these monotonic bounds.
+        self._latest_ms = [*accumulate((each.max_id_ms for each in summaries), max)]
+        self._earliest_ms = [*accumulate((x.min_id_ms for x in reversed(summaries)), min)][::-1]
+
+    @classmethod
+    def load(cls, read: ReadRange, number: int, name: bytes) -> Self:
+        """Opens the chain that ends with an epoch, reading back only to the newest snapshot."""
+        newest_first: list[Summary] = []
+        for each in range(number, 0, -1):
+            header = _header(TableFile(read, epoch_path(each, name), name), each)
+            newest_first.append(header.summary)
+            if header.snapshot != NO_NAME:
+                file = TableFile(read, snapshot_path(each, header.snapshot), header.snapshot)
+                earlier = [Summary.decode(row) for _, row in file.rows(SnapshotRows.SUMMARIES)]
+                if [x.name for x in (Summary(), *earlier)][each - 1 :] != [header.previous]:
+                    raise DamagedFileError(file.path, "not a snapshot of its epoch")
+                newest_first += reversed(earlier)
+                break
+            name = header.previous
+        return cls(read, newest_first[::-1])
+
+    # -- files -----------------------------------------------------------------------------------
+
+    def summary(self, number: int) -> Summary:
+        """Returns an epoch's summary, or for 0 that of the empty log."""
+        if not 0 <= number <= len(self.summaries):
+            raise ValueError(f"epoch {number} is not among the {len(self.summaries)} epochs")
+        return self.summaries[number - 1] if number else Summary()
+
+    def file(self, number: int) -> TableFile:
+        name = self.summary(number).name
+        return self._open(epoch_path(number, name), name)
+
+    def paths(self, number: int) -> list[tuple[str, bytes]]:
+        """Returns the path and name of an epoch's file, and then of its snapshot, if any."""
+        summary = self.summary(number)
+        found = [(epoch_path(number, summary.name), summary.name)]
+        if summary.has_snapshot:
+            name = _header(self.file(number), number).snapshot
+            found.append((snapshot_path(number, name), name))
+        return found
+
+    def root(self, number: int) -> bytes:
+        """Returns the log tree's root at the end of an epoch."""
+        return _header(self.file(number), number).root
+
+    def newest_snapshot(self, until: int | None = None) -> int:
+        """Returns the last epoch with a snapshot, up to epoch `until`, or 0 if there is none."""
+        numbers = range(len(self.summaries) if until is None else until, 0, -1)
+        return next((each for each in numbers if self.summary(each).has_snapshot), 0)
+
+    def snapshot(self, number: int) -> Snapshot:
+        if not self.summary(number).has_snapshot:
+            raise ValueError(f"epoch {number} has no snapshot")
+        file = self._open(*self.paths(number)[1])
+        return Snapshot(number, self.summary(number), [*self.summaries[:number]], file)
+
+    # -- blocks ----------------------------------------------------------------------------------
+
+    def number_of_sequence(self, sequence: int) -> int:
+        """Returns the number of the epoch that contains a record."""
+        return self._number_of("next_sequence", sequence)
+
+    def index_of_sequence(self, sequence: int) -> int:
+        return self._block_at(sequence)[1]
+
+    def first_leaf_index(self, sequence: int) -> int:
+        """Returns the index of the first leaf of the block that contains a record."""
+        return self._block_at(sequence)[3]
+
+    def payload(self, index: int) -> bytes:
+        file = self.file(self._number_of("blocks", index - 1))
+        return _required(file, file.get(EpochRows.BLOCKS, index_key(index)))
+
+    def applied_rows(self, index: int) -> bytes | None:
+        file = self.file(self._number_of("blocks", index - 1))
+        return file.get(EpochRows.RESULTS, index_key(index))
+
+    def blocks(self, after: int = 0) -> Iterator[bytes]:
+        """Yields the blocks of all epochs after epoch `after`, in order."""
+        for number in range(after + 1, len(self.summaries) + 1):
+            yield from (block for _, block in self.file(number).rows(EpochRows.BLOCKS))
+
+    def sequence_of_time(self, time_ns: int) -> int:
+        """Returns the first sequence number at or after a time, at most `end.next_sequence`."""
+
+        def time_of(sequence: int) -> int:
+            first, _, timestamp_ns, _ = self._block_at(sequence)
+            return timestamp_ns + sequence - first
+
+        if time_ns >= self.end.next_timestamp_ns:
+            return self.end.next_sequence
+        number = self._number_of("next_timestamp_ns", max(time_ns, 0))
+        low, high = (self.summary(each).next_sequence for each in (number - 1, number))
+        return low + bisect_left(range(low, high), time_ns, key=time_of)
+
+    # -- indexes ---------------------------------------------------------------------------------
+
+    def uses_of_id(self, envelope_id: bytes, principal: bytes = b"") -> list[tuple[int, bytes]]:
+        """Returns the first sequence number and principal of each envelope that used up an id.
+
+        `envelope_id` is in header byte order. An empty `principal` matches all.
+        """
+        wanted, found = envelope_id[::-1], list[tuple[int, bytes]]()
+        at_ms = id_time_ms(wanted)
+        for at in range(
+            bisect_left(self._latest_ms, at_ms), bisect_right(self._earliest_ms, at_ms)
+        ):
+            if not self.summaries[at].min_id_ms <= at_ms <= self.summaries[at].max_id_ms:
+                continue
+            cursor = self.file(at + 1).cursor(EpochRows.IDS)
+            cursor.seek(wanted)
+            while cursor.valid():
+                found += _find(cursor.value(), wanted + principal)
+                if cursor.key()[:ID_BYTES] != wanted:
+                    break
+                cursor.next()
+        return found
+
+    def tree_hashes(self, level: int, first: int, count: int) -> bytes:
+        """Returns `count` hashes of level 0, or of complete tiles of level 1, from `first`."""
+        if level not in {0, 1}:
+            raise ValueError(f"epochs do not store level {level} of the log tree")
+        found = bytearray()
+        while left := count - len(found) // HASH_BYTES:
+            at = first + count - left
+            found += (self._tile(at) if level else self._leaves(at, left))[: left * HASH_BYTES]
+        return bytes(found)
+
+    def tree_time_ns(self, leaf_count: int) -> int | None:
+        """Returns the time of the block that ends at `leaf_count` leaves, or None."""
+        if not leaf_count:
+            return None
+        end, sequence = self._block_of_leaf(leaf_count - 1)
+        return self._block_at(sequence)[2] if end == leaf_count else None
+
+    def search(self, search: HistorySearch, *, account: bytes, newest_first: bool) -> None:
+        """Runs a history search over the epochs in its range, narrowing it as it advances."""
+        until = search.high
+        while not search.is_full and (low := max(search.low, 1)) < (
+            high := min(search.high, self.end.next_sequence)
+        ):
+            number = self.number_of_sequence(high - 1 if newest_first else low)
+            first, end = (self.summary(each).next_sequence for each in (number - 1, number))
+            run = SortedRun(0, first, end, is_complete=True)
+            cursor = cast("Cursor", self.file(number).cursor(EpochRows.HISTORY, run.prefix))
+            search_run(cursor, run, search, account=account, newest_first=newest_first)
+            search.narrow(*((0, first) if newest_first else (end, until)))
+
+    def _number_of(self, total: str, value: int) -> int:
+        """Returns the first epoch whose summary's field `total` exceeds `value`."""
+        if not getattr(Summary(), total) <= value < getattr(self.end, total):
+            raise ValueError(f"{total} {value} is outside the {len(self.summaries)} epochs")
+        return bisect_right(self.summaries, value, key=lambda each: getattr(each, total)) + 1
+
+    def _block_at(self, sequence: int) -> list[int]:
+        """Returns the first sequence number, number, time and first leaf of a record's block."""
+        file = self.file(self.number_of_sequence(sequence))
+        cursor = file.cursor(EpochRows.SEQUENCE)
+        cursor.seek_for_prev(index_key(sequence))
+        row = _required(file, cursor.key() + cursor.value() if cursor.valid() else None)
+        return [index_of_key(row[at : at + KEY_BYTES]) for at in range(0, len(row), KEY_BYTES)]
+
+    def _block_of_leaf(self, leaf: int) -> tuple[int, int]:
+        """Returns the tree size after a leaf's block, and the block's first sequence number."""
+        file = self.file(self._number_of("tree_size", leaf))
+        cursor = file.cursor(EpochRows.ENDS)
+        cursor.seek(index_key(leaf + 1))
+        sequence = _required(file, cursor.value() if cursor.valid() else None)
+        return index_of_key(cursor.key()), index_of_key(sequence)
+
+    def _leaves(self, first: int, limit: int) -> bytes:
+        """Returns up to `limit` leaf hashes from `first`, all of one block."""
+        _, index, _, start = self._block_at(self._block_of_leaf(first)[1])
+        hashes = leaf_hashes(self.payload(index), self.applied_rows(index) or b"")
+        leaves = b"".join(islice(hashes, first - start, first - start + limit))
+        return _required(self.file(self._number_of("tree_size", first)), leaves)
+
+    def _tile(self, first: int) -> bytes:
+        """Returns the hashes of level 1 from `first` to the end of their tile."""
+        tile, within = divmod(first, LEVEL_WIDTH)
+        file = self.file(self._number_of("tree_size", ((tile + 1) << 2 * LEVEL_BITS) - 1))
+        hashes = file.get(EpochRows.TILES, index_key(tile)) or b""
+        return _required(file, hashes[within * HASH_BYTES :])
+
+
+def _required(file: TableFile, row: bytes | None) -> bytes:
+    if not row:
+        raise DamagedFileError(file.path, "incomplete: it lacks a row")
+    return row
+
+
+def _header(file: TableFile, number: int) -> _Header:
+    if len(file.header) == EPOCH_HEADER.size:
+        magic, _, found, previous, snapshot, root, totals = EPOCH_HEADER.unpack(file.header)
+        if (magic, found) == (EPOCH_MAGIC, number):
+            return _Header(previous, snapshot, root, Summary.decode(totals + file.name))
+    raise DamagedFileError(file.path, f"not the file of epoch {number}")

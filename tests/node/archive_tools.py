@@ -1,0 +1,61 @@
+"""Builds archives from blocks, and generates a log of several days, without a node."""
+
+from collections.abc import Iterable
+
+from tests.differential.book import Book
+from tests.differential.builders import raw
+from tests.differential.cases.prices import names_of, published_card
+from tests.differential.engines import KernelEngine
+
+from tallystick_ledger.cited_payments import Postings
+from tallystick_ledger.genesis import Genesis
+from tallystick_node.archive.boundaries import DAY_NS
+from tallystick_node.archive.builder import EpochBuilder
+from tallystick_node.archive.epochs import Epochs
+from tallystick_node.backups.storage import Storage
+
+
+def write_archive(genesis: Genesis, blocks: Iterable[bytes], storage: Storage) -> Epochs:
+    """Stores the files of every epoch that ends within `blocks`, which start at the genesis."""
+    builder, postings = EpochBuilder(genesis, None, keep=True), Postings()
+    for block in blocks:
+        built = builder.cut_before(block)
+        for path, file in built.files if built else ():
+            with file:
+                storage.put_file(path, file)
+        applied = builder.add(block, postings.of(block))
+        counts = memoryview(applied.effect_counts).cast("I").tolist()
+        postings.add(block, applied.results, applied.effects, counts)
+    builder.close()
+    return Epochs(storage.read_range, builder.summaries)
+
+
+def days_of_log(days: int, envelopes: int = 100) -> tuple[Book, list[bytes]]:
+    """Returns a ledger and its blocks, whose signatures are not valid.
+
+    Each day has a new rate card, a grant, a hold, a rejected record, `envelopes` transfers, and a
+    refund of the first payment.
+    """
+    blocks: list[bytes] = []
+
+    class Recording(KernelEngine):
+        def apply(self, block):
+            blocks.append(block)
+            return super().apply(block)
+
+    book = Book(Recording)
+    alice, bob, names = book.alice, book.bob, names_of(book)
+    first = book.ok(alice.key, raw.transfer(alice.account, bob.account, 100)).first_sequence
+    card = published_card(book, bob, names)
+    for _ in range(days):
+        book.issue(alice.account, 100 + envelopes)
+        card = published_card(book, bob, names, supersedes=card)
+        book.grant(alice, bob, 5)
+        book.ok(bob.key, raw.capture(book.reserve(alice, bob, 9), 4))
+        book.send(alice.key, raw.transfer(alice.account, bob.account, 10**9))
+        payment = raw.transfer(alice.account, bob.account, 1)
+        for count in (envelopes // 3, envelopes - envelopes // 3):
+            book.apply(*(book.envelope(alice.key, payment) for _ in range(count)))
+        book.send(bob.key, raw.refund(first, 1))
+        book.now_ns += DAY_NS
+    return book, blocks
