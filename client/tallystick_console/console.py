@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tallystick import AccountId, AsyncClient, CardId, Client, NameId, Signer, TallystickError
 from tallystick.statements import reports
+from tallystick.statements._slim import Retention, SlimProjection
 from tallystick.statements.commission import FEE_MODEL, fee_rate
-from tallystick.statements.sqlite_projection import Followed, Projection
+from tallystick.statements.sqlite_projection import Followed
 from tallystick_console import limits
 from tallystick_console.reports.balances import Balances
 from tallystick_console.reports.projection_sync import ProjectionSync
@@ -20,7 +21,7 @@ from tallystick_gateway.api_keys import ApiKey, ApiKeys, hash_of
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.errors import Rejected
-from tallystick_gateway.settings import Settings
+from tallystick_gateway.settings import Console, Settings
 from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.customers import Customer, find, key_names, names_of
 from tallystick_gateway.store.logins import Login, Role
@@ -63,8 +64,12 @@ class ConsoleContext:
         self.account = AccountId(bytes.fromhex(self.database.bound_account() or ""))
         self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
         self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
+        own, genesis = settings.console or Console(), ledger.genesis
+        kept = Retention(
+            own.keep_days, own.time_zone, genesis.hold_retention_ns if genesis else None
+        )
         self.follower = ProjectionSync(
-            ledger, settings.directory, self._signers, self._save_lost_calls
+            ledger, settings.directory, self._signers, self._save_lost_calls, kept
         )
         self.balances = Balances(keys, async_ledger, self.follower)
         self.customers = Customers(async_ledger, keys, settings)
@@ -174,24 +179,22 @@ class ConsoleContext:
             self._rates[card] = fee_rate(listed) or 0
         return self._rates.get(card, 0) if card else 0
 
-    def _save_lost_calls(self, projection: Projection, state: Followed, from_ns: int) -> None:
-        """Saves an account's calls from `from_ns` on, with their names."""
+    def _save_lost_calls(self, projection: SlimProjection, state: Followed, from_ns: int) -> None:
+        """Saves an account's cached calls from `from_ns` on, with their names."""
+        from_ns = max(from_ns, projection.kept(state.account).charges_from_ns)
         account, size, before = state.account, limits.EXPORT_PAGE_ROWS, None
         selection = reports.Selection([account], from_ns, state.resume_ns)
         provider, seller = self.providers()[account].name, Viewer(Login(Role.SELLER))
         while found := reports.charges(projection, selection, before=before, limit=size):
             name = self.names(each for x in found for each in (x.model, *x.total.used))
             customers = self.customer_names(seller, {each.customer for each in found})
-            span_ns, before = (
-                (found[-1].timestamp_ns, found[0].timestamp_ns + 1),
-                found[-1].sequence,
-            )
-            holds = {int(x.sequence): x.origin.hex() for x in projection.usages(account, *span_ns)}
+            before = found[-1].sequence
+            holds = projection.holds(account, before, found[0].sequence)
             calls = [
                 LostCall(
                     each.timestamp_ns,
                     each.sequence,
-                    holds.get(each.sequence, ""),
+                    holds[each.sequence].hex(),
                     provider,
                     customers[each.customer],
                     each.customer.hex(),

@@ -32,7 +32,7 @@ from tests.gateway.processes import MONEY, TALLYSTICK
 
 from tallystick.cli.support.report_period import FILE_NAME
 from tallystick.keys.keyfile import new_key_file, write_key_file
-from tallystick.statements.sqlite_projection import Projection
+from tallystick.statements._slim import Retention, SlimProjection
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.reports import projection_sync as follower
@@ -118,7 +118,7 @@ class Hub:
         with self.keys.database.connect() as connection:
             tags = {bytes.fromhex(x): bytes.fromhex(y) for x, y in connection.execute(query)}
         spent_s = 0.0
-        with Projection(path, client.ledger_id) as projection:
+        with SlimProjection(path, client.ledger_id, Retention()) as projection:
             for turn, account in enumerate(self.accounts):
                 client.units.issue("USD", account, count * AMOUNT, signer=self.market.shop)
                 time.sleep(0.1)  # the last synthetic charge must be later than that record
@@ -126,10 +126,12 @@ class Hub:
                 for page in pages(account, count, tags, models, used, turn=turn, turns=len(LABS)):
                     began = time.process_time()
                     projection.book(account, page, 0)
+                    projection.trim(account)
                     spent_s += time.process_time() - began
                 # The ledger must have the last record, or it would look restored.
                 client.units.issue("USD", account, 1, signer=self.market.shop)
                 projection.book(account, [next(client.history(account, signer=self.lab))], 0)
+            projection.compact()
         (self.server.directory / follower.FILE_NAME).symlink_to(path)
         size_mb = path.stat().st_size / 1e6
         print(f"Booking: {1000 * spent_s / charges:.3f} ms a charge; {size_mb:,.0f} MB on disk")

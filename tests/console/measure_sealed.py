@@ -72,7 +72,8 @@ def compare_pages(hub: Hub, calls: int) -> None:
 
 def booked(hub: Hub) -> int:
     """Counts the calls in the console's cache, which also has both sides of the commission."""
-    query = "SELECT count(*) FROM charge WHERE account IN (?, ?, ?) AND side = 'credit'"
+    ids = "(SELECT number FROM id WHERE value IN (?, ?, ?, 'credit'))"
+    query = f"WITH x AS {ids} SELECT count(*) FROM charge WHERE account IN x AND side IN x"
     address = f"file:{hub.server.directory / follower.FILE_NAME}?mode=ro"
     with suppress(sqlite3.OperationalError), closing(sqlite3.connect(address, uri=True)) as cache:
         return cache.execute(query, hub.accounts).fetchone()[0]

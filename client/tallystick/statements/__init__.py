@@ -4,6 +4,7 @@
     usage        pure: the metered quantities of one history entry
     projection   a resumable, rebuildable SQLite file of postings with running balances
     follow       updates a projection from the ledger
+    slim         the console's projection, which deletes old rows and keeps daily sums
     reports      queries on the sums and charges that a projection keeps
     statement    pure: opening and closing balances, movements, and their reconciliation
     table        flat rows of postings and usage, for CSV and Parquet (extra `export`)

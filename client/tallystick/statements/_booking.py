@@ -13,6 +13,7 @@ from tallystick import limits
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements import _sums
 from tallystick.statements._sums import EntryKind, Values
+from tallystick.statements._tables import Tables
 from tallystick.statements.posting import (
     CHARGES,
     ESTIMATES,
@@ -34,7 +35,8 @@ _COUNTED: Final = struct.Struct(">16sQ")  # meter, quantity
 _NAMES_PAYER: Final = frozenset({Kind.RESERVE, Kind.METER})
 _OPPOSITE: Final = {Side.DEBIT: Side.CREDIT, Side.CREDIT: Side.DEBIT}
 _UNKNOWN: Final = ("", b"", b"", False)
-_KIND: Final = 5  # columns of `charge`
+_SIDE: Final = 4  # columns of `charge`
+_KIND: Final = 5
 _ATTRIBUTION: Final = slice(7, 10)
 _INSERTS: Final = {
     "posting": f"INSERT INTO posting VALUES ({', '.join('?' * 22)})",  # noqa: S608 - constants
@@ -43,6 +45,14 @@ _INSERTS: Final = {
     "sponsored": "INSERT OR IGNORE INTO sponsored VALUES (?, ?, ?, ?)",
     "charge": _sums.INSERT,
 }
+_SLIM_INSERTS: Final = (
+    _INSERTS
+    | {
+        "origin": _INSERTS["origin"][:-1]  # noqa: S608 - constants
+        + ", coalesce((SELECT until_ns FROM origin WHERE account = ?1 AND origin = ?2), 0))",
+        "charge": f"{_sums.INSERT[:-1]}, ?)",
+    }
+)
 # For the fast paths, from format.md section 6.
 _RESERVE: Final = struct.Struct("<8x16s16s16s16s")  # payer, payee, maximum, reference
 _TERMS: Final = struct.Struct("<24x16s152x16s")  # model and end user, in the CONT records
@@ -75,7 +85,9 @@ class Batch:
     def __init__(self, db: sqlite3.Connection, account: AccountId) -> None:
         self._db = db
         self._account = account
-        self._meters = {meter: at for at, meter in enumerate(_sums.list_meters(db, account))}
+        self._tables = Tables(db, account)
+        self._meters = {meter: at for at, meter in enumerate(self._tables.meters)}
+        self._charged: dict[int, bytes] = {}  # the hold or mandate of each charge, by sequence
         self._holds: dict[bytes, _KnownHold] = {}
         self._changed: dict[bytes, _KnownHold] = {}
         self._rows: dict[str, list[tuple[Any, ...]]] = {table: [] for table in _INSERTS}
@@ -146,6 +158,7 @@ class Batch:
         amount, is_estimate = effects[0].amount, int(source in ESTIMATES)
         values: Values = [1, amount, 0, is_estimate, amount * is_estimate]
         self._set_quantities(values, lines)
+        self._charged[entry.sequence] = key
         ids = known.counterparty, hold.payer, model, _or_empty(hold.end_user)
         self._rows["charge"] += [
             (account, entry.sequence, line, at_ns, side, int(EntryKind.CHARGE), *ids, 0, *row)
@@ -173,7 +186,7 @@ class Batch:
             hold.payer = record.payer_account
             hold.end_user = record.terms.end_user if record.terms else b""
         usages: Sequence[Usage] = ()
-        if is_using(entry):
+        if is_using(entry) and not self._is_late_replay(entry, named):
             hold = self._hold(named)
             used = usage_of(entry, step.postings, hold.origin, hold.counted)
             usages = used.usages
@@ -182,6 +195,15 @@ class Batch:
                 self._hold_for_update(named).counted = used.counted
         self._add_sums(step.postings, usages, metered)
         return step.postings
+
+    def _is_late_replay(self, entry: HistoryRecord, hold: bytes) -> bool:
+        """Whether an entry repeats the last capture of a hold that a slim file has deleted."""
+        return (
+            self._tables.zone is not None
+            and entry.kind is Kind.CAPTURE
+            and self._hold(hold) == _KnownHold()
+            and all(effect.origin != hold for effect in entry.effects)
+        )
 
     def migrate(self, postings: Iterable[Posting], usages: Iterable[Usage]) -> None:
         """Writes the sums of postings and usage that were stored without them."""
@@ -214,20 +236,30 @@ class Batch:
     def write(self) -> None:
         for key, hold in self._changed.items():
             self._rows["origin"].append((self._account, key, *_hold_row(hold)))
+        inserts = _INSERTS
+        if self._tables.zone:
+            inserts, self._rows["charge"] = _SLIM_INSERTS, [*map(self._slim, self._rows["charge"])]
         for table, rows in self._rows.items():
             # `sqlite3` looks for an adapter for each `bytes`, but not for a `bytearray`.
             columns = [
                 map(bytearray, each) if isinstance(each[0], bytes) else each
                 for each in zip(*rows, strict=True)
             ]
-            self._db.executemany(_INSERTS[table], zip(*columns, strict=True))
+            self._db.executemany(inserts[table], zip(*columns, strict=True))
         if charges := self._rows["charge"]:
-            _sums.roll_up(self._db, self._account, from_ns=charges[0][3])
+            _sums.roll_up(self._tables, from_ns=charges[0][3])
             self._db.execute(
                 "UPDATE account SET meters = ? WHERE account = ?",
                 (b"".join(self._meters), self._account),
             )
         self._holds, self._changed, self._rows = {}, {}, {table: [] for table in _INSERTS}
+        self._charged = {}
+
+    def _slim(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Returns a row of `charge` as a slim file stores it, with the hold on the first line."""
+        ids = (self._tables.encode(each, add=True) for each in row[_SIDE : _ATTRIBUTION.stop])
+        hold = b"" if row[2] else self._charged.get(row[1], b"")
+        return self._tables.key, *row[1:_SIDE], *ids, *row[_ATTRIBUTION.stop :], hold
 
     def _hold(self, key: bytes) -> _KnownHold:
         if key not in self._holds:
@@ -258,6 +290,8 @@ class Batch:
         first = next((each for each in paying if each.cause in CHARGES), None) or (
             usages[0] if usages else paying[0]
         )
+        if usages or any(each.cause in CHARGES for each in paying):
+            self._charged[first.sequence] = first.origin
         hold = metered or self._hold(first.origin)
         other = hold.origin.counterparty if hold.origin else b""
         if usages:
@@ -304,7 +338,10 @@ class Batch:
         """Returns the customer, model and end user of the payment that a correction cites."""
         query = "SELECT * FROM charge WHERE account = ? AND sequence = ?"
         rows = [row for row in self._rows["charge"] if row[1] == sequence]
-        rows += self._db.execute(query, (self._account, sequence))
+        rows += [
+            (*row[: _ATTRIBUTION.start], *map(self._tables.decode, row[_ATTRIBUTION]))
+            for row in self._db.execute(query, (self._tables.key, sequence))
+        ]
         return min(rows, key=itemgetter(_KIND))[_ATTRIBUTION] if rows else ()
 
 
@@ -339,7 +376,7 @@ def _own_payer(postings: Sequence[Posting]) -> bytes:
 
 
 def _hold_from_row(row: tuple[Any, ...]) -> _KnownHold:
-    _, _, side, counterparty, model, has_expired, payer, end_user, lines, is_over = row
+    _, _, side, counterparty, model, has_expired, payer, end_user, lines, is_over, *_ = row
     origin = Origin(Side(side), counterparty, model, bool(has_expired)) if side else None
     counted = Counted(tuple(_COUNTED.iter_unpack(lines)), bool(is_over))
     return _KnownHold(origin, payer, end_user, counted)

@@ -13,24 +13,28 @@ Every UTC offset in use is a multiple of 15 minutes, so quarters add up to days 
 month's rows cover only the time that belongs to the month in every zone. Whatever part of a period
 a table does not cover is read from the next finer one, or from `charge`, so any period is exact.
 
+A slim file has days and months of one zone, in `daily` (by every dimension) and `daily_model`, in
+place of the first three tables. Their `start_ns` is the start of the same date in UTC.
+
 SQLite cannot add 128-bit integers. A row therefore holds 32 bits of each value, and a larger value
 continues in rows with a larger `shift`. That is exact for 2^31 charges in one sum, beyond which a
 query fails. The values are the fields of `Sum`, followed by the quantities of the account's meters
 in order of first use. They continue in rows with a larger `first_value` if they do not fit.
 """
 
-import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import UTC
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import UTC, date, timedelta, tzinfo
 from enum import IntEnum
 from typing import Any, Final
 
+from tallystick.statements._tables import Tables, not_kept
 from tallystick.statements.invoice import Sum
-from tallystick.texts.timestamps import LAST_NS, month_of
-from tallystick_ledger.limits import ID_BYTES
+from tallystick.texts.timestamps import LAST_NS, in_zone, month_of, start_of
 
 QUARTER_NS: Final = 900 * 10**9
 _HOUR_NS: Final = 3_600 * 10**9
+_DAY_NS: Final = 24 * _HOUR_NS
+_EPOCH: Final = date(1970, 1, 1)
 _LIMB_BITS: Final = 32
 _LIMB: Final = 1 << _LIMB_BITS
 _WIDTH: Final = 12  # seven meters fit in the first row
@@ -50,12 +54,22 @@ _KEYS: Final = {
     "month": "account, start_ns, side, kind, customer, counterparty, model, end_user",
     "customer_month": "account, start_ns, side, kind, customer, counterparty",
     "total": "account, start_ns, side, kind",
+    "daily": "account, start_ns, side, kind, customer, counterparty, model, end_user",
+    "daily_model": "account, start_ns, side, kind, model",
 }
 _STEPS_NS: Final = {"quarter": QUARTER_NS, "hour": _HOUR_NS, "customer_quarter": QUARTER_NS}
 MONTHLY: Final = ("month", "customer_month")
+DAILY: Final = ("daily", "daily_model")
+FULL_SUMS: Final = (*_STEPS_NS, *MONTHLY, "total")
+SLIM_SUMS: Final = (*DAILY, *MONTHLY, "total")
 PRIMARY_KEY: Final = "sqlite_autoindex_charge_1"  # SQLite's name for that of `charge`
-TABLES: Final = ("charge", "tagged", "sponsored", *_KEYS)
-SCHEMA: Final = f"""
+TABLES: Final = ("charge", "tagged", "sponsored", *FULL_SUMS)
+CREATE: Final = {
+    table: f"CREATE TABLE {table} ({key}, first_value, shift, sequence, {VALUES}, "
+    f"PRIMARY KEY ({key}, first_value, shift)) WITHOUT ROWID;"
+    for table, key in _KEYS.items()
+}
+CREATE_CHARGE: Final = f"""
 CREATE TABLE charge (
     account, sequence, line, start_ns, side, kind, counterparty, customer, model, end_user, cited,
     first_value, shift, {VALUES}, PRIMARY KEY (account, sequence, line)
@@ -66,17 +80,15 @@ CREATE INDEX charge_by_customer
 CREATE INDEX charge_by_model ON charge (account, model, sequence, side, kind);
 CREATE INDEX charge_by_kind ON charge (account, side, kind);
 CREATE INDEX charge_by_cited ON charge (account, cited) WHERE cited != 0;
+"""
+SCHEMA: Final = f"""{CREATE_CHARGE}
 CREATE TABLE tagged (
     account, end_user, customer, PRIMARY KEY (account, end_user, customer)
 ) WITHOUT ROWID;
 CREATE TABLE sponsored (
     account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
 ) WITHOUT ROWID;
-""" + "".join(
-    f"CREATE TABLE {table} ({key}, first_value, shift, sequence, {VALUES}, "
-    f"PRIMARY KEY ({key}, first_value, shift)) WITHOUT ROWID;"
-    for table, key in _KEYS.items()
-)
+""" + "".join(CREATE[table] for table in FULL_SUMS)
 INSERT: Final = f"INSERT INTO charge VALUES ({', '.join('?' * (13 + _WIDTH))})"  # noqa: S608
 _ADD: Final = ", ".join(f"{v} = coalesce({v} + excluded.{v}, {v}, excluded.{v})" for v in _VALUES)
 
@@ -126,103 +138,137 @@ def add_row(total: Sum | None, row: Sequence[Any], meters: Sequence[bytes]) -> S
     return total
 
 
-def list_meters(db: sqlite3.Connection, account: bytes) -> list[bytes]:
-    (data,) = db.execute("SELECT meters FROM account WHERE account = ?", (account,)).fetchone()
-    return [data[at : at + ID_BYTES] for at in range(0, len(data), ID_BYTES)]
-
-
-def roll_up(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
+def roll_up(tables: Tables, from_ns: int) -> None:
     """Adds an account's rows of `charge` from `from_ns` on to the tables of sums."""
-    jobs = [(table, f"start_ns / {ns} * {ns}", from_ns, LAST_NS) for table, ns in _STEPS_NS.items()]
-    jobs.append(("total", "0", from_ns, LAST_NS))
-    for start, end in _months(db, account, from_ns, LAST_NS):
-        jobs += [(table, str(start), max(start, from_ns), end) for table in MONTHLY]
+    jobs = [("total", "0", from_ns, LAST_NS)]
+    if tables.zone is None:
+        jobs += [(x, f"start_ns / {ns} * {ns}", from_ns, LAST_NS) for x, ns in _STEPS_NS.items()]
+    for names in (MONTHLY, DAILY) if tables.zone else (MONTHLY,):
+        for start, end in _calendar(tables, names[0], from_ns, LAST_NS, next_charge_ns):
+            jobs += [(x, str(stored_start(tables, start)), max(start, from_ns), end) for x in names]
     for table, start_ns, since, until in jobs:
         key = f"{_KEYS[table]}, first_value, shift"
         own = key.replace("start_ns", start_ns)
-        db.execute(
+        tables.db.execute(
             f"INSERT INTO {table} SELECT {own}, sequence, {VALUES} "  # noqa: S608
             "FROM charge WHERE account = ? AND sequence >= ? AND sequence < ? "
             f"ON CONFLICT ({key}) DO UPDATE SET {_ADD}",
-            (account, next_sequence(db, account, since), next_sequence(db, account, until)),
+            (tables.key, next_sequence(tables, since), next_sequence(tables, until)),
         )
-    db.execute(  # an index of `charge` would instead change a page for each charge
+    tables.db.execute(  # an index of `charge` would instead change a page for each charge
         "INSERT OR IGNORE INTO tagged SELECT account, end_user, customer FROM charge "
         "WHERE account = ? AND sequence >= ?",
-        (account, next_sequence(db, account, from_ns)),
+        (tables.key, next_sequence(tables, from_ns)),
     )
 
 
-def remove_from(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
+def remove_from(tables: Tables, from_ns: int) -> None:
     """Deletes an account's rows of `charge` from `from_ns` on, and sums that month again."""
-    first, (month_ns, _) = next_sequence(db, account, from_ns), month_of(from_ns, UTC)
+    db, account, zone = tables.db, tables.key, tables.zone
+    first, (month_ns, _) = next_sequence(tables, from_ns), month_of(from_ns, zone or UTC)
     db.execute("DELETE FROM charge WHERE account = ? AND sequence >= ?", (account, first))
-    for table in _KEYS:
-        since = 0 if table == "total" else month_ns
+    for table in SLIM_SUMS if zone else FULL_SUMS:
+        since = 0 if table == "total" else stored_start(tables, month_ns)
         delete = f"DELETE FROM {table} WHERE account = ? AND start_ns >= ?"  # noqa: S608
         db.execute(delete, (account, since))
     key = "side, kind, first_value, shift"
     db.execute(
         f"INSERT INTO total SELECT account, 0, {key}, min(sequence), {SUMS} "  # noqa: S608
-        f"FROM hour WHERE account = ? GROUP BY {key}",
+        f"FROM {'daily_model' if zone else 'hour'} WHERE account = ? GROUP BY {key}",
         (account,),
     )
-    roll_up(db, account, month_ns)
+    roll_up(tables, month_ns)
 
 
-def list_customers(
-    db: sqlite3.Connection, account: bytes, end_users: Iterable[bytes]
-) -> set[bytes]:
+def list_customers(tables: Tables, end_users: Iterable[bytes]) -> set[object]:
+    """Returns the customers of these end users, as they are stored."""
     query = "SELECT customer FROM tagged WHERE account = ? AND end_user = ?"
-    return {found for each in end_users for (found,) in db.execute(query, (account, each))}
+    return {
+        found
+        for each in map(tables.encode, end_users)
+        for (found,) in tables.db.execute(query, (tables.key, each))
+    }
 
 
-def next_charge_ns(db: sqlite3.Connection, account: bytes, from_ns: int) -> int:
+def next_charge_ns(tables: Tables, from_ns: int) -> int:
     """Returns the time of the account's first row from `from_ns` on, or `LAST_NS`."""
     query = "SELECT min(start_ns) FROM charge WHERE account = ? AND start_ns >= ?"
-    (found,) = db.execute(query, (account, min(from_ns, LAST_NS))).fetchone()
+    (found,) = tables.db.execute(query, (tables.key, min(from_ns, LAST_NS))).fetchone()
     return LAST_NS if found is None else int(found)
 
 
-def next_sequence(db: sqlite3.Connection, account: bytes, from_ns: int) -> int:
+def next_summed_ns(tables: Tables, from_ns: int) -> int:
+    """Like `next_charge_ns`, but a slim file asks its sums, which are exact only to the day."""
+    if tables.zone is None:
+        return next_charge_ns(tables, from_ns)
+    query = "SELECT min(start_ns) FROM daily_model WHERE account = ? AND start_ns >= ?"
+    since_ns = min(stored_start(tables, from_ns), LAST_NS)
+    (found,) = tables.db.execute(query, (tables.key, since_ns)).fetchone()
+    return LAST_NS if found is None else max(from_ns, start_of(in_zone(found).date(), tables.zone))
+
+
+def next_sequence(tables: Tables, from_ns: int) -> int:
     """Returns the sequence number of the account's first row from `from_ns` on, or `LAST_NS`."""
     query = "SELECT sequence FROM charge WHERE account = ? AND start_ns >= ? ORDER BY start_ns"
-    found = db.execute(f"{query} LIMIT 1", (account, from_ns)).fetchone()
+    found = tables.db.execute(f"{query} LIMIT 1", (tables.key, from_ns)).fetchone()
     return LAST_NS if found is None else int(found[0])
 
 
-def _months(
-    db: sqlite3.Connection, account: bytes, from_ns: int, to_ns: int
+def stored_start(tables: Tables, start_ns: int) -> int:
+    """Returns the `start_ns` of the sums of a day or month that starts at this time."""
+    if tables.zone is None:
+        return start_ns
+    return (in_zone(start_ns, tables.zone).date() - _EPOCH).days * _DAY_NS
+
+
+def day_span(day: date, zone: tzinfo) -> tuple[int, int]:
+    return start_of(day, zone), start_of(day + timedelta(days=1), zone)
+
+
+def _calendar(
+    tables: Tables, table: str, from_ns: int, to_ns: int, next_ns: Callable[[Tables, int], int]
 ) -> Iterator[tuple[int, int]]:
-    """Yields, for each month with charges, the time that is in it from UTC-12 to UTC+14."""
-    while (from_ns := next_charge_ns(db, account, from_ns)) < to_ns:
-        start, from_ns = month_of(from_ns, UTC)
-        yield start + 12 * _HOUR_NS, from_ns - 14 * _HOUR_NS
+    """Yields the table's days or months that have charges. Unless the file has a zone, a month is
+    the time that is in it from UTC-12 to UTC+14.
+    """
+    zone = tables.zone or UTC
+    while (at_ns := next_ns(tables, from_ns)) < to_ns:
+        is_day = table in DAILY
+        start, end = (
+            day_span(in_zone(at_ns, zone).date(), zone) if is_day else month_of(at_ns, zone)
+        )
+        from_ns = max(end, at_ns + 1)
+        yield (start, end) if tables.zone else (start + 12 * _HOUR_NS, end - 14 * _HOUR_NS)
 
 
 def split_period(
-    db: sqlite3.Connection, tables: Sequence[str], account: bytes, from_ns: int, to_ns: int
+    tables: Tables, names: Sequence[str], from_ns: int, to_ns: int
 ) -> Iterator[tuple[str, int, int]]:
-    """Splits a period into ranges of `start_ns` in the first of `tables` that covers each part,
+    """Splits a period into ranges of time in the first of the named tables that covers each part,
     and in `charge` for the rest.
+
+    Raises:
+        ConfigurationError: That needs rows of `charge` that have been deleted.
     """
-    if next_charge_ns(db, account, from_ns) >= to_ns:
+    if (first_ns := next_summed_ns(tables, from_ns)) >= to_ns:
         return
-    if not tables:
+    if not names:
+        if first_ns < tables.charges_from_ns:
+            raise not_kept("charges", tables.charges_from_ns)
         yield "charge", from_ns, to_ns
         return
-    if next_charge_ns(db, account, to_ns) == LAST_NS:
+    if next_summed_ns(tables, to_ns) == LAST_NS:
         to_ns = LAST_NS  # the same rows, and a month so far can be read from its sums
-    table, *finer = tables
+    table, *finer = names
     if table == "total":
         spans = [(0, LAST_NS)]
-    elif table in MONTHLY:
-        spans = list(_months(db, account, from_ns, to_ns))
-    else:
+    elif table in _STEPS_NS:
         spans = [(from_ns + -from_ns % _STEPS_NS[table], to_ns - to_ns % _STEPS_NS[table])]
+    else:
+        spans = list(_calendar(tables, table, from_ns, to_ns, next_summed_ns))
     for start, end in spans:
         if from_ns <= start < end <= to_ns:
-            yield from split_period(db, finer, account, from_ns, start)
+            yield from split_period(tables, finer, from_ns, start)
             yield table, start, end
             from_ns = end
-    yield from split_period(db, finer, account, from_ns, to_ns)
+    yield from split_period(tables, finer, from_ns, to_ns)

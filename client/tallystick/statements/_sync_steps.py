@@ -59,7 +59,9 @@ class Sync:
         """Returns the fields of `projection_sync.Compared`."""
         projection = self.projection
         log_time_ns = self.client.status(linearizable=True, signer=self.signer).log_time_ns
-        yield from self.catch_up(accounts)
+        for _ in self.catch_up(accounts):
+            self._trim(accounts)
+            yield
         before = [projection.followed(account) for account in accounts]
         rows = self._rows(accounts)
         yield from self.catch_up(accounts)
@@ -71,7 +73,11 @@ class Sync:
         )
         for account in accounts:
             projection.note_check(account, log_time_ns, agrees=account not in differing)
+        self._trim(accounts)
         return log_time_ns, differing
+
+    def _trim(self, accounts: Sequence[AccountId]) -> None:
+        """Called whenever `compare` needs no earlier postings. A full projection keeps them."""
 
     def discarded_from_ns(self, state: Followed, skew_ns: int = 0) -> int:
         """Returns the time from which the restores that were decided after an account's last entry

@@ -22,6 +22,7 @@ from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.statements import _sums
 from tallystick.statements._sums import EntryKind
+from tallystick.statements._tables import Tables, not_kept
 from tallystick.statements.csv_files import Reader
 from tallystick.statements.export_rows import Exported, Names
 from tallystick.statements.invoice import Sum, write_lines
@@ -165,11 +166,9 @@ def sums(
     found: dict[Group, Sum] = {}
     with projection.snapshot() as db:
         for state in _tracked_accounts(projection, selection):
-            meters = _sums.list_meters(db, state.account)
-            for day, *period in _periods(
-                db, state, selection, zone if Dimension.DAY in by else None
-            ):
-                sources = _source_clauses(db, state, selection, by, period)
+            tables = Tables(db, state.account)
+            for day, *period in _periods(tables, selection, zone if Dimension.DAY in by else None):
+                sources = _source_clauses(tables, selection, by, period)
                 while some := [*islice(sources, _SOURCES_PER_QUERY)]:
                     union = " UNION ALL ".join(f"SELECT {stored} {each}" for each, _ in some)
                     for row in db.execute(
@@ -177,8 +176,8 @@ def sums(
                         "ORDER BY min(sequence)",
                         [value for _, values in some for value in values],
                     ):
-                        group = Group._make((state.unit, day, *row[:6]))
-                        found[group] = _sums.add_row(found.get(group), row[6:], meters)
+                        group = Group._make((state.unit, day, *map(tables.decode, row[:5]), row[5]))
+                        found[group] = _sums.add_row(found.get(group), row[6:], tables.meters)
     return found
 
 
@@ -197,13 +196,14 @@ def net_amounts(
     with projection.snapshot() as db:
         for state in _tracked_accounts(projection, selection):
             period = _clamp(selection.from_ns), _clamp(selection.to_ns)
-            for source, values in _source_clauses(db, state, selection, [by], period):
+            tables = Tables(db, state.account)
+            for source, values in _source_clauses(tables, selection, [by], period):
                 for each, shift, amount in db.execute(
                     f"SELECT {column}, shift, sum({net}) {source} AND first_value = 0 "
                     f"GROUP BY {column}, shift",
                     values,
                 ):
-                    key = state.unit, each
+                    key = state.unit, tables.decode(each)
                     found[key] = found.get(key, 0) + (amount << shift)
     return found
 
@@ -246,7 +246,8 @@ def _candidates(
     )
     queries, values = [], []
     for state in states:
-        for source, own in _source_clauses(db, state, selection, [by], period):
+        tables = Tables(db, state.account)
+        for source, own in _source_clauses(tables, selection, [by], period):
             queries.append(
                 f"SELECT ? AS unit, {column} AS id, {net} AS net {source} AND first_value = 0"
             )
@@ -257,7 +258,8 @@ def _candidates(
     ]
     query = f"SELECT unit, id FROM ({' UNION ALL '.join(unions)}) GROUP BY id, unit "  # noqa: S608
     order = "ORDER BY total(net) DESC LIMIT ?"
-    return db.execute(query + order, (*values, max(0, limit))).fetchall() if queries else []
+    rows = db.execute(query + order, (*values, max(0, limit))).fetchall() if queries else []
+    return [(unit, tables.decode(each)) for unit, each in rows]
 
 
 def _id_column(by: Dimension, selection: Selection) -> str:
@@ -286,7 +288,7 @@ def write_invoice_of(
         for of in accounts:  # one day at a time, so that memory does not grow with the period
             own = Selection([of.account], from_ns, to_ns)
             for state in _tracked_accounts(projection, own):
-                for _, start, end in _periods(db, state, own, zone):
+                for _, start, end in _periods(Tables(db, state.account), own, zone):
                     day = replace(own, from_ns=start, to_ns=end)
                     for side in sorted(Side):
                         found = invoice_sums(projection, replace(day, side=side), zone)
@@ -328,12 +330,16 @@ def charges(
 
     Raises:
         InvalidArgument: `limit` is not from 1 to 1,000.
+        ConfigurationError: The file is a console's, which may have deleted charges of this page.
     """
     if not 1 <= limit <= limits.MAX_PAGE_RECORDS:
         raise InvalidArgument(
             f"Invalid limit: {limit}. Expected a number from 1 to {limits.MAX_PAGE_RECORDS}."
         )
-    return _read(projection, selection, range(LAST_NS if before is None else before), limit)
+    with projection.snapshot():
+        found = _read(projection, selection, range(LAST_NS if before is None else before), limit)
+        _require_kept(projection, selection, found[-1].sequence if len(found) == limit else 0)
+    return found
 
 
 def charge(projection: Projection, selection: Selection, sequence: int) -> Charge | None:
@@ -341,6 +347,7 @@ def charge(projection: Projection, selection: Selection, sequence: int) -> Charg
     with projection.snapshot():
         found = _read(projection, selection, range(sequence, sequence + 1), 1)
         if not found:
+            _require_kept(projection, selection, sequence)
             return None
         # After a restore, another provider's lost charge and corrections can have the same number.
         newest = max(found, key=lambda each: each.timestamp_ns)
@@ -369,6 +376,25 @@ def check(projection: Projection, account: AccountId) -> Check:
     return Check(bool(agrees) and adds_up, checked_ns)
 
 
+def _trimmed(
+    projection: Projection, selection: Selection, sequence: int
+) -> dict[AccountId, Tables]:
+    """Returns the accounts that have deleted selected charges from `sequence` on, or may have."""
+    with projection.snapshot() as db:
+        states = _tracked_accounts(projection, selection)
+        return {
+            state.account: tables
+            for state in states
+            if (tables := Tables(db, state.account)).charges_from_ns > max(0, selection.from_ns)
+            and tables.trimmed_sequence >= sequence
+        }
+
+
+def _require_kept(projection: Projection, selection: Selection, sequence: int) -> None:
+    if trimmed := _trimmed(projection, selection, sequence):
+        raise not_kept("charges", max(each.charges_from_ns for each in trimmed.values()))
+
+
 def _tracked_accounts(projection: Projection, selection: Selection) -> list[Followed]:
     payees = selection.providers if selection.side is Side.CREDIT else None
     accounts = [each for each in selection.accounts if payees is None or each in payees]
@@ -395,57 +421,58 @@ def _filters(selection: Selection) -> dict[Dimension, Collection[object]]:
     return {dimension: each for dimension, each in filters.items() if each is not None}
 
 
-def _conditions(selection: Selection, but: Dimension | None = None) -> tuple[str, list[object]]:
+def _conditions(
+    tables: Tables, selection: Selection, but: Dimension | None = None
+) -> tuple[str, list[object]]:
     where = "side = ?"
     values: list[object] = [selection.side]
     for dimension, wanted in _filters(selection).items():
         if dimension is not but:
             where += f" AND {_column(dimension, selection)} IN ({', '.join('?' * len(wanted))})"
             values += wanted
-    return where, values
+    return where, [*map(tables.encode, values)]
 
 
-def _summary_tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
+def _summary_tables(tables: Tables, selection: Selection, by: Collection[Dimension]) -> list[str]:
     """Returns the tables of sums that can answer a query, the one with the fewest rows first."""
     needed = {_column(each, selection) for each in (*by, *_filters(selection))}
     needed -= {"account", "day", "kind"}
     if needed <= {"model"}:
-        return ["hour", "quarter"] if needed else ["total", "hour", "quarter"]
+        return ["total"] * (not needed) + (["daily_model"] if tables.zone else ["hour", "quarter"])
     monthly = "customer_month" if needed <= {"customer", "counterparty"} else "month"
+    if tables.zone:
+        return [monthly, "daily"]
     return [monthly] if selection.customers is None else [monthly, "customer_quarter"]
 
 
 def _source_clauses(
-    db: sqlite3.Connection,
-    state: Followed,
-    selection: Selection,
-    by: Collection[Dimension],
-    period: Sequence[int],
+    tables: Tables, selection: Selection, by: Collection[Dimension], period: Sequence[int]
 ) -> Iterator[tuple[str, list[object]]]:
     """Yields the FROM and WHERE clauses that together read a period, with their parameters."""
-    where, values = _conditions(selection)
+    where, values = _conditions(tables, selection)
     for table, start, end in _sums.split_period(
-        db, _summary_tables(selection, by), state.account, *period
+        tables, _summary_tables(tables, selection, by), *period
     ):
         index, bounds, span = "", "start_ns >= ? AND start_ns < ?", [start, end]
         if table == "charge":
             index, bounds = f"INDEXED BY {_sums.PRIMARY_KEY}", "sequence >= ? AND sequence < ?"
-            span = [_sums.next_sequence(db, state.account, each) for each in span]
-        elif table in _sums.MONTHLY:  # with the exact month, SQLite also uses the rest of the key
-            bounds, span = "start_ns = ?", [start]
+            span = [_sums.next_sequence(tables, each) for each in span]
+        elif table in {*_sums.MONTHLY, *_sums.DAILY}:
+            # With the exact start, SQLite also uses the rest of the key.
+            bounds, span = "start_ns = ?", [_sums.stored_start(tables, start)]
         clauses = f"FROM {table} {index} WHERE account = ? AND {bounds} AND {where}"
-        yield clauses, [state.account, *span, *values]
+        yield clauses, [tables.key, *span, *values]
 
 
 def _periods(
-    db: sqlite3.Connection, state: Followed, selection: Selection, zone: tzinfo | None
+    tables: Tables, selection: Selection, zone: tzinfo | None
 ) -> Iterator[tuple[date | None, int, int]]:
     """Yields the selected period, split into the days with records if there is a zone."""
     from_ns, to_ns = _clamp(selection.from_ns), _clamp(selection.to_ns)
     if zone is None:
         yield None, from_ns, to_ns
         return
-    while (next_ns := _sums.next_charge_ns(db, state.account, from_ns)) < to_ns:
+    while (next_ns := _sums.next_summed_ns(tables, from_ns)) < to_ns:
         day = in_zone(next_ns, zone).date()
         end = max(start_of(day + timedelta(days=1), zone), next_ns + 1)
         yield day, max(from_ns, start_of(day, zone)), min(end, to_ns)
@@ -456,37 +483,30 @@ def _read(
     projection: Projection, selection: Selection, numbers: range, limit: int | None, cited: int = 0
 ) -> list[Charge]:
     """Returns the newest selected charges among `numbers`, or those that cite a charge."""
-    where, values = _conditions(selection)
     found: list[Charge] = []
     with projection.snapshot() as db:
         states = _tracked_accounts(projection, selection)
-        matches = [
-            set(_matching_sequences(db, each, selection, numbers, limit, cited)) for each in states
-        ]
+        parts = [Tables(db, each.account) for each in states]
+        matches = [set(_matching_sequences(x, selection, numbers, limit, cited)) for x in parts]
         # A page ends between records: a grant's account and its grantee's can share one.
         newest = set(sorted(set().union(*matches), reverse=True)[:limit])
-        for state, own in zip(states, matches, strict=True):
-            meters = _sums.list_meters(db, state.account)
+        for state, tables, own in zip(states, parts, matches, strict=True):
+            where, values = _conditions(tables, selection)
             rows = db.execute(
                 "SELECT sequence, start_ns, kind, customer, "  # noqa: S608 - constants
                 f"{_column(Dimension.PROVIDER, selection)}, model, end_user, cited, "
                 f"first_value, shift, {_sums.VALUES} FROM charge INDEXED BY {_sums.PRIMARY_KEY} "
                 f"WHERE account = ? AND sequence IN ({', '.join(map(str, own & newest))}) "
                 f"AND {where} ORDER BY sequence DESC, line DESC",
-                (state.account, *values),
+                (tables.key, *values),
             )
             for _, lines in groupby(rows, itemgetter(0)):
-                found.append(_charge_from_rows(list(lines), state.unit, meters))
+                found.append(_charge_from_rows(list(lines), state.unit, tables))
     return sorted(found, key=lambda each: -each.sequence)
 
 
 def _matching_sequences(
-    db: sqlite3.Connection,
-    state: Followed,
-    selection: Selection,
-    numbers: range,
-    limit: int | None,
-    cited: int,
+    tables: Tables, selection: Selection, numbers: range, limit: int | None, cited: int
 ) -> Iterator[int]:
     """Yields sequence numbers of an account's selected charges, including the newest `limit`.
 
@@ -494,29 +514,31 @@ def _matching_sequences(
     """
     filters = _filters(selection)
     if selection.customers is None and selection.end_users is not None:
-        filters[Dimension.CUSTOMER] = _sums.list_customers(db, state.account, selection.end_users)
+        filters[Dimension.CUSTOMER] = _sums.list_customers(tables, selection.end_users)
     dimension = next(each for each in _INDEXED if each in filters)
     column, wanted = dimension.value, filters[dimension]
-    where, values = _conditions(selection, but=None if cited else dimension)
+    where, values = _conditions(tables, selection, but=None if cited else dimension)
     if cited:
         column, wanted, where = "cited", [cited], f"{where} AND cited != 0"
-    first = _sums.next_sequence(db, state.account, _clamp(selection.from_ns))
-    end = _sums.next_sequence(db, state.account, _clamp(selection.to_ns))
+    first = _sums.next_sequence(tables, _clamp(selection.from_ns))
+    end = _sums.next_sequence(tables, _clamp(selection.to_ns))
     bounds = max(first, _clamp(numbers.start)), min(end, _clamp(numbers.stop))
     query = (
         f"SELECT DISTINCT sequence FROM charge INDEXED BY charge_by_{column} "  # noqa: S608
         f"WHERE account = ? AND {column} = ? AND sequence >= ? AND sequence < ? AND {where} "
         "ORDER BY sequence DESC LIMIT ?"
     )
-    for each in wanted:
-        for (sequence,) in db.execute(query, (state.account, each, *bounds, *values, limit or -1)):
+    for each in map(tables.encode, wanted):
+        given = tables.key, each, *bounds, *values, limit or -1
+        for (sequence,) in tables.db.execute(query, given):
             yield sequence
 
 
-def _charge_from_rows(rows: list[tuple[Any, ...]], unit: UnitId, meters: list[bytes]) -> Charge:
+def _charge_from_rows(rows: list[tuple[Any, ...]], unit: UnitId, tables: Tables) -> Charge:
     total = Sum()
     for row in rows:
-        _sums.add_row(total, row[8:], meters)
-    sequence, timestamp_ns, kind, customer, provider, model, end_user, cited = rows[-1][:8]
+        _sums.add_row(total, row[8:], tables.meters)
+    sequence, timestamp_ns, kind, *stored, cited = rows[-1][:8]
+    customer, provider, model, end_user = map(tables.decode, stored)
     ids = customer, provider, model, end_user
     return Charge(sequence, timestamp_ns, EntryKind(kind), unit, *ids, cited, total)

@@ -9,7 +9,8 @@ A statement reads only the last daily balance before its period, and the posting
 
 Amounts (u128) and signed quantities do not fit SQLite's integers, so they are stored as 16
 big-endian bytes and summed in Python. Times and sequence numbers above 2^63 (the year 2262) are
-rejected. A file with schema 4 is migrated, and any other old one is rebuilt.
+rejected. A file with schema 4 is migrated, and any other old one is rebuilt. The console's
+file has schema 9 (`_slim`): reading what it has deleted raises `ConfigurationError`.
 
 The file is in WAL mode, so readers and the writer never wait for each other.
 """
@@ -28,6 +29,7 @@ from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements import _sums
 from tallystick.statements._booking import Batch
+from tallystick.statements._tables import Tables, not_kept
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Statement, break_down, sum_up
 from tallystick.statements.usage import Usage
@@ -43,6 +45,7 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
 _SCHEMA_VERSION: Final = 8
+_SLIM_VERSION: Final = 9
 _MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0
 _MAX_INTEGER: Final = 2**63 - 1
 _BUSY_S: Final = 120  # long enough for another process to migrate a large file
@@ -115,8 +118,7 @@ UPDATE day SET columns = :columns WHERE account = :account AND day = :day;
 UPDATE account SET resume_ns = :ns, next_sequence = 0, columns = :columns, checked_ns = 0
 WHERE account = :account
 """
-_OF_ACCOUNTS: Final = ("posting", "usage", "origin", "day", *_sums.TABLES, "account")
-_TABLES: Final = (*_OF_ACCOUNTS, "meta")
+_TABLES: Final = ("posting", "usage", "origin", "day", *_sums.TABLES, "account", "meta")
 _SELECT: Final = """
 SELECT sequence, part, timestamp_ns, occurred_at_ns, cause, side, pending, posted, amount,
     authority, counterparty, origin, end_state, source, card, grant_id, model, envelope_id,
@@ -182,7 +184,7 @@ class Projection:
             with self.snapshot():
                 version = self._schema_version()
             self._enable_wal()
-            if version != _SCHEMA_VERSION:
+            if version < _SCHEMA_VERSION:
                 with self._transaction():
                     self._upgrade()
         except (sqlite3.Error, OSError) as error:
@@ -212,7 +214,7 @@ class Projection:
                 f"{self.path} is not a projection database.", advice="Choose another file."
             )
         ((version, ledger),) = self._db.execute("SELECT version, ledger FROM meta").fetchall()
-        if version > _SCHEMA_VERSION:
+        if version > _SLIM_VERSION:
             advice = "Delete the file. It will be rebuilt from the ledger."
             raise ConfigurationError(f"{self.path} was created by a newer version.", advice=advice)
         if ledger != self._ledger_id:
@@ -280,15 +282,27 @@ class Projection:
         """Starts tracking an account, unless it is already tracked."""
         with self._transaction():
             self._db.execute(
-                "INSERT OR IGNORE INTO account VALUES (?, ?, ?, 0, 0, ?, x'', 0, 0)",
+                "INSERT OR IGNORE INTO account (account, owner, unit, resume_ns, next_sequence, "
+                "columns) VALUES (?, ?, ?, 0, 0, ?)",
                 (account, owner, unit, _pack_columns(Columns())),
             )
+            Tables(self._db, account).encode(account, add=True)
 
     def forget(self, account: AccountId) -> None:
         """Deletes an account's cached data. The data can be rebuilt from the ledger."""
         with self._transaction():
-            for table in _OF_ACCOUNTS:
-                self._db.execute(f"DELETE FROM {table} WHERE account = ?", (account,))  # noqa: S608
+            keys = account, Tables(self._db, account).key
+            for table in self._tables():
+                self._db.execute(f"DELETE FROM {table} WHERE account IN (?, ?)", keys)  # noqa: S608
+
+    def _tables(self) -> list[str]:
+        """Returns the tables that have rows of accounts."""
+        query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT IN ('meta', 'id')"
+        return [name for (name,) in self._db.execute(query)]
+
+    def _require_postings(self, account: AccountId, from_ns: int) -> None:
+        if max(0, from_ns) < (kept_ns := Tables(self._db, account).postings_from_ns):
+            raise not_kept("postings", kept_ns)
 
     def rewind(self, state: Followed, from_ns: int) -> None:
         """Undoes an account's entries from `from_ns` on, which a restore of the ledger has lost.
@@ -302,7 +316,7 @@ class Projection:
             columns = _pack_columns(self.columns_at(account, from_ns))
             lost = account, from_ns, _MAX_INTEGER
             Batch(self._db, account).undo(self.postings(*lost), self.usages(*lost))
-            _sums.remove_from(self._db, account, from_ns)
+            _sums.remove_from(Tables(self._db, account), from_ns)
             values = {"account": account, "ns": from_ns, "day": from_ns // DAY_NS}
             values |= {"columns": columns, "last": self.last_sequence(account, from_ns)}
             for statement in _REWIND.split(";"):
@@ -383,12 +397,14 @@ class Projection:
 
     def postings(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Posting]:
         """Yields an account's postings in `[from_ns, to_ns)`, in order."""
+        self._require_postings(account, from_ns)
         bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
         for row in self._db.execute(_SELECT, (account, *bounds)):
             yield _posting_from_row(row)
 
     def usages(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Usage]:
         """Yields an account's usage in `[from_ns, to_ns)`, in order."""
+        self._require_postings(account, from_ns)
         bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
         for row in self._db.execute(_SELECT_USAGE, (account, *bounds)):
             sequence, part, timestamp_ns, side, origin, model, tier, region, meter, packed = row
@@ -433,11 +449,13 @@ class Projection:
 
     def given(self, account: AccountId) -> set[AccountId]:
         """Returns the accounts of the grants that this account funded."""
+        self._require_postings(account, 0)
         rows = self._db.execute(_SELECT_GIVEN, (account,))
         return {AccountId(grant) for (grant,) in rows}
 
     def columns_at(self, account: AccountId, at_ns: int) -> Columns:
         """Returns an account's balances just before `at_ns`."""
+        self._require_postings(account, 0)
         day = min(at_ns, _MAX_INTEGER) // DAY_NS
         row = self._db.execute(
             "SELECT columns FROM day WHERE account = ? AND day < ? ORDER BY day DESC LIMIT 1",
@@ -484,7 +502,7 @@ class Projection:
     def rows(self) -> list[tuple[object, ...]]:
         """Returns every row of every table, for comparing projections."""
         found: list[tuple[object, ...]] = []
-        for table in _TABLES:
+        for table in (*self._tables(), "meta"):
             rows = self._db.execute(f"SELECT * FROM {table}")  # noqa: S608 - one of ours
             found += [(table, *row) for row in rows]
         return found

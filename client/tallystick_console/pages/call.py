@@ -23,7 +23,6 @@ from tallystick import (
     ReferenceUsed,
 )
 from tallystick.prices.meters import BY_LABEL, Meter
-from tallystick.statements import reports
 from tallystick.statements.commission import MILLION
 from tallystick.statements.reports import Charge, EntryKind, Selection
 from tallystick_console import limits
@@ -206,7 +205,7 @@ def _charge(console: ConsoleContext, visit: PageRequest) -> Charge:
     """Returns the charge in the path, if it is the viewer's."""
     selection = visible_charges(console, visit.who)
     sequence = visit.number(visit.request.path_params["sequence"])
-    found = console.follower.read(lambda x: reports.charge(x, selection, sequence))
+    found = console.follower.charges().charge(selection, sequence)
     if found is None:
         raise visit.not_found()
     return found

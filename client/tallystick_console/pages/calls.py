@@ -56,9 +56,7 @@ class CallRow:
 def calls(console: ConsoleContext, visit: PageRequest) -> Response:
     period, selection, by_model = _apply_filters(console, visit)
     before, size = visit.number(visit.query("before")) or None, limits.ROWS_PER_PAGE
-    found = console.follower.read(
-        lambda projection: reports.charges(projection, selection, before=before, limit=size + 1)
-    )
+    found = console.follower.charges().charges(selection, before, size + 1)
     model, chosen = visit.query("model"), () if visit.who.payer else selection.customers or ()
     keys = {tag: label_of(key) for tag, key in console.own_keys(visit.who).items()}
     keys |= console.key_names(visit.who, selection.customers or (), selection.end_users or ())
@@ -80,7 +78,9 @@ def calls(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.get("/calls.csv", *ROLES)
 def calls_csv(console: ConsoleContext, visit: PageRequest) -> Response:
     period, selection, _ = _apply_filters(console, visit, is_export=True)
-    name, rows = f"calls-{period.first}-{period.last}.csv", _csv(console, visit, selection)
+    name = f"calls-{period.first}-{period.last}.csv"
+    # The first page is read now, so that a failure gets an error page instead of a broken download.
+    rows = _csv(console, visit, selection, _export_page(console, selection, None))
     with _EXPORTS_LOCK:
         running = [x for x, whose in _EXPORTS.items() if whose == visit.who.budget]
         if (
@@ -153,24 +153,22 @@ def _apply_filters(
     return period, selection, sales
 
 
-def _csv(
-    console: ConsoleContext, visit: PageRequest, selection: Selection
-) -> Generator[str, None, None]:
-    def read(before: int | None) -> list[Charge]:
-        size = limits.EXPORT_PAGE_ROWS
-        return console.follower.read_export_page(
-            lambda x: reports.charges(x, selection, before=before, limit=size)
-        )
+def _export_page(console: ConsoleContext, selection: Selection, before: int | None) -> list[Charge]:
+    reader = console.follower.charges(is_export=True)
+    return reader.charges(selection, before, limits.EXPORT_PAGE_ROWS)
 
+
+def _csv(
+    console: ConsoleContext, visit: PageRequest, selection: Selection, found: list[Charge]
+) -> Generator[str, None, None]:
     yield f"\N{BYTE ORDER MARK}{','.join(_COLUMNS)}\r\n"  # Excel needs the mark for UTF-8
-    found = read(None)
     while found:
         page = io.StringIO()
         csv.writer(page).writerows(
             _csv_cells(console, visit, each) for each in build_call_rows(console, visit.who, found)
         )
         yield page.getvalue()
-        found = read(found[-1].sequence)
+        found = _export_page(console, selection, found[-1].sequence)
 
 
 def _csv_cells(console: ConsoleContext, visit: PageRequest, line: CallRow) -> tuple[object, ...]:

@@ -5,8 +5,6 @@ from typing import Final
 
 from starlette.responses import Response
 
-from tallystick.statements import reports
-from tallystick.statements._holds import charge_of_hold
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import ROLES
@@ -30,7 +28,12 @@ def requests(console: ConsoleContext, visit: PageRequest) -> Response:
         allowed["id"] = _ID.findall(search.lower())[:1]
     before_ns = visit.number(visit.query("before")) or None
     found = failed_requests.find(console.database, size + 1, before_ns, **allowed)
-    charged = _find_charge(console, visit, allowed["id"][0]) if allowed.get("id") else None
+    charged = None
+    if allowed.get("id"):
+        console.follower.refresh()
+        charged = console.follower.charges().charge_of_hold(
+            visible_charges(console, viewer), bytes.fromhex(allowed["id"][0]), is_recent=bool(found)
+        )
     if charged and not found:
         return visit.redirect(f"/calls/{charged}")
     accounts = {bytes.fromhex(each.account) for each in found}
@@ -45,13 +48,3 @@ def requests(console: ConsoleContext, visit: PageRequest) -> Response:
         customers={account.hex(): name for account, name in names.items()},
         providers={account.hex(): each.name for account, each in console.providers().items()},
     )
-
-
-def _find_charge(console: ConsoleContext, visit: PageRequest, hold: str) -> int | None:
-    console.follower.refresh()
-    selection = visible_charges(console, visit.who)
-    number = console.follower.read(
-        lambda x: charge_of_hold(x, selection.accounts, bytes.fromhex(hold))
-    )
-    is_visible = number and console.follower.read(lambda x: reports.charge(x, selection, number))
-    return number if is_visible else None

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from enum import StrEnum
 from itertools import islice
 from pathlib import Path
@@ -32,8 +33,9 @@ from tallystick import (
     TallystickError,
 )
 from tallystick.statements import reports
+from tallystick.statements._old_charges import ChargeReader
 from tallystick.statements._restores import blocking_restore_since
-from tallystick.statements._sync_steps import Sync
+from tallystick.statements._slim import Retention, SlimProjection, SlimSync
 from tallystick.statements.reports import EntryKind, Selection
 from tallystick.statements.sqlite_projection import Followed, Projection, ProjectionDamaged
 from tallystick_console import limits
@@ -63,13 +65,15 @@ class ProjectionSync:
         client: Client,
         directory: Path,
         signers: Callable[[], Mapping[AccountId, Signer]],
-        save_lost: Callable[[Projection, Followed, int], None],
+        save_lost: Callable[[SlimProjection, Followed, int], None],
+        retention: Retention | None = None,
     ) -> None:
         """`signers` returns the accounts to follow, each with a key that can read it. `save_lost`
         is `Sync.before_rewind`.
         """
         self._save_lost = save_lost
         self._client = client
+        self._retention = retention or Retention()
         self._path = directory / FILE_NAME
         self.signers = signers
         self._local = threading.local()
@@ -99,6 +103,9 @@ class ProjectionSync:
         with self._round:
             self._current_at = self._started_at
             self._round.notify_all()
+        if not self._backlog:
+            with suppress(sqlite3.Error, TallystickError):  # the next round reports it
+                self._projection().compact()
 
     def run_backlog(self) -> None:
         while True:
@@ -128,15 +135,22 @@ class ProjectionSync:
         with self._round:
             self._round.wait_for(lambda: self._current_at >= now, wait_s)
 
-    def submit(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> Future[_T]:
+    def submit(
+        self, query: Callable[[SlimProjection], _T], *, is_export: bool = False
+    ) -> Future[_T]:
         """Starts a query in one of the threads that own a connection."""
         threads = self._exporter if is_export else self._readers
         return threads.submit(lambda: query(self._projection()))
 
-    def read(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> _T:
+    def read(self, query: Callable[[SlimProjection], _T], *, is_export: bool = False) -> _T:
         return self.submit(query, is_export=is_export).result()
 
-    def read_export_page(self, query: Callable[[Projection], _T]) -> _T:
+    def charges(self, *, is_export: bool = False) -> ChargeReader:
+        """Returns a reader of single charges, also of those that the projection has deleted."""
+        read = self._read_export_page if is_export else self.read
+        return ChargeReader(self._client, read, self.signers())
+
+    def _read_export_page(self, query: Callable[[SlimProjection], _T]) -> _T:
         return self._lister.submit(lambda: query(self._projection())).result()
 
     def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> BalanceCheck:
@@ -193,10 +207,12 @@ class ProjectionSync:
                 return True
         return False
 
-    def _projection(self) -> Projection:
+    def _projection(self) -> SlimProjection:
         if not hasattr(self._local, "projection"):
-            self._local.projection = Projection(self._path, self._client.ledger_id)
-        projection: Projection = self._local.projection
+            self._local.projection = SlimProjection(
+                self._path, self._client.ledger_id, self._retention
+            )
+        projection: SlimProjection = self._local.projection
         return projection
 
     def _compare_all(self) -> Iterator[None]:
@@ -210,7 +226,7 @@ class ProjectionSync:
         self, account: AccountId, signer: Signer, deadline_s: int | None = None
     ) -> Iterator[None]:
         projection, started_at = self._projection(), time.monotonic()
-        sync = Sync(self._client, projection, signer, self._before_rewind, deadline_s)
+        sync = SlimSync(self._client, projection, signer, self._before_rewind, deadline_s)
         try:
             _, differing = yield from sync.compare([account])
         except (AccessDenied, InvalidArgument):  # a restore can lose the key or the account
@@ -226,11 +242,11 @@ class ProjectionSync:
             state = BalanceCheck.AGREES if agrees else BalanceCheck.DIFFERS
         self._checks[account] = state, started_at
 
-    def _before_rewind(self, projection: Projection, state: Followed, from_ns: int) -> None:
+    def _before_rewind(self, _: Projection, state: Followed, from_ns: int) -> None:
         self._checks.pop(state.account, None)
-        self._save_lost(projection, state, from_ns)
+        self._save_lost(self._projection(), state, from_ns)
 
-    def _rewind_unreadable(self, sync: Sync, account: AccountId) -> None:
+    def _rewind_unreadable(self, sync: SlimSync, account: AccountId) -> None:
         """Removes the entries that the operators' restore decisions have discarded."""
         restore = blocking_restore_since(self._client, self._epochs.get(account, 0))
         if restore is None or self._client.genesis is None:

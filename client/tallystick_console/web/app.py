@@ -28,6 +28,7 @@ from starlette.types import Message, Receive, Scope, Send
 
 from tallystick import OutcomeUnknown, RecordRefused, TallystickError, UnknownKey
 from tallystick.errors import AccessDenied
+from tallystick.statements._old_charges import OldChargesUnreadable
 from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
@@ -287,6 +288,14 @@ def _translate_error(visit: PageRequest, error: Exception) -> PageError:
     for kinds, status, message in (
         (OutcomeUnknown, 503, _("The ledger did not confirm this in time. It is safe to retry.")),
         (LEDGER_UNREACHABLE, 503, _("The ledger is unreachable. Try again shortly.")),
+        (
+            OldChargesUnreadable,
+            503,
+            _(
+                "Older calls cannot be read in full: there are too many, or a provider has revoked "
+                "its key. Filter the list of calls by day, provider or customer."
+            ),
+        ),
         (DatabaseUnavailable, 503, _("The database is unreachable. Try again shortly.")),
         ((AccessDenied, UnknownKey), 403, _("The ledger key that this needs has been revoked.")),
     ):

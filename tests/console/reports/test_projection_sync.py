@@ -145,7 +145,8 @@ def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused, is_
 def test_totals_mismatch_persists_after_the_provider_is_removed(shop):
     lab, seller = shop.hub.labs["lab-a"], shop.staff("seller")
     with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection, projection:
-        projection.execute("DELETE FROM total WHERE account = ?", (lab.file.account_id,))
+        delete = "DELETE FROM total WHERE account = (SELECT number FROM id WHERE value = ?)"
+        projection.execute(delete, (lab.file.account_id,))
     eventually(lambda: seller.get("/invoice.csv").status_code == 503)
     assert seller.get("/calls.csv", provider="lab-b").status_code == 200
     revoked = lab.file.signer(lab.file.meter_key).public_key

@@ -1,0 +1,350 @@
+"""The console's projection, whose size depends on the rate of calls and not on the ledger's age.
+
+    the last entry    its postings and usage, by which `Sync` notices a restore
+    while needed      a hold, until the ledger can no longer charge it
+    `keep_days`       single charges; `_old_charges` reads older ones from the ledger
+    permanently       the sums by day and month
+
+Sums are added while booking, so deleting charges never changes them. Ages are counted from the
+account's last entry, so no clock is trusted.
+
+Without postings, entries cannot be undone. A *resume point* therefore saves the balances and holds
+every few hours. After a restore, the lost charges are removed at once, and the account is *stale*.
+As soon as its key can read it, it returns to a resume point, or else to its first entry. The sums
+of an account whose key was revoked therefore survive a restore.
+"""
+
+import logging
+import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tallystick.errors import ConfigurationError
+from tallystick.reading.history import HistoryRecord
+from tallystick.statements import _sums
+from tallystick.statements._sync_steps import Sync
+from tallystick.statements._tables import Tables
+from tallystick.statements.posting import CHARGES
+from tallystick.statements.sqlite_projection import (
+    _BUSY_S,
+    _SLIM_VERSION,
+    DAY_NS,
+    Followed,
+    Projection,
+)
+from tallystick.texts.timestamps import LAST_NS, in_zone, month_of, parse_zone
+from tallystick_ledger.ids import AccountId, LedgerId
+from tallystick_ledger.limits import CORRECTION_WINDOW_NS
+
+_LOG: Final = logging.getLogger("tallystick")
+_RESUME_EVERY_NS: Final = DAY_NS // 4
+_RESUME_KEPT_NS: Final = 10 * DAY_NS
+_ROWS_PER_TRIM: Final = 20_000  # so that other accounts do not wait long for the write lock
+_INCREMENTAL_VACUUM: Final = 2
+_IDS: Final = ("account", "side", "counterparty", "customer", "model", "end_user")
+_NUMBER: Final = {x: f"(SELECT number FROM id WHERE value = x.{x})" for x in _IDS}  # noqa: S608
+_OF_CHARGE: Final = "account = x.account AND timestamp_ns = x.start_ns"
+_CONVERT: Final = f"""
+ALTER TABLE meta ADD COLUMN zone TEXT NOT NULL DEFAULT '';
+ALTER TABLE account ADD COLUMN postings_from_ns INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE account ADD COLUMN charges_from_ns INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE account ADD COLUMN trimmed_sequence INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE account ADD COLUMN is_stale INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE origin ADD COLUMN until_ns INTEGER NOT NULL DEFAULT 0;
+CREATE TABLE resume_point (account, resume_ns, columns, next_ns);
+CREATE TABLE saved_origin AS SELECT 0 AS resume_ns, * FROM origin LIMIT 0;
+CREATE TABLE id (number INTEGER PRIMARY KEY, value UNIQUE);
+INSERT INTO id (value) SELECT account FROM account;
+{"".join(f"INSERT OR IGNORE INTO id (value) SELECT {x} FROM charge;" for x in _IDS[1:])}
+{"".join(f"DROP TABLE {each};" for each in _sums.FULL_SUMS)}
+{"".join(_sums.CREATE[each] for each in _sums.SLIM_SUMS)}
+{"".join(f"DROP INDEX charge_by_{x};" for x in ("time", "customer", "model", "kind", "cited"))}
+DROP INDEX posting_without_counterparty;
+DELETE FROM tagged;
+ALTER TABLE charge RENAME TO full_charge;
+{_sums.CREATE_CHARGE}
+ALTER TABLE charge ADD COLUMN hold;
+CREATE INDEX charge_by_hold ON charge (account, substr(hold, 1, 4)) WHERE hold != x'';
+INSERT INTO charge SELECT {_NUMBER["account"]}, sequence, line, start_ns, {_NUMBER["side"]}, kind,
+    {", ".join(_NUMBER[each] for each in _IDS[2:])}, cited, first_value, shift, {_sums.VALUES},
+    CASE WHEN line THEN x'' ELSE coalesce(
+        (SELECT origin FROM posting WHERE {_OF_CHARGE} AND cause IN {(*CHARGES,)}),
+        (SELECT origin FROM usage WHERE {_OF_CHARGE}), x''
+    ) END FROM full_charge AS x;
+DROP TABLE full_charge
+"""  # noqa: S608 - constants
+# An expired hold can be captured late, and a claim can be paid at any time.
+_ENDED_HOLDS: Final = f"""
+SELECT CASE cause WHEN 'CLAIM' THEN {LAST_NS} WHEN 'EXPIRY' THEN timestamp_ns + ? ELSE 1 END,
+    account, origin FROM posting WHERE account = ? AND (end_state != '' OR cause = 'CLAIM')
+"""  # noqa: S608 - a constant
+_DROP_POSTINGS: Final = """
+DELETE FROM posting WHERE account = :account AND timestamp_ns < :ns;
+DELETE FROM usage WHERE account = :account AND timestamp_ns < :ns;
+DELETE FROM day WHERE account = :account;
+UPDATE account SET postings_from_ns = :ns WHERE account = :account
+"""
+_SAVE: Final = """
+DELETE FROM resume_point WHERE account = :account AND (next_ns < :oldest OR resume_ns = :resume);
+DELETE FROM saved_origin WHERE account = :account
+    AND resume_ns NOT IN (SELECT resume_ns FROM resume_point WHERE account = :account);
+INSERT INTO resume_point SELECT account, resume_ns, columns, :next FROM account
+    WHERE account = :account;
+INSERT INTO saved_origin SELECT :resume, * FROM origin WHERE account = :account
+"""
+# A resume point whose own last entry is lost makes `Sync` rewind again, to an earlier one.
+_MARK_STALE: Final = """
+DELETE FROM resume_point WHERE account = :account AND resume_ns > :latest;
+UPDATE account SET resume_ns = :ns, next_sequence = 0, checked_ns = 0, is_stale = 1
+    WHERE account = :account
+"""
+_RESUME: Final = """
+DELETE FROM origin WHERE account = :account;
+INSERT INTO origin SELECT account, origin, side, counterparty, model, has_expired, payer, end_user,
+    lines, is_over, until_ns FROM saved_origin WHERE account = :account AND resume_ns = :ns;
+UPDATE account SET resume_ns = :ns, postings_from_ns = :ns, columns = :columns, is_stale = 0
+    WHERE account = :account
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """What a slim projection keeps.
+
+    Attributes:
+        keep_days: The days of single charges. It must exceed the correction window, because a
+            refund takes its customer, model and end user from the charge that it cites.
+        zone: The name of the time zone that defines the days of the sums.
+        hold_retention_ns: The ledger's parameter, or None if it is unknown.
+    """
+
+    keep_days: int = 100
+    zone: str = "UTC"
+    hold_retention_ns: int | None = None
+
+
+class SlimProjection(Projection):
+    def __init__(self, path: Path | str, ledger_id: LedgerId, retention: Retention) -> None:
+        """Opens or creates the file. Converts a full projection, or sums of another zone."""
+        super().__init__(path, ledger_id)
+        self._retention = retention
+        self.zone: Final = parse_zone(retention.zone)
+        self._keep_ns = retention.keep_days * DAY_NS
+        try:
+            if self._stored_zone() != retention.zone:
+                with self._transaction():
+                    self._convert()
+        except sqlite3.Error as error:
+            raise ConfigurationError(f"Failed to convert {path}: {error}.") from error
+
+    def _stored_zone(self) -> str | None:
+        _, _, *zone = self._db.execute("SELECT * FROM meta").fetchone()
+        return zone[0] if zone else None
+
+    def _convert(self) -> None:
+        db, zone = self._db, self._retention.zone
+        if (old := self._stored_zone()) == zone:  # another thread was first
+            return
+        if old is None:
+            self._run(_CONVERT)
+        db.execute("UPDATE meta SET version = ?, zone = ?", (_SLIM_VERSION, zone))
+        for account in self.accounts():
+            state, tables = self._require(account), Tables(db, account)
+            if tables.charges_from_ns:
+                _LOG.warning("The time zone has changed. Reading account %s again.", account.hex())
+                self._execute(_MARK_STALE, account, ns=state.resume_ns, latest=-1)
+                continue
+            for table in _sums.SLIM_SUMS:
+                db.execute(f"DELETE FROM {table} WHERE account = ?", (tables.key,))  # noqa: S608
+            _sums.roll_up(tables, 0)
+            self._drop_postings(state)
+
+    def _execute(self, script: str, account: AccountId, **values: object) -> None:
+        for statement in script.split(";"):
+            self._db.execute(statement, {"account": account, **values})
+
+    def book(
+        self, account: AccountId, entries: Iterable[HistoryRecord], next_sequence: int
+    ) -> None:
+        entries, resume_ns = list(entries), self._require(account).resume_ns
+        next_ns = next((x.timestamp_ns for x in entries if x.timestamp_ns >= resume_ns), 0)
+        query = "SELECT coalesce(max(next_ns), 0) FROM resume_point WHERE account = ?"
+        if next_ns > self._db.execute(query, (account,)).fetchone()[0] + _RESUME_EVERY_NS:
+            with self._transaction():
+                self._drop_ended_holds(state := self._require(account))
+                values = {"next": next_ns, "oldest": next_ns - _RESUME_KEPT_NS}
+                self._execute(_SAVE, account, resume=state.resume_ns, **values)
+        super().book(account, entries, next_sequence)
+
+    def trim(self, account: AccountId) -> None:
+        """Deletes the postings before the last entry, ended holds, and some old charges."""
+        state, tables = self._require(account), Tables(self._db, account)
+        before_ns = state.resume_ns - self._keep_ns
+        has_old = _sums.next_charge_ns(tables, 0) < before_ns
+        if not has_old and tables.postings_from_ns >= state.resume_ns - 1:
+            return
+        with self._transaction():
+            self._drop_postings(state)
+            last_ns, sequence = self._db.execute(
+                "SELECT max(start_ns), sequence FROM (SELECT start_ns, sequence FROM charge "
+                "WHERE account = ? AND start_ns < ? ORDER BY start_ns LIMIT ?)",
+                (tables.key, before_ns, _ROWS_PER_TRIM),
+            ).fetchone()
+            if sequence is not None:
+                self._db.execute(
+                    "DELETE FROM charge WHERE account = ? AND sequence <= ?", (tables.key, sequence)
+                )
+                self._db.execute(
+                    "UPDATE account SET charges_from_ns = ?, trimmed_sequence = ? "
+                    "WHERE account = ?",
+                    (last_ns + 1, sequence, account),
+                )
+
+    def _drop_postings(self, state: Followed) -> None:
+        self._drop_ended_holds(state)
+        self._execute(_DROP_POSTINGS, state.account, ns=max(0, state.resume_ns - 1))
+
+    def _drop_ended_holds(self, state: Followed) -> None:
+        known_ns = self._retention.hold_retention_ns
+        grace_ns = min(self._keep_ns if known_ns is None else known_ns, LAST_NS - state.resume_ns)
+        self._db.executemany(
+            "UPDATE origin SET until_ns = max(until_ns, ?) WHERE account = ? AND origin = ?",
+            self._db.execute(_ENDED_HOLDS, (grace_ns, state.account)),
+        )
+        self._db.execute(
+            "DELETE FROM origin WHERE account = ? AND (until_ns OR is_over) AND until_ns < ?",
+            (state.account, state.resume_ns),
+        )
+
+    def compact(self) -> None:
+        """Returns free pages to the file system, and empties the WAL unless it is in use."""
+        db = self._db
+        if db.execute("PRAGMA auto_vacuum").fetchone()[0] != _INCREMENTAL_VACUUM:
+            db.executescript(
+                f"PRAGMA temp_store = FILE; PRAGMA auto_vacuum = {_INCREMENTAL_VACUUM}; VACUUM; "
+                "PRAGMA temp_store = MEMORY"
+            )
+        elif db.execute("PRAGMA freelist_count").fetchone()[0]:
+            db.executescript("PRAGMA incremental_vacuum")
+        db.execute("PRAGMA busy_timeout = 0")
+        try:
+            db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        finally:
+            db.execute(f"PRAGMA busy_timeout = {_BUSY_S * 1_000}")
+
+    # -- restores --------------------------------------------------------------------------------
+
+    def time_after(self, account: AccountId, sequence: int) -> int:
+        """Returns the time just after the last posting or charge up to a sequence number, or 0."""
+        tables = Tables(self._db, account)
+        query = "SELECT start_ns + 1 FROM charge WHERE account = ? AND sequence <= ?"
+        row = self._db.execute(f"{query} ORDER BY sequence DESC", (tables.key, sequence)).fetchone()
+        trimmed_ns = tables.charges_from_ns if sequence >= tables.trimmed_sequence else 0
+        return max(super().time_after(account, sequence), row[0] if row else trimmed_ns)
+
+    def rewind(self, state: Followed, from_ns: int) -> None:
+        """Removes an account's charges from `from_ns` on, and makes it stale."""
+        account = state.account
+        with self._transaction():
+            if self._require(account).resume_ns != state.resume_ns:
+                return
+            lost_ns = _sums.next_charge_ns(Tables(self._db, account), from_ns)
+            if is_removed := self._remove_from(account, from_ns):
+                latest_ns = min(lost_ns, state.resume_ns - 1)
+                self._execute(_MARK_STALE, account, ns=from_ns, latest=latest_ns)
+        if not is_removed:
+            self._start_over(state)
+
+    def resume(self, state: Followed) -> None:
+        """Returns a stale account to its last resume point, or else to its first entry."""
+        account = state.account
+        with self._transaction():
+            query = "SELECT max(resume_ns), columns, next_ns FROM resume_point WHERE account = ?"
+            resume_ns, columns, next_ns = self._db.execute(query, (account,)).fetchone()
+            kept_ns = Tables(self._db, account).charges_from_ns
+            # The corrections that are booked again need the charges that they cite.
+            is_usable = next_ns and (not kept_ns or next_ns - CORRECTION_WINDOW_NS >= kept_ns)
+            if is_usable and self._remove_from(account, resume_ns):
+                self._execute(_RESUME, account, ns=resume_ns, columns=columns)
+                return
+        self._start_over(state)
+
+    def _remove_from(self, account: AccountId, from_ns: int) -> bool:
+        """Removes all postings, and the charges from `from_ns` on. Returns False instead if that
+        would change a month whose charges are no longer complete.
+        """
+        tables = Tables(self._db, account)
+        first_ns = _sums.next_charge_ns(tables, from_ns)
+        if min(from_ns, month_of(first_ns, self.zone)[0]) < tables.charges_from_ns:
+            return False
+        self._db.execute(
+            "DELETE FROM sponsored WHERE account = ? AND sequence >= ?",
+            (account, _sums.next_sequence(tables, from_ns)),
+        )
+        if first_ns < LAST_NS:
+            _sums.remove_from(tables, first_ns)
+        self._execute(_DROP_POSTINGS, account, ns=LAST_NS)
+        return True
+
+    def _start_over(self, state: Followed) -> None:
+        self.forget(state.account)
+        self.add(state.account, state.owner, state.unit)
+
+    # -- reading ---------------------------------------------------------------------------------
+
+    def kept(self, account: AccountId) -> Tables:
+        return Tables(self._db, account)
+
+    def holds(self, account: AccountId, first: int, last: int) -> dict[int, bytes]:
+        """Returns the hold or mandate of each charge in an inclusive range of sequence numbers."""
+        query = "SELECT sequence, hold FROM charge WHERE account = ? AND sequence BETWEEN ? AND ?"
+        return dict(
+            self._db.execute(f"{query} AND NOT line", (self.kept(account).key, first, last))
+        )
+
+    def charge_of_hold(self, accounts: Iterable[AccountId], hold: bytes) -> int | None:
+        """Returns the sequence number of a hold's last kept charge in one of the accounts."""
+        query = (
+            "SELECT max(sequence) FROM charge INDEXED BY charge_by_hold WHERE account = ?1 "
+            "AND substr(hold, 1, 4) = substr(?2, 1, 4) AND hold = ?2 AND hold != x''"
+        )
+        found = (self._db.execute(query, (self.kept(x).key, hold)).fetchone()[0] for x in accounts)
+        return max(filter(None, found), default=None)
+
+    def day_of(self, account: AccountId, sequence: int) -> tuple[int, int]:
+        """Returns the bounds of the day of the last charge up to a sequence number, or zeros."""
+        query = "SELECT max(start_ns) FROM daily_model WHERE account = ? AND sequence <= ?"
+        (found,) = self._db.execute(query, (self.kept(account).key, sequence)).fetchone()
+        return (0, 0) if found is None else _sums.day_span(in_zone(found).date(), self.zone)
+
+
+@dataclass(frozen=True, slots=True)
+class SlimSync(Sync):
+    """Trims while it compares, and resumes stale accounts."""
+
+    projection: SlimProjection
+
+    def _trim(self, accounts: Sequence[AccountId]) -> None:
+        for account in accounts:
+            self.projection.trim(account)
+
+    def _sync_account(self, account: AccountId) -> Iterator[None]:
+        while state := self.projection.followed(account):
+            if self.projection.kept(account).is_stale:
+                self._rows([account])  # nothing more is removed unless it can be read again
+                self.projection.resume(state)
+            for _ in Sync._sync_account(self, account):  # noqa: SLF001 - slots break `super()`
+                yield
+                if self.projection.kept(account).is_stale:
+                    break
+            else:
+                return
+
+    def _matches(self, account: AccountId, entry: HistoryRecord) -> list[bool]:
+        tables, at_ns = self.projection.kept(account), entry.timestamp_ns
+        if at_ns >= tables.postings_from_ns:
+            return Sync._matches(self, account, entry)  # noqa: SLF001
+        is_charge = _sums.next_charge_ns(tables, at_ns) == at_ns
+        return [_sums.next_sequence(tables, at_ns) == entry.sequence] * is_charge
