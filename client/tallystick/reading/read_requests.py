@@ -433,7 +433,7 @@ class Reader:
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
-            left_s = give_up_at - loop.time()
+            left_s, started_ns = give_up_at - loop.time(), self._environment.now_ns()
             try:
                 connect_s = min(max(left_s, 0.0), limits.CONNECT_TIMEOUT_S)
                 await node.connect(connect_s, patient=address is not None)
@@ -444,6 +444,9 @@ class Reader:
                 failure: TallystickError = connection_error(str(error), error.advice)
             except grpc.aio.AioRpcError as error:
                 failure = rpc_error(error, node.address)
+                took_s = (self._environment.now_ns() - started_ns) / _NS_PER_S
+                if isinstance(failure, AccessDenied) and took_s > limits.READ_TOKEN_LIFETIME_S:
+                    continue  # the clock stepped or the process was paused, so the token expired
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error
             if address is None:

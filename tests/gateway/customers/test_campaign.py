@@ -36,6 +36,7 @@ class Load:
     def __init__(self, service, team, secrets, replicas) -> None:
         self.service, self.team, self.secrets, self.replicas = service, team, secrets, replicas
         self.outcomes, self.rng, self.is_over = Counter(), random.Random(1), False
+        self.renewing = asyncio.Lock()
 
     async def call_forever(self, session, member: str) -> None:
         body = {"model": "m", "messages": HELLO, "max_tokens": 10, "stream": True}
@@ -56,14 +57,17 @@ class Load:
         service, team = self.service, self.team
         administration = Administration(service.client, service.keys, service.settings)
         while not self.is_over:
-            member, kind = self.rng.choice([*BUDGETS]), self.outcomes["renewals"] % 3
-            if kind == 0:
-                self.secrets[member] = await service.rotate(team, member)
-            else:
-                name = (await service.key_of(team, member)).name
-                await (service.remove(team, member) if kind == 1 else administration.revoke(name))
-                new = NewMember(member, {"monthly": BUDGETS[member]})
-                self.secrets[member] = (await service.add(team, [new]))[0][1]
+            async with self.renewing:
+                member, kind = self.rng.choice([*BUDGETS]), self.outcomes["renewals"] % 3
+                if kind == 0:
+                    self.secrets[member] = await service.rotate(team, member)
+                else:
+                    name = (await service.key_of(team, member)).name
+                    await (
+                        service.remove(team, member) if kind == 1 else administration.revoke(name)
+                    )
+                    new = NewMember(member, {"monthly": BUDGETS[member]})
+                    self.secrets[member] = (await service.add(team, [new]))[0][1]
             self.outcomes["renewals"] += 1
             await asyncio.sleep(0.3)
 
@@ -127,7 +131,8 @@ async def test_no_key_or_team_overspends(tmp_path, monkeypatch):
             for number in range(CALLERS):
                 tasks.create_task(load.call_forever(session, f"m{number % 20}"))
             await load.exhaust_the_month(0)
-            behind_ns[0] -= boundary_ns - 10**9 - time.time_ns()  # a second before midnight
+            async with load.renewing:  # the step would expire a renewal's envelope
+                behind_ns[0] -= boundary_ns - 10**9 - time.time_ns()  # a second before midnight
             await load.exhaust_the_month(1)
             load.is_over = True
         await until_settled(client, team.id, await service.owner(team))
