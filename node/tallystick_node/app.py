@@ -80,6 +80,7 @@ from tallystick_node.storage.rules_version_guard import refuse_draft
 from tallystick_node.writing.daily_write_quota import DailyWriteQuota
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 from tallystick_node.writing.membership_changes import MembershipChanger
+from tallystick_node.writing.old_corrections import OldCorrections
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.tick_proposer import Ticker
 from tallystick_node.writing.verify import Verifier
@@ -269,6 +270,7 @@ class Node:
         )
 
     def _make_pipeline(self) -> None:
+        may_lack_log = self.config.archive is not None or self.store.has_signed
         self.pipeline = Pipeline(
             proposer=self.replica,
             verifier=self.verifier,
@@ -280,6 +282,9 @@ class Node:
             gives_way=self.replica.fitness.yield_if_clock_slow,
             storage_full=lambda: self.disk.is_full,
             budget=self.budget,
+            old_corrections=OldCorrections(self.kernel, self.store, self.reads)
+            if may_lack_log
+            else None,
             on_failure=self.replica.request_failed,
             all_know_rules=lambda version: self.replica.fitness.all_support_rules(
                 version, self.lost_nodes.for_version(version)

@@ -259,6 +259,11 @@ UNVERIFIED_BYTES: Final = 64 * _KIB
 MAX_BLOCK_BODY_BYTES: Final = 1 * _MIB
 # The weight of a correction, so a block stays within its citation limit. A netting weighs 16.
 CORRECTION_BYTES: Final = MAX_BLOCK_BODY_BYTES // MAX_CITED_RECORDS
+# If nodes may delete old log, the leader refuses corrections of records older than this. It looks
+# that record up once per step, and for a limited time keeps an outdated answer if that fails.
+CITATION_HORIZON_NS: Final = 91 * 86_400 * 10**9
+HORIZON_STEP_NS: Final = 3_600 * 10**9
+STALE_HORIZON_NS: Final = 5 * 86_400 * 10**9
 # Total size of messages awaiting a response; above it, clients are asked to retry. Each message is
 # charged an overhead, which also bounds the number of small ones.
 MAX_IN_FLIGHT_BYTES: Final = 64 * _MIB

@@ -15,11 +15,13 @@ become valid in a year.
 
 The first node is trusted if it is the only node, or if the client's key may not read the envelope
 (wrong principal or scope). If the other nodes deny the lookup for another reason, such as local
-clock skew, the rejection is also an `OutcomeUnknown`.
+clock skew, the rejection is also an `OutcomeUnknown`. So is the refusal of a correction whose cited
+record may have left the nodes, because only the leader knows of that refusal.
 """
 
 import asyncio
 import math
+import struct
 from collections.abc import AsyncIterator, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -54,13 +56,16 @@ from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NodePool, ReadMethod
 from tallystick.transport.submit_outcomes import Verdict, comparison_key, is_done
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
+from tallystick_ledger.cited_payments import CITING_KINDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import PrincipalId, PublicKey
+from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _SIGNER: Final = HEADER.slice_of("signer")
+_KIND: Final = struct.Struct("<H")
 _Fact = TypeVar("_Fact", bound=Hashable)
 _NS_PER_S: Final = 1_000_000_000
 _UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
@@ -181,6 +186,8 @@ class Confirmer:
         signer = PublicKey(stored.envelope[_SIGNER])
         whose = stored.principal if any(stored.principal) else self._signers.principal_of(signer)
         if isinstance(verdict, Receipt) and not verdict.sequence:
+            if not self._pool.is_lone and _is_old_correction(verdict, stored):
+                return _as_unconfirmed(verdict, stored)
             # Rejected because the key is revoked or expired, so nodes that agree deny this key's
             # lookup.
             key = self._signers.key_of(signer)
@@ -360,6 +367,16 @@ def _as_unconfirmed(verdict: Verdict, stored: Sendable) -> Verdict:
     """Converts an unconfirmed rejection to an `OutcomeUnknown` error."""
     error = verdict.error() if isinstance(verdict, Receipt) else verdict
     return verdict if error is None else as_outcome_unknown(error, stored)
+
+
+def _is_old_correction(receipt: Receipt, stored: Sendable) -> bool:
+    """Whether the leader refused to order a correction because the cited record is too old."""
+    return any(
+        result.code == Code.CORRECTION_TOO_LATE
+        and _KIND.unpack_from(stored.envelope, ENVELOPE_PREFIX_BYTES + RECORD_BYTES * index)[0]
+        in CITING_KINDS
+        for index, result in receipt.refusals
+    )
 
 
 def _is_late(verdict: Verdict | None) -> bool:

@@ -32,6 +32,7 @@ Invariants:
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, Protocol
 
 import structlog
@@ -56,6 +57,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
+from tallystick_node.writing.old_corrections import OldCorrections, submit_others
 from tallystick_node.writing.quota_enforcement import Budget, find_payer
 from tallystick_node.writing.responder import Responder
 from tallystick_node.writing.responses import (
@@ -109,6 +111,7 @@ class Pipeline:
         storage_full: Returns whether the disk is too full for new writes.
         budget: The per-principal log quota, or None for no quota.
         all_know_rules: Returns whether all nodes support a rules version.
+        old_corrections: Finds corrections to refuse, if nodes may delete old log.
         on_failure: Called with the error that made a request fail.
     """
 
@@ -123,6 +126,7 @@ class Pipeline:
     storage_full: Callable[[], bool] = lambda: False
     budget: Budget | None = None
     all_know_rules: Callable[[int], bool] = lambda _: False
+    old_corrections: OldCorrections | None = None
     on_failure: Callable[[BaseException], None] = lambda _: None
 
     def __post_init__(self) -> None:
@@ -346,7 +350,16 @@ class Pipeline:
             self._latest_valid_until_ns = max(
                 self._latest_valid_until_ns, admission.max_valid_until_ns(position)
             )
-        return True
+        return not (extra_bytes and self._refuses_old_corrections(submission, admission))
+
+    def _refuses_old_corrections(self, submission: Submission, admission: Admission) -> bool:
+        """Returns whether a message corrects a record that is too old. If so, responds to it."""
+        check, is_current = self.old_corrections, self.proposer.may_propose
+        refusals = check.refusals(submission, admission, is_current=is_current) if check else {}
+        if refusals:
+            build = partial(submit_others, submission, admission, refusals, self.submit)
+            self._responder.respond_with(submission, build)
+        return bool(refusals)
 
     def _rejection_code(self, submission: Submission) -> Code | None:
         """Returns the code with which to reject a verified message, or None."""

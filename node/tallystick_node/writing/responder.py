@@ -5,8 +5,9 @@ so a background task builds them (responses.py).
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tallystick_core import Applied
 
@@ -86,20 +87,26 @@ class Responder:
         self.respond_later(submission, share)
 
     def respond_later(self, submission: Submission, share: BlockSlice) -> None:
-        """Builds a response that may need lookups, in a background task."""
-        task = self._loop.create_task(self._respond_mixed(submission, share))
+        """Responds to a message with a mix of executed, duplicate and rejected envelopes."""
+        if submission.admission is not None:
+            arguments = submission.admission, submission.position, share, self.originals
+            self.respond_with(submission, partial(build_mixed_response, *arguments))
+
+    def respond_with(
+        self, submission: Submission, build: Callable[[], Awaitable[SubmitResponse]]
+    ) -> None:
+        """Responds with the result of `build`, which runs in a background task."""
+        task = self._loop.create_task(self._respond_with(submission, build))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _respond_mixed(self, submission: Submission, share: BlockSlice) -> None:
-        """Responds to a message with a mix of executed, duplicate and rejected envelopes."""
-        admission = submission.admission
-        if admission is None or submission.reply.done():
+    async def _respond_with(
+        self, submission: Submission, build: Callable[[], Awaitable[SubmitResponse]]
+    ) -> None:
+        if submission.reply.done():
             return
         try:
-            answer = await build_mixed_response(
-                admission, submission.position, share, self.originals
-            )
+            answer = await build()
         except BaseException as error:
             if not is_failure(error):
                 raise

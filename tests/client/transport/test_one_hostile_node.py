@@ -132,6 +132,7 @@ LIES = {code.name: refusal(code) for code in Code if 0 < code < 64} | {
     "the day is used up": refusal(Code.OVERLOADED, retry_after_ms=7_200_000),
     "INSUFFICIENT_FUNDS": ordered_in_vain(Code.INSUFFICIENT_FUNDS),
     "KEY_REVOKED": ordered_in_vain(Code.KEY_REVOKED, sequence=0),
+    "CORRECTION_TOO_LATE": ordered_in_vain(Code.CORRECTION_TOO_LATE, sequence=0),
     "EXPIRED": lambda _: wire.SubmitResponse(
         OUTCOME.pack(Code.EXPIRED, 0, 1, 7, 8), Result(Code.EXPIRED).encode()
     ),
@@ -304,3 +305,27 @@ async def test_a_node_cannot_confirm_itself_at_a_second_address(market: Market) 
         node.envelope_lie = pb.GetEnvelopeResponse(presence=Presence.NEVER.value)
         await market.client.transfer(market.payer_account, market.payee_account, 100, deadline_s=5)
     assert not node.lies
+
+
+async def test_refusal_of_an_old_correction_is_typed_but_unconfirmed(market: Market) -> None:
+    liar(market).lies = [ordered_in_vain(Code.CORRECTION_TOO_LATE, sequence=0)]
+    with pytest.raises(errors.CorrectionTooLate) as caught:
+        await market.client.payments.refund(1, 5)
+    assert isinstance(caught.value, OutcomeUnknown)
+
+
+async def test_read_is_signed_again_after_the_clock_steps_forward(market: Market) -> None:
+    node, clock = liar(market), market.cluster.clock
+    client = market.new_client(endpoints=market.cluster.endpoints[:1])
+    sign, tokens = client._connection.reader._read_token, []
+
+    def sign_before_a_step(*arguments):
+        tokens.append(sign(*arguments))
+        clock.advance_s(300 if len(tokens) == 1 else 0)
+        return tokens[-1]
+
+    client._connection.reader._read_token = sign_before_a_step
+    async with client:
+        assert await client.get_accounts([market.payer_account])
+    assert len(tokens) == 2
+    assert node.reads

@@ -152,9 +152,9 @@ class Rig:
                 await self.log.changed.wait()
                 self.log.changed.clear()
 
-    def commit(self, index: int) -> None:
+    def commit(self, index: int, citations: bytes = b"") -> None:
         """Commits and applies one proposed block."""
-        applied = self.kernel.apply(self.log.blocks[index])
+        applied = self.kernel.apply(self.log.blocks[index], citations=citations)
         sequence = applied.first_sequence
         for at in range(0, len(applied.outcomes), OUTCOME.size):
             _, _, count, first, timestamp, _ = OUTCOME.unpack_from(applied.outcomes, at)
