@@ -224,6 +224,7 @@ class BlockingProofs(Blocking[Proofs]):
     members = waits(Proofs.members)
     notes = iterates(Proofs.notes)
     blocks = waits(Proofs.blocks)
+    epoch_signature = waits(Proofs.epoch_signature)
     report_backup = waits(Proofs.report_backup)
 
 

@@ -39,11 +39,13 @@ def back_up(
     *,
     quorum: int | None = None,
     on_copied: Callable[[int, int], None] = lambda _, __: None,
+    on_commit: Callable[[], None] = lambda: None,
 ) -> list[str]:
     """Appends new blocks to a backup and returns the errors of nodes that failed.
 
     `client` needs an AUDIT key, and `writer` must be the only one. `quorum` nodes must sign, by
     default a majority. `on_copied` gets the current and the target number of envelopes.
+    `on_commit` is called whenever all copied blocks are committed.
 
     Raises:
         LedgerForked: The nodes' log conflicts with the backup.
@@ -54,15 +56,8 @@ def back_up(
     client.proofs.members(deadline_s=ANSWER_WITHIN_S)
     needed = client.node_history.newest.majority if quorum is None else quorum
     endpoints, end = _probe_nodes(client, needed)
-    restorations, complaints = client.proofs.restorations(quorum=needed), list[str]()
-    if restorations != backup.restorations:
-        backup.write_restorations(restorations)
-    # Read the saved file first, so that a slow run cannot overwrite a newer one in a bucket.
-    name = file_name(backup.genesis.ledger_id)
-    saved, members = backup.storage.read(name), client.proofs.members()
-    if members.steps and saved != (content := members.encode().encode()):
-        backup.storage.write(name, content)
-    writer.import_proofs(members.steps)
+    _copy_governance(client, backup, writer, needed)
+    complaints = list[str]()
     if writer.tree_size > end:
         _raise_if_diverged(client, known)
     while end:
@@ -74,8 +69,6 @@ def back_up(
             # A proof has only a majority's signatures, so an explicit quorum must sign the end.
             proof = writer.proof if quorum is None or writer.tree_size < end else None
             writer.commit(proof or _collect_signatures(client, backup, writer, quorum))
-            if writer.tree_size >= end:
-                return complaints
         except AccessDenied:
             raise
         except (BackupError, TallystickError, ValueError) as error:
@@ -84,7 +77,24 @@ def back_up(
             if not endpoints:
                 _raise_if_diverged(client, known)
                 raise BackupError("; ".join(complaints)) from error
+        else:
+            on_commit()
+            if writer.tree_size >= end:
+                break
     return complaints
+
+
+def _copy_governance(client: Client, backup: Backup, writer: BackupWriter, needed: int) -> None:
+    """Saves the restore decisions and the members file, whose proofs the writer needs."""
+    restorations = client.proofs.restorations(quorum=needed)
+    if restorations != backup.restorations:
+        backup.write_restorations(restorations)
+    # Read the saved file first, so that a slow run cannot overwrite a newer one in a bucket.
+    name = file_name(backup.genesis.ledger_id)
+    saved, members = backup.storage.read(name), client.proofs.members()
+    if members.steps and saved != (content := members.encode().encode()):
+        backup.storage.write(name, content)
+    writer.import_proofs(members.steps)
 
 
 def _raise_if_diverged(client: Client, known: str) -> None:

@@ -2,13 +2,14 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from tempfile import TemporaryFile
-from typing import Annotated
+from tempfile import TemporaryDirectory, TemporaryFile
+from typing import Annotated, NamedTuple
 
 import typer
-from tallystick_core import Applied
+from tallystick_core import Applied, CheckpointError
 
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.genesis_file import read_genesis
@@ -23,7 +24,15 @@ from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import read_text
 from tallystick.texts.timestamps import format_instant
+from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
+from tallystick_admin.commands.audit_start import (
+    describe_trust,
+    resumed_start,
+    save_progress,
+    start_of_audit,
+)
+from tallystick_admin.commands.error_conversion import command_errors, error_text
 from tallystick_admin.commands.progress import progress
 from tallystick_admin.cross_ledger_audit.extract import Extract
 from tallystick_admin.cross_ledger_audit.reconcile import (
@@ -34,7 +43,7 @@ from tallystick_admin.cross_ledger_audit.reconcile import (
 from tallystick_ledger.encoding.envelope import Header
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.governance.members_file import History, file_name
 from tallystick_ledger.governance.restore import Restoration, check_all, parse_all
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
@@ -42,8 +51,10 @@ from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditResult, BlockSource, FileBlocks, NodeBlocks, audit
+from tallystick_node.backups.check import Trusted, audit_backup
 from tallystick_node.backups.files import Backup, is_backup
 from tallystick_node.backups.missing_records import SignedTreeHead, read_tree_head, split_discarded
+from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import (
@@ -55,24 +66,43 @@ from tallystick_node.peers.identity import (
 from tallystick_node.process_setup import processor_count
 from tallystick_node.storage import Store
 
+_Source = Annotated[
+    str,
+    typer.Argument(
+        help="Log to audit: a backup directory, s3://BUCKET/PREFIX, a stopped node's directory, or "
+        "a file from `node export`."
+    ),
+]
+_Other = Annotated[
+    str | None,
+    typer.Argument(
+        help="Log of a second ledger. If given, the payments between the two ledgers are also "
+        "checked."
+    ),
+]
+_FromEpoch = Annotated[
+    bool,
+    typer.Option(
+        "--from-epoch",
+        help="Start at an archive's newest signed snapshot, which means trusting its signers.",
+    ),
+]
+_Resume = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="FILE",
+        help="File in which to save the progress through an archive. If it exists, the audit "
+        "continues from there.",
+    ),
+]
+
 app = typer.Typer(help="Verify an entire ledger offline.")
 
 
 @app.command("audit")
 def audit_ledger(
-    source: Annotated[
-        Path,
-        typer.Argument(
-            help="Log to audit: a backup, a stopped node's directory, or a file from `node export`."
-        ),
-    ],
-    other: Annotated[
-        Path | None,
-        typer.Argument(
-            help="Log of a second ledger. If given, the payments between the two ledgers are "
-            "also checked."
-        ),
-    ] = None,
+    source: _Source,
+    other: _Other = None,
     genesis: Annotated[
         list[Path] | None,
         typer.Option(help="Trusted genesis file, one per ledger. Default: the one in SOURCE."),
@@ -108,6 +138,8 @@ def audit_ledger(
     as_json: Annotated[
         bool, typer.Option("--json", help="Print the result as one JSON object.")
     ] = False,
+    from_epoch: _FromEpoch = False,
+    resume: _Resume = None,
 ) -> None:
     """Verify every signature, root hash and rule of a ledger by replaying its log.
 
@@ -117,12 +149,17 @@ def audit_ledger(
     Exits with code 1 if a check fails. The error names the first invalid block, and a table lists
     any faulty payments.
     """
-    given = AuditInputs(
-        genesis or (), signed or (), members or (), restored or (), by_specification
-    )
+    files = (genesis or (), signed or (), members or (), restored or ())
+    given = AuditInputs(*files, by_specification, from_epoch, resume)
+    if from_epoch + (resume is not None) + (by_specification or other is not None) > 1:
+        raise InvalidArgument(
+            "--from-epoch and --resume cannot be used with each other, with --specification or "
+            "with a second ledger."
+        )
     if other is None:
-        ledgers = _load_geneses([source], given.genesis)
-        _build_report(_audit(source, ledgers[0], ledgers, given)).print(as_json=as_json)
+        with _open_source(source) as opened:
+            ledgers = _load_geneses([opened.path], given.genesis)
+            _build_report(_audit(opened, ledgers[0], ledgers, given)).print(as_json=as_json)
         return
     both = audit_both(source, other, given)
     reports = [(str(each.source), _build_report(each)) for each in both.ledgers]
@@ -140,6 +177,8 @@ class AuditInputs:
     members: Sequence[Path] = ()
     restored: Sequence[Path] = ()
     by_specification: bool = False
+    from_epoch: bool = False
+    resume: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,18 +186,20 @@ class AuditedSource:
     """The result of auditing one ledger.
 
     Attributes:
-        source: The path of the log.
+        source: The path or URL of the log.
         genesis: The ledger's genesis.
         found: The audit's statistics and final hashes.
         restorations: The operators' restore decisions.
         given_up: Signed files that cover records discarded by a restore.
+        start: Where the audit started.
     """
 
-    source: Path
+    source: Path | str
     genesis: Genesis
     found: AuditResult
     restorations: Sequence[Restoration]
     given_up: Sequence[tuple[SignedTreeHead, Restoration]]
+    start: Trusted = field(default_factory=Trusted)
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +217,9 @@ class AuditedPair:
         return [payment for each in self.directions for payment in each.faults]
 
 
-def audit_both(first: Path, second: Path, given: AuditInputs | None = None) -> AuditedPair:
+def audit_both(
+    first: Path | str, second: Path | str, given: AuditInputs | None = None
+) -> AuditedPair:
     """Audits two ledgers and reconciles the payments between them.
 
     Faulty payments are returned in the result and do not raise.
@@ -191,22 +234,49 @@ def audit_both(first: Path, second: Path, given: AuditInputs | None = None) -> A
         InvalidArgument, ConfigurationError: A file is invalid, or both logs are of one ledger.
     """
     given = given or AuditInputs()
-    ledgers = _load_geneses([first, second], given.genesis)
-    if ledgers[0] == ledgers[1]:
-        raise InvalidArgument(
-            f"A cross-ledger audit needs two ledgers, but {first} and {second} belong to the same "
-            "ledger.",
-            advice="Audit each one separately.",
-        )
-    with TemporaryFile() as one, TemporaryFile() as other:
+    with (
+        _open_source(first) as left,
+        _open_source(second) as right,
+        TemporaryFile() as one,
+        TemporaryFile() as other,
+    ):
+        ledgers = _load_geneses([left.path, right.path], given.genesis)
+        if ledgers[0] == ledgers[1]:
+            raise InvalidArgument(
+                f"A cross-ledger audit needs two ledgers, but {first} and {second} belong to the "
+                "same ledger.",
+                advice="Audit each one separately.",
+            )
         here, there = Extract(ledgers[0].ledger_id, one), Extract(ledgers[1].ledger_id, other)
         audited = (
-            _audit(first, ledgers[0], ledgers, given, here.add),
-            _audit(second, ledgers[1], ledgers, given, there.add),
+            _audit(left, ledgers[0], ledgers, given, here.add),
+            _audit(right, ledgers[1], ledgers, given, there.add),
         )
         return AuditedPair(
             audited, (reconcile_direction(here, there), reconcile_direction(there, here))
         )
+
+
+class _OpenSource(NamedTuple):
+    """A log to audit. For a bucket, `path` has copies of its small files."""
+
+    name: Path | str
+    path: Path
+    storage: Storage | None  # of a backup
+
+
+@contextmanager
+def _open_source(location: Path | str) -> Iterator[_OpenSource]:
+    storage = open_storage(location)
+    if isinstance(storage, DirectoryStorage):
+        yield _OpenSource(storage.path, storage.path, storage if is_backup(storage.path) else None)
+        return
+    with TemporaryDirectory() as directory:
+        with command_errors():
+            for name in (GENESIS_FILE, RESTORED_FILE, file_name(Backup(storage).genesis.ledger_id)):
+                if (content := storage.read(name)) is not None:
+                    Path(directory, name).write_bytes(content)
+        yield _OpenSource(location, Path(directory), storage)
 
 
 def _load_geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
@@ -254,12 +324,13 @@ def _claimed_ledger(source: Path) -> LedgerId | None:
 
 
 def _audit(
-    source: Path,
+    opened: _OpenSource,
     trusted: Genesis,
     among: Sequence[Genesis],
     given: AuditInputs,
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
 ) -> AuditedSource:
+    source, start = opened.path, Trusted()
     decisions = files_for_ledger(trusted, among, given.restored, origin_in_restored)
     restorations = max(
         (_read_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]),
@@ -270,24 +341,67 @@ def _audit(
     shown, given_up = split_discarded(kept, restorations)
     roots = {each.size: each.root for each in restorations} | signed_roots(shown)
     try:
-        if is_backup(source) and (endorsed := Backup(source).signed_checkpoint(trusted)):
-            tree = endorsed.checkpoint
-            roots = {tree.size: tree.root} | roots
-        with _open_blocks(source) as (blocks, total), progress("checking the log") as advance:
-            found = audit(
-                trusted,
-                blocks,
-                signed=roots,
-                by_specification=given.by_specification,
-                threads=processor_count(),
-                on_block=lambda number: advance(number, total),
-                on_applied=on_applied,
+        backup = None if opened.storage is None else Backup(opened.storage)
+        if (given.from_epoch or given.resume) and not (backup and backup.contents.epoch):
+            raise InvalidArgument(
+                f"{opened.name} is not an archive, which --from-epoch and --resume need.",
+                advice="`tallystick backup --follow` turns a backup into an archive.",
             )
-    except NodeError as error:
+        if backup is not None:
+            with backup.pinned():
+                notes = [Note(each.encode(), ()) for each in restorations]
+                if given.from_epoch:
+                    start = start_of_audit(backup, notes, history, "Omit --from-epoch")
+                elif given.resume:
+                    start = resumed_start(backup, given.resume)
+                found = _audit_backup(backup, trusted, start, roots, given, on_applied)
+        else:
+            with _open_blocks(source) as (blocks, total), progress("checking the log") as advance:
+                found = audit(
+                    trusted,
+                    blocks,
+                    signed=roots,
+                    by_specification=given.by_specification,
+                    threads=processor_count(),
+                    on_block=lambda number: advance(number, total),
+                    on_applied=on_applied,
+                )
+    except (StorageError, OSError) as error:
+        raise CommandFailed(f"{opened.name}: {error_text(error)}.") from error
+    except (NodeError, CheckpointError) as error:
         raise CommandFailed(
-            f"{source}: {error}.", advice="Preserve the files unchanged as evidence."
+            f"{opened.name}: {error}.", advice="Preserve the files unchanged as evidence."
         ) from error
-    return AuditedSource(source, trusted, found, restorations, given_up)
+    return AuditedSource(opened.name, trusted, found, restorations, given_up, start)
+
+
+def _audit_backup(
+    backup: Backup,
+    trusted: Genesis,
+    start: Trusted,
+    roots: dict[int, bytes],
+    given: AuditInputs,
+    on_applied: Callable[[bytes, Applied], None],
+) -> AuditResult:
+    if endorsed := backup.signed_checkpoint(trusted):
+        roots = {endorsed.checkpoint.size: endorsed.checkpoint.root} | roots
+    with progress("checking the log") as advance:
+
+        def show(block: bytes, applied: Applied) -> None:
+            first = start.last_sequence
+            advance(applied.first_sequence - first, backup.contents.next_sequence - first)
+            on_applied(block, applied)
+
+        return audit_backup(
+            backup,
+            trusted,
+            start.epoch,
+            signed=roots,
+            by_specification=given.by_specification,
+            threads=processor_count(),
+            on_applied=show,
+            on_snapshot=partial(save_progress, given.resume),
+        )
 
 
 def _origin_in_signed(path: Path) -> str:
@@ -297,11 +411,7 @@ def _origin_in_signed(path: Path) -> str:
 
 @contextmanager
 def _open_blocks(source: Path) -> Iterator[tuple[BlockSource, int | None]]:
-    """Opens the blocks of a backup, log file or node, with their count if known."""
-    if is_backup(source):
-        with Backup(source).log() as joined:
-            yield FileBlocks(joined), None
-        return
+    """Opens the blocks of a log file or node, with their count if known."""
     if not source.is_dir():
         try:
             with source.open("rb") as file:
@@ -385,7 +495,7 @@ def _build_report(audited: AuditedSource) -> Report:
     found, genesis = audited.found, audited.genesis
     restorations, given_up = audited.restorations, audited.given_up
     first, last = map(format_instant, (found.first_ns, found.last_ns))
-    data = {
+    data: dict[str, object] = {
         "ledger_id": genesis.ledger_id.hex(),
         "blocks": found.blocks,
         "envelopes": found.envelopes,
@@ -410,6 +520,7 @@ def _build_report(audited: AuditedSource) -> Report:
         ("tree root", found.tree_root.hex()),
         ("state digest", found.state_digest.hex()),
     ]
+    describe_trust(audited.start, data, facts)
     if found.compared:
         sizes = ", ".join(f"{size:,}" for size in found.compared)
         facts.append(("signed", f"matches the signed checkpoints at {sizes} envelopes"))
@@ -419,4 +530,5 @@ def _build_report(audited: AuditedSource) -> Report:
     for each, restoration in given_up:
         gone = counted(each.size - restoration.size, "envelope")
         facts.append(("discarded", f"{gone} that {each.name} covers"))
-    return Report(data, "Audit passed: every record follows the rules.", facts)
+    after = f" after record {audited.start.last_sequence:,}" if audited.start.epoch else ""
+    return Report(data, f"Audit passed: every record{after} follows the rules.", facts)

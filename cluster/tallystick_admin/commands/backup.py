@@ -3,6 +3,8 @@
 Suitable for cron: it exits with 0 on success, or with 1 and one line on standard error.
 """
 
+import math
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Annotated
@@ -22,23 +24,69 @@ from tallystick.errors import (
 )
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
+from tallystick_admin.archiving import collect_signatures, extend_archive
 from tallystick_admin.backup import MIB, back_up
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.audit import open_store
+from tallystick_admin.commands.backup_follow import Follower
 from tallystick_admin.commands.error_conversion import command_errors, error_text
 from tallystick_admin.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
+from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.restore import append_node_log
 from tallystick_node.backups.storage import Storage, StorageError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
+from tallystick_node.limits import ARCHIVE_POLL_S
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle
+
+_Location = Annotated[
+    str,
+    typer.Argument(
+        help="Backup directory, or s3://BUCKET/PREFIX. If it is empty or missing, a new backup is "
+        "created."
+    ),
+]
+_Node = Annotated[
+    Path | None,
+    typer.Option(
+        "--from",
+        help="Directory of a stopped node to copy from, after the other nodes are lost. The "
+        "profile is not used.",
+    ),
+]
+_Rate = Annotated[float, typer.Option(min=0.1, help="Maximum copy rate in MiB per second.")]
+_Quorum = Annotated[
+    int | None,
+    typer.Option(min=1, help="Number of nodes that must sign the copied log. Default: a majority."),
+]
+_Repair = Annotated[
+    bool, typer.Option("--repair", help="First verify all files, and replace damaged ones.")
+]
+_Copy = Annotated[
+    str | None,
+    typer.Option(
+        metavar="LOCATION",
+        help="Second copy of the archive, or a node's db directory, as the source for --repair.",
+    ),
+]
+_Follow = Annotated[
+    bool,
+    typer.Option(
+        "--follow",
+        help="Keep running, audit the log, and store it as an archive of signed epochs. Earlier "
+        "releases cannot read the backup afterwards.",
+    ),
+]
+_Every = Annotated[
+    float, typer.Option(min=0.05, max=3_600, help="Seconds between two rounds of --follow.")
+]
 
 app = typer.Typer(help="Back up the log incrementally and verify it.")
 
@@ -46,34 +94,14 @@ app = typer.Typer(help="Back up the log incrementally and verify it.")
 @app.command()
 def backup(
     options: Options,
-    directory: Annotated[
-        str,
-        typer.Argument(
-            help="Backup directory, or s3://BUCKET/PREFIX. If it is empty or missing, a new backup "
-            "is created."
-        ),
-    ],
-    node: Annotated[
-        Path | None,
-        typer.Option(
-            "--from",
-            help="Directory of a stopped node to copy from, after the other nodes are lost. The "
-            "profile is not used.",
-        ),
-    ] = None,
-    rate: Annotated[
-        float, typer.Option(min=0.1, help="Maximum copy rate in MiB per second.")
-    ] = 32.0,
-    quorum: Annotated[
-        int | None,
-        typer.Option(
-            min=1, help="Number of nodes that must sign the copied log. Default: a majority."
-        ),
-    ] = None,
-    repairs: Annotated[
-        bool,
-        typer.Option("--repair", help="First verify all log files, and fetch damaged ones again."),
-    ] = False,
+    directory: _Location,
+    node: _Node = None,
+    rate: _Rate = 32.0,
+    quorum: _Quorum = None,
+    repairs: _Repair = False,
+    copy: _Copy = None,
+    follow: _Follow = False,
+    every: _Every = ARCHIVE_POLL_S,
 ) -> None:
     """Copy a running ledger's new log entries into DIRECTORY and verify them.
 
@@ -85,6 +113,12 @@ def backup(
             "--repair cannot be used with --from.",
             advice="To replace a damaged backup, use --from with an empty directory.",
         )
+    if node is not None and follow:
+        raise InvalidArgument("--follow needs a running ledger, so it cannot be used with --from.")
+    if copy is not None and not repairs:
+        raise InvalidArgument("--copy is the source for a repair.", advice="Add --repair.")
+    if math.isnan(every):
+        raise InvalidArgument("Invalid --every: nan. Expected a number of seconds.")
     storage = open_storage(directory)
     if node is not None:
         options.print(_add_from(node, storage))
@@ -97,28 +131,14 @@ def backup(
         found = _open(storage, opened.client.genesis)
         before = found.contents
         if repairs:
-            _repair(opened.client, found, rate)
-        try:
-            complaints = _copy(opened.client, found, rate, quorum)
-            found.require_files()
-        except (AccessDenied, ConfigurationError):
-            raise
-        except DamagedBackupError as error:
-            raise CommandFailed(f"The backup is damaged: {error}.") from error
-        except LedgerForked as error:
-            raise CommandFailed(
-                f"{_describe_extent(found)}, but the ledger's log no longer contains all of it: "
-                f"{error.details}"
-            ) from error
-        except (NodeError, OSError, TallystickError) as error:
-            why = error.details if isinstance(error, TallystickError) else f"{error_text(error)}."
-            raise CommandFailed(
-                f"{_describe_extent(found)}, but could not be extended: {why}"
-            ) from error
-        opened.client.proofs.report_backup()
-    for complaint in complaints:
-        typer.echo(f"tallystick: switched to another node: {for_terminal(complaint)}", err=True)
-    options.print(_build_report(found, found.contents.tree.size - before.tree.size))
+            _repair(opened.client, found, rate, copy)
+        if not follow:
+            _copy(opened.client, found, Throttle(rate * MIB), quorum)
+            opened.client.proofs.report_backup()
+    if follow:
+        Follower(options, found, Throttle(rate * MIB), quorum, every).run()
+    else:
+        options.print(_build_report(found, found.contents.tree.size - before.tree.size))
 
 
 def _add_from(node: Path, storage: Storage) -> Report:
@@ -184,24 +204,49 @@ def _open(storage: Storage, genesis: Genesis) -> Backup:
     return found
 
 
-def _repair(client: Client, found: Backup, rate: float) -> None:
+def _repair(client: Client, found: Backup, rate: float, copy: str | None) -> None:
+    source = None if copy is None else open_storage(copy)
     try:
-        repaired = repair(client, found, Throttle(rate * MIB))
+        if source and not any(name.startswith("epochs/") for name in source.names()):
+            raise InvalidArgument(f"{source} has no epoch files. Expected a copy of the archive.")
+        with progress("verifying the epochs") as advance:
+            repaired = repair(client, found, Throttle(rate * MIB), source, advance)
     except (NodeError, OSError) as error:
         raise CommandFailed(f"Failed to repair the backup: {error_text(error)}.") from error
     for name in repaired:
         typer.echo(f"tallystick: repaired {for_terminal(name)}", err=True)
 
 
-def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> list[str]:
-    writer = BackupWriter(found, threads=processor_count())
+def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> None:
+    threads = processor_count()
     try:
         with progress("copying the log") as advance:
-            return back_up(
-                client, found, writer, Throttle(rate * MIB), quorum=quorum, on_copied=advance
-            )
-    finally:
-        writer.close()
+            if found.contents.epoch is None:
+                with closing(BackupWriter(found, threads=threads)) as writer:
+                    failed = back_up(client, found, writer, pace, quorum=quorum, on_copied=advance)
+            else:
+                with closing(Archiver(found, threads=threads)) as archiver:
+                    failed, _ = extend_archive(
+                        client, found, archiver, pace, quorum=quorum, on_copied=advance
+                    )
+                collect_signatures(client, found)
+        found.require_files()
+    except (AccessDenied, ConfigurationError):
+        raise
+    except DamagedBackupError as error:
+        raise CommandFailed(f"The backup is damaged: {error}.") from error
+    except LedgerForked as error:
+        raise CommandFailed(
+            f"{_describe_extent(found)}, but the ledger's log no longer contains all of it: "
+            f"{error.details}"
+        ) from error
+    except (NodeError, OSError, TallystickError) as error:
+        why = error.details if isinstance(error, TallystickError) else f"{error_text(error)}."
+        raise CommandFailed(
+            f"{_describe_extent(found)}, but could not be extended: {why}"
+        ) from error
+    for complaint in failed:
+        typer.echo(f"tallystick: switched to another node: {for_terminal(complaint)}", err=True)
 
 
 def _describe_extent(found: Backup) -> str:
@@ -216,7 +261,7 @@ def describe_backup(found: Backup) -> tuple[dict[str, object], list[tuple[str, s
         "ledger_id": found.genesis.ledger_id.hex(),
         "last_sequence": contents.next_sequence - 1,
         "envelopes": contents.tree.size,
-        "size_bytes": sum(part.size_bytes for part in contents.parts),
+        "size_bytes": contents.size_bytes,
         "private_keys": keys,
     }
     facts = [("ledger", found.genesis.ledger_id.hex())]
@@ -232,6 +277,9 @@ def describe_backup(found: Backup) -> tuple[dict[str, object], list[tuple[str, s
             ("whole", f"up to record {contents.next_sequence - 1:,}, of {moment(last_ns)}"),
             ("signed", f"by {len(signed.cosigners)} of {signed.node_count} nodes"),
         ]
+    if contents.epoch is not None:
+        data["epochs"] = contents.epoch.number
+        facts.append(("epochs", f"{contents.epoch.number:,}"))
     held = f"yes, {counted(len(keys), 'file')}: keep it secret" if keys else "none"
     return data, [*facts, ("private keys", held)]
 

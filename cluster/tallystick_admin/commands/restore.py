@@ -1,6 +1,6 @@
 """`tallystick restore`: verifies a backup and rebuilds nodes from it.
 
-A restore has three steps, and each one verifies the whole backup first: inspect it, have the
+A restore has three steps, and each one verifies the backup first: inspect it, have the
 operators sign a restore decision, and rebuild the nodes. The decision is stored in the backup
 (`RESTORED`), so that every machine starts from the same one. Its age is measured when the command
 starts, because verifying a large backup can take longer than a decision is valid.
@@ -8,9 +8,9 @@ starts, because verifying a large backup can take longer than a decision is vali
 
 import sys
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -28,6 +28,7 @@ from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.commands.audit import read_signed, signed_roots
+from tallystick_admin.commands.audit_start import describe_trust, start_of_audit
 from tallystick_admin.commands.backup import describe_backup
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.progress import progress
@@ -42,14 +43,17 @@ from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.audit import AuditResult, FileBlocks, audit
+from tallystick_node.admin.audit import AuditResult
 from tallystick_node.admin.key_backup import key_backup_path, restore_missing_files
+from tallystick_node.archive.boundaries import DAY_NS
+from tallystick_node.backups.check import Trusted, audit_backup
 from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
 from tallystick_node.backups.missing_records import SignedTreeHead, find_missing, split_discarded
 from tallystick_node.backups.restore import check_directory, restore_node
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
+from tallystick_node.limits import MIN_KEEP_DAYS
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 from tallystick_node.process_setup import processor_count
 
@@ -74,6 +78,17 @@ _Kept = Annotated[
     typer.Option(
         "--keep",
         help="Key backup, or a directory of key backups, to check against the backup. Repeatable.",
+    ),
+]
+
+_Full = Annotated[
+    bool,
+    typer.Option("--full", help="Verify an archive from the genesis, instead of a signed epoch."),
+]
+_Yes = Annotated[
+    bool,
+    typer.Option(
+        "--yes", "-y", help="Skip the confirmation prompt before discarding later records."
     ),
 ]
 
@@ -116,23 +131,20 @@ def restore(
         ),
     ] = None,
     genesis: _Genesis = None,
-    yes: Annotated[
-        bool,
-        typer.Option(
-            "--yes", "-y", help="Skip the confirmation prompt before discarding later records."
-        ),
-    ] = False,
+    yes: _Yes = False,
     kept: _Kept = None,
+    full: _Full = False,
 ) -> None:
     """Verify a backup and report missing records, or restore the ledger from it.
 
     Without NODE and --decide, the command only verifies. Exits with code 1 if the backup is
     invalid, or if a key backup given with --keep would not restore its node.
     """
-    try:
+    with _failures_of(directory), ExitStack() as stack:
         found, now_ns = Backup(open_storage(directory)), time.time_ns()
         by_id = {NodeConfig.load(each).raft_id: each for each in ended or ()}
         ends = append_newest_log(found, by_id, threads=processor_count()) if by_id else {}
+        stack.enter_context(found.pinned())
         trusted = found.genesis if genesis is None else read_genesis(genesis)
         notes = _valid_decisions(found, now_ns)
         if nodes and not (by_id or decide):
@@ -140,9 +152,13 @@ def restore(
         before = [each for each in _parse_decisions(notes) if each.size < found.contents.tree.size]
         _, history = read_given(members, trusted) if members else read_members(found, trusted)
         shown, _ = split_discarded(read_signed(signed or (), history), before)
-        audited = _check(found, trusted, shown)
+        start = Trusted() if full else start_of_audit(found, notes, history, "Pass --full")
+        # Creating nodes reads the files that they need anyway.
+        audited = _check(found, trusted, shown, start.epoch, reads_recent=not nodes)
         lost = find_missing(found.contents.tree.size, shown)
         data, facts = _describe_data_loss(found, lost)
+        if found.contents.epoch is not None:
+            describe_trust(start, data, facts)
         facts.append(("saved keys", _check_keys(found, kept or ())))
         if by_id:
             notes = _sign_decision(
@@ -161,17 +177,32 @@ def restore(
             )
             data["warnings"] = warnings = _problems(found, nodes)
             summary += f" But first: {' '.join(warnings)}" if warnings else ""
+    options.report(data, summary, facts)
+
+
+@contextmanager
+def _failures_of(directory: str) -> Iterator[None]:
+    try:
+        yield
     except (NodeError, LedgerError, OSError) as error:
         raise CommandFailed(f"{directory}: {error_text(error)}.") from error
-    options.report(data, summary, facts)
 
 
 def _parse_decisions(notes: Sequence[Note]) -> list[Restoration]:
     return [Restoration.parse(note.text) for note in notes]
 
 
-def _check(found: Backup, genesis: Genesis, shown: Sequence[SignedTreeHead]) -> AuditResult:
-    """Audits the backup against its own checkpoint and the given signed files.
+def _check(
+    found: Backup,
+    genesis: Genesis,
+    shown: Sequence[SignedTreeHead],
+    start: int,
+    *,
+    reads_recent: bool,
+) -> AuditResult:
+    """Audits the backup after epoch `start`, against its own checkpoint and the given signed files.
+
+    `reads_recent` also verifies the files of the earlier epochs that a restored node would need.
 
     Raises:
         NodeError: The backup is corrupt or violates the rules.
@@ -182,15 +213,23 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[SignedTreeHead]) -> 
         raise InvalidArgument("This backup is empty.")
     roots = signed_roots([each for each in shown if each.size <= size])
     roots = {size: endorsed.checkpoint.root} | roots
-    total = sum(part.size_bytes for part in found.contents.parts)
-    with progress("reading the backup") as advance, found.log() as joined:
-        found.verify_checksums()
-        return audit(
+    epochs = found.epochs
+    since_ns = epochs.summary(start).next_timestamp_ns - MIN_KEEP_DAYS * DAY_NS
+    recent = [x for x in range(1, start + 1) if epochs.summary(x).next_timestamp_ns >= since_ns]
+    with progress("reading the backup") as advance:
+        found.verify_checksums(())
+        for done, number in enumerate(recent if reads_recent else ()):
+            advance(done, len(recent))
+            sum(found.scrub(number))
+    first, end = epochs.summary(start).next_sequence, found.contents.next_sequence
+    with progress("checking the log") as advance:
+        return audit_backup(
+            found,
             genesis,
-            FileBlocks(joined),
+            start,
             signed=roots,
             threads=processor_count(),
-            on_block=lambda _: advance(joined.position, total),
+            on_applied=lambda _, applied: advance(applied.first_sequence - first, end - first),
         )
 
 
@@ -448,7 +487,7 @@ def _rebuild_nodes(found: Backup, notes: Sequence[Note], directories: Sequence[P
     raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
     for directory, raft_id in zip(directories, raft_ids, strict=True):
         check_directory(directory, found, raft_id)
-    total, written = sum(part.size_bytes for part in found.contents.parts) * len(directories), 0
+    total, written = found.contents.size_bytes * len(directories), 0
     with progress("restoring nodes") as advance:
 
         def on_written(size_bytes: int) -> None:

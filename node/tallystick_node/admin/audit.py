@@ -21,7 +21,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Final, Protocol
+from typing import IO, Final, Protocol, cast
 
 from tallystick_core import Applied, BlockError, Kernel, check_block
 
@@ -66,14 +66,30 @@ class BlockSource(Protocol):
         """Returns a previously yielded block by its 1-based number."""
 
 
+class Replay(Protocol):
+    """Executes the blocks of an audit, starting after the first `blocks` of the log."""
+
+    kernel: Kernel
+
+    @property
+    def blocks(self) -> int:
+        """The number of blocks that `kernel` has executed, counted from the genesis."""
+
+    def apply(self, block: bytes, threads: int) -> Applied:
+        """Executes the next block with the records that it cites."""
+
+    def earlier_root(self, size: int) -> bytes | None:
+        """Returns the tree root at a size before the start, or None if no block ends there."""
+
+
 @dataclass(slots=True)
 class AuditResult:
     """Totals and final hashes (32 bytes each) of a successful audit.
 
     `records` includes CONT records. `signatures` counts those of envelopes, proofs of possession
-    and vouchers. `first_ns` is the first record's time and `last_ns` the last block's. `compared`
-    has the tree sizes, in envelopes, at which the log matched a signed root. `operators` are the
-    unrevoked genesis keys, and `operator_quorum` is the final one.
+    and vouchers. `first_ns` is the first audited record's time and `last_ns` the last block's.
+    `compared` has the tree sizes, in envelopes, at which the log matched a signed root.
+    `operators` are the unrevoked genesis keys, and `operator_quorum` is the final one.
     """
 
     blocks: int = 0
@@ -92,9 +108,10 @@ class AuditResult:
 
 def audit(
     genesis: Genesis,
-    blocks: BlockSource,
+    blocks: Iterable[bytes],
     *,
     signed: Mapping[int, bytes],
+    replay: Replay | None = None,
     by_specification: bool = False,
     threads: int = 1,
     random_bytes: Callable[[int], bytes] = os.urandom,
@@ -106,19 +123,19 @@ def audit(
     `signed` has the 32-byte log roots that nodes have signed, by tree size. `by_specification`
     cross-checks every block with the executable specification. `random_bytes` is for batch
     signature verification and must be unpredictable. For each valid block, `on_block` gets its
-    number, and `on_applied` the block and its results.
+    number, and `on_applied` the block and its results. Without `replay`, `blocks` must be a
+    `BlockSource` that starts at the genesis.
 
     Raises:
         AuditError: A check failed. The audit stops at the first failure.
     """
-    kernel, found = Kernel(genesis.encode()), AuditResult()
     second = _SpecCrossCheck(genesis) if by_specification else None
-    start = kernel.status()
-    next_sequence, min_timestamp_ns = start.next_sequence, start.min_next_timestamp_ns
-    rules_version = start.rules_version
     with tempfile.TemporaryFile("w+b") as rows:
-        past = _AuditedBlocks(blocks, rows)
-        for number, block in enumerate(blocks, 1):
+        replay = replay or _AuditedBlocks(genesis, cast("BlockSource", blocks), rows)
+        kernel, found, start = replay.kernel, _begin(replay, signed), replay.kernel.status()
+        next_sequence, min_timestamp_ns = start.next_sequence, start.min_next_timestamp_ns
+        rules_version = start.log_version if found.blocks else start.rules_version
+        for number, block in enumerate(blocks, found.blocks + 1):
             check = check_block(
                 block,
                 ledger_id=genesis.ledger_id,
@@ -134,10 +151,9 @@ def audit(
             if check.code:
                 raise AuditError(number, f"{Code(check.code).name}: {check.detail}")
             try:
-                applied = kernel.apply(block, threads, load_citations(past, block))
+                applied = replay.apply(block, threads)
             except BlockError as error:
                 raise AuditError(number, str(error)) from error
-            past.add(applied)
             next_sequence, min_timestamp_ns = check.next_sequence, check.min_next_timestamp_ns
             rules_version = int.from_bytes(block[_RULES_BYTES], "little")
             if second is not None:
@@ -160,6 +176,17 @@ def audit(
         raise AuditError(
             0, "the Rust kernel and the Python specification computed different final states"
         )
+    return found
+
+
+def _begin(replay: Replay, signed: Mapping[int, bytes]) -> AuditResult:
+    """Returns the totals at the start, after comparing the signed roots up to there."""
+    start = replay.kernel.status()
+    found = AuditResult(replay.blocks, start.tree_size, start.next_sequence - 1)
+    for size in sorted(each for each in signed if 0 < each <= start.tree_size):
+        if (root := replay.earlier_root(size)) is not None:
+            _check_signed_root(0, size, signed, root)
+            found.compared.append(size)
     return found
 
 
@@ -214,20 +241,30 @@ class _SpecCrossCheck:
 
 
 class _AuditedBlocks:
-    """The blocks audited so far and their results, for resolving cited records."""
+    """A replay from the genesis, which keeps the results for resolving cited records."""
 
-    def __init__(self, blocks: BlockSource, rows: IO[bytes]) -> None:
+    def __init__(self, genesis: Genesis, blocks: BlockSource, rows: IO[bytes]) -> None:
+        self.kernel = Kernel(genesis.encode())
         self._blocks = blocks
         self._first_sequences = array("Q")
         self._row_ends = array("Q", [0])
         self._rows = rows
 
-    def add(self, applied: Applied) -> None:
+    @property
+    def blocks(self) -> int:
+        return len(self._first_sequences)
+
+    def earlier_root(self, size: int) -> None:
+        del size
+
+    def apply(self, block: bytes, threads: int) -> Applied:
+        applied = self.kernel.apply(block, threads, load_citations(self, block))
         row = encode_applied(applied)
         self._rows.seek(self._row_ends[-1])
         self._rows.write(row)
         self._row_ends.append(self._row_ends[-1] + len(row))
         self._first_sequences.append(applied.first_sequence)
+        return applied
 
     def index_of_sequence(self, sequence: int) -> int | None:
         """Returns the number of the block that contains the record `sequence`."""

@@ -5,6 +5,8 @@
 | genesis.bin | the ledger's genesis |
 | log/NUMBER.log.gz | compressed blocks (format.md section 8), from this sequence number |
 | log/NUMBER.log | the same without compression, as written in format 1 |
+| open/SLOT.log.gz | in format 3: the same, for the blocks that are in no epoch yet |
+| epochs/, signed.json | in format 3: the older log, and the nodes' note (format.md section 21) |
 | backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
 | RESTORED | the ledger's restorations, if any (governance/restore.py) |
 
@@ -23,11 +25,15 @@ hashes.
 
 import json
 import secrets
-from collections.abc import Iterator, Sequence
+import shutil
+import tempfile
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, field
+from itertools import chain, dropwhile
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import IO, Any, Final, Self
 
 from tallystick_core import block_header, check_block
 
@@ -36,14 +42,17 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import check_all, encode_all, parse_all
-from tallystick_ledger.ids import require_uint
-from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.ids import require_length, require_uint
+from tallystick_ledger.limits import HASH_BYTES, MAX_U64
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Endorsement
 from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members
 from tallystick_node.admin.audit import AuditError, FileBlocks
+from tallystick_node.archive.boundaries import Summary, epoch_path
+from tallystick_node.archive.epochs import Epochs
+from tallystick_node.archive.table_file import DamagedFileError, TableFile
 from tallystick_node.backups import log_files
 from tallystick_node.backups.log_files import JoinedFiles, LogFileEntry, LogFileError
 from tallystick_node.backups.storage import DirectoryStorage, Storage
@@ -52,7 +61,9 @@ from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
 CONTENTS_FILE: Final = "backup.json"
 # Format 2 adds compressed log files. A backup without any is still written in format 1.
-_FORMATS: Final = (1, 2)
+# Format 3, the archive, adds epochs.
+_FORMATS: Final = (1, 2, 3)
+_FIRST_SEQUENCE: Final = slice(16, 24)  # in the block header
 # What an interrupted `Backup.create` can leave behind.
 _LEFTOVERS: Final = (GENESIS_FILE, "genesis.new", "backup.new")
 # Name suffixes of private key files.
@@ -65,7 +76,21 @@ class BackupError(NodeError):
 
 
 class DamagedBackupError(BackupError):
-    """A log file of a backup is missing or does not match its checksum."""
+    """A file of a backup is missing or does not match its checksum."""
+
+
+@dataclass(frozen=True, slots=True)
+class LastEpoch:
+    """The number and hex name of an archive's last epoch, and the size of all epochs' files."""
+
+    number: int = 0
+    name: str = ""
+    size_bytes: int = 0
+
+    def __post_init__(self) -> None:
+        require_uint("epoch number", self.number, MAX_U64)
+        require_uint("epoch size", self.size_bytes, MAX_U64)
+        require_length("epoch name", bytes.fromhex(self.name), HASH_BYTES if self.number else 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +106,8 @@ class Manifest:
         checkpoint: The signed checkpoint for `tree`. Empty if the backup is empty.
         members: The hex-encoded MEMBERS records that changed the membership.
         signers: How many of `members` lead to the membership that signed the checkpoint.
+        epoch: The last epoch, or None before format 3. `parts` starts at or before its end.
+        retired: The slots of the log files that were last dropped, which a reader may still need.
     """
 
     parts: tuple[LogFileEntry, ...] = ()
@@ -91,6 +118,8 @@ class Manifest:
     checkpoint: str = ""
     members: tuple[str, ...] = ()
     signers: int = 0
+    epoch: LastEpoch | None = None
+    retired: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
         require_uint("next_sequence", self.next_sequence, MAX_U64, 1)
@@ -109,9 +138,14 @@ class Manifest:
             membership = membership.after(Members.decode(bytes.fromhex(record)))
         return membership
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the log files before compression, plus the stored size of the epochs."""
+        return sum(each.size_bytes for each in self.parts) + (self.epoch or LastEpoch()).size_bytes
+
     def encode(self) -> bytes:
         peaks = [peak.hex() for peak in self.tree.peaks]
-        content = {
+        content: dict[str, object] = {
             "format": 2 if any(part.gzip for part in self.parts) else 1,
             "next_sequence": self.next_sequence,
             "next_timestamp_ns": self.next_timestamp_ns,
@@ -121,10 +155,12 @@ class Manifest:
             "members": self.members,
             "signers": self.signers,
             "parts": [
-                {key: value for key, value in asdict(part).items() if value is not False}
+                {key: x for key, x in asdict(part).items() if x or key not in {"gzip", "slot"}}
                 for part in self.parts
             ],
         }
+        if self.epoch is not None:
+            content |= {"format": 3, "epoch": asdict(self.epoch), "retired": self.retired}
         return json.dumps(content, indent=1).encode() + b"\n"
 
     @classmethod
@@ -147,6 +183,8 @@ class Manifest:
                 str(content["checkpoint"]),
                 tuple(map(str, content["members"])),
                 content["signers"],
+                LastEpoch(**content["epoch"]) if content["format"] == 3 else None,
+                tuple(map(int, content.get("retired", ()))),
             )
         except (ValueError, KeyError, TypeError) as error:
             raise BackupError(f"{CONTENTS_FILE} is corrupt: {error}") from error
@@ -166,6 +204,8 @@ class Backup:
         """
         self.storage = DirectoryStorage(storage) if isinstance(storage, Path) else storage
         self._digests: dict[tuple[LogFileEntry, ...], bytes] = {}
+        self._epochs = Epochs(self.storage.read_range, [])
+        self._copies: DirectoryStorage | None = None
         try:
             self.genesis = Genesis.decode(self._read(GENESIS_FILE))
         except LedgerError as error:
@@ -197,6 +237,75 @@ class Backup:
         with self.storage.lock():
             self.contents = Manifest.decode(self._read(CONTENTS_FILE))
             yield
+
+    @contextmanager
+    def pinned(self) -> Iterator[None]:
+        """Reads from temporary copies of the open epoch's files, whose names a writer reuses.
+
+        This may advance `contents`.
+        """
+        with tempfile.TemporaryDirectory() as directory:
+            self._copies = DirectoryStorage(Path(directory))
+            try:
+                while not self._copy_open_files(self._copies):
+                    self.contents = Manifest.decode(self._read(CONTENTS_FILE))
+                yield
+            finally:
+                self._copies = None
+
+    def _copy_open_files(self, copies: DirectoryStorage) -> bool:
+        """Returns False if a writer has dropped one of the files meanwhile."""
+        for part in (each for each in self.contents.parts if each.slot):
+            with (
+                copies.edit(part.name, is_new=True) as copy,
+                suppress(FileNotFoundError),
+                self.storage.open(part.name) as file,
+            ):
+                shutil.copyfileobj(file, copy)
+            try:
+                self.verify(part)
+            except DamagedBackupError:
+                parts = Manifest.decode(self._read(CONTENTS_FILE)).parts
+                if parts and parts[0].first_sequence > part.first_sequence:
+                    return False
+                raise
+        return True
+
+    def open(self, name: str) -> IO[bytes]:
+        """Opens a log file for reading."""
+        is_copied = name.startswith("open/")
+        return (self._copies if self._copies and is_copied else self.storage).open(name)
+
+    @property
+    def epochs(self) -> Epochs:
+        """The epochs that `contents` names. Raises `DamagedBackupError`."""
+        last = self.contents.epoch or LastEpoch()
+        if (name := bytes.fromhex(last.name) or Summary().name) != self._epochs.end.name:
+            with self.reading():
+                self._epochs = Epochs.load(self.storage.read_range, last.number, name)
+        return self._epochs
+
+    @epochs.setter
+    def epochs(self, epochs: Epochs) -> None:
+        self._epochs = epochs
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        """Converts the errors of damaged files to `DamagedBackupError`."""
+        try:
+            yield
+        except LogFileError as error:
+            raise DamagedBackupError(str(error)) from error
+        except DamagedFileError as error:
+            raise DamagedBackupError(
+                f"{error}. Run `tallystick backup {self.storage} --repair` to replace the file"
+            ) from error
+
+    def scrub(self, number: int) -> Iterator[int]:
+        """Verifies an epoch's files, yielding each chunk's size. Raises `DamagedBackupError`."""
+        with self.reading():
+            for path, name in self.epochs.paths(number):
+                yield from TableFile(self.storage.read_range, path, name).scrub()
 
     def _read(self, name: str) -> bytes:
         content = self.storage.read(name)
@@ -250,21 +359,28 @@ class Backup:
         """Returns files that look like private keys, which a user may have copied in."""
         return sorted(name for name in self.storage.names() if name.endswith(_OF_KEYS))
 
-    def verify_checksums(self) -> None:
-        """Verifies every log file against its checksum.
+    def verify_checksums(self, epochs: Iterable[int] | None = None) -> None:
+        """Verifies the log files, and the files of the given epochs (default: all).
 
         Raises:
             DamagedBackupError: A file is missing or was modified.
         """
-        for part in self.contents.parts:
+        for part in parts_from(self.contents.parts, self.epochs.end.next_sequence):
             self.verify(part)
+        for number in range(1, len(self.epochs.summaries) + 1) if epochs is None else epochs:
+            sum(self.scrub(number))
 
     def require_files(self) -> None:
-        """Raises `DamagedBackupError` if a log file is missing, without reading the others."""
+        """Raises `DamagedBackupError` if a file is missing, without reading the others."""
         names = set(self.storage.names())
         for part in self.contents.parts:
             if part.name not in names:
                 self.verify(part)
+        snapshots = {name.partition("-")[0] for name in names if name.endswith(".snapshot")}
+        for number, summary in enumerate(self.epochs.summaries, 1):
+            path = epoch_path(number, summary.name)
+            if path not in names or summary.has_snapshot > (path.partition("-")[0] in snapshots):
+                sum(self.scrub(number))
 
     def verify(self, part: LogFileEntry) -> None:
         """Verifies one log file against its checksum.
@@ -273,7 +389,7 @@ class Backup:
             DamagedBackupError: The file is missing or was modified.
         """
         try:
-            with self.storage.open(part.name) as file:
+            with self.open(part.name) as file:
                 log_files.verify(file, part)
         except OSError as error:
             raise self.damage_error(part, log_files.unreadable_file_error(part, error)) from error
@@ -295,7 +411,7 @@ class Backup:
             0,
             part.size_bytes,
         )
-        joined = JoinedFiles(self.storage, [part])
+        joined = JoinedFiles(self, [part])
         with suppress(LogFileError, AuditError, ValueError), closing(joined):
             for block in FileBlocks(joined):
                 check = check_block(
@@ -319,20 +435,34 @@ class Backup:
 
     @contextmanager
     def log(self) -> Iterator[JoinedFiles]:
-        """Opens the backup's log files as a single readable stream.
+        """Opens the backup's log files after its last epoch, if any, as a single readable stream.
 
         Raises:
             DamagedBackupError: A file cannot be read, or the log differs from an earlier pass over
                 it. Whoever controls the storage thus cannot swap the log after it was audited.
         """
-        parts = self.contents.parts
-        try:
-            with closing(JoinedFiles(self.storage, parts)) as joined:
-                yield joined
-        except LogFileError as error:
-            raise DamagedBackupError(str(error)) from error
+        parts = parts_from(self.contents.parts, self.epochs.end.next_sequence)
+        with self.reading(), closing(JoinedFiles(self, parts)) as joined:
+            yield joined
         if (digest := joined.digest) and self._digests.setdefault(parts, digest) != digest:
             raise DamagedBackupError("the log files changed while they were being read")
+
+    @contextmanager
+    def blocks(self, after_epoch: int = 0) -> Iterator[Iterator[bytes]]:
+        """Opens the blocks that follow an epoch, or all blocks, with the guarantees of `log`."""
+        with self.log() as joined:
+            newer = blocks_from(FileBlocks(joined), self.epochs.end.next_sequence)
+            yield chain(self.epochs.blocks(after_epoch), newer)
+
+
+def parts_from(parts: tuple[LogFileEntry, ...], sequence: int) -> tuple[LogFileEntry, ...]:
+    """Returns the log files without those that end before a record."""
+    return parts[max(bisect_right(parts, sequence, key=lambda x: x.first_sequence) - 1, 0) :]
+
+
+def blocks_from(blocks: Iterable[bytes], sequence: int) -> Iterator[bytes]:
+    """Skips the blocks that start before a record."""
+    return dropwhile(lambda x: int.from_bytes(x[_FIRST_SEQUENCE], "little") < sequence, blocks)
 
 
 def is_backup(directory: Path) -> bool:

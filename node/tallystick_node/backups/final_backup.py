@@ -21,7 +21,7 @@ from pathlib import Path
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import encode_all, sign_end
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import FileBlocks, NodeBlocks
+from tallystick_node.admin.audit import NodeBlocks
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.restore import append_node_log
 from tallystick_node.backups.writer import BackupWriter
@@ -122,8 +122,7 @@ def _log_end(store: Store) -> LogEnd:
 
 def _require_complete_backup(backup: Backup, raft_id: int, store: Store) -> None:
     """Raises BackupError unless the backup has all of the node's committed blocks."""
-    with backup.log() as joined:
-        kept = iter(FileBlocks(joined))
+    with backup.blocks() as kept:
         for block in NodeBlocks(store):
             if next(kept, None) != block:
                 raise BackupError(

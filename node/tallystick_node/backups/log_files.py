@@ -11,14 +11,13 @@ import zlib
 from array import array
 from bisect import bisect_right
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import accumulate
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Final, Protocol
 
 from tallystick_ledger.ids import require_uint
 from tallystick_ledger.limits import MAX_U64
-from tallystick_node.backups.storage import Storage
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -35,22 +34,27 @@ _CACHED_CHUNKS: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class LogFileEntry:
-    """The manifest entry for one log file of a backup. The file is named after `first_sequence`.
+    """The manifest entry for one log file of a backup.
 
-    The size and the hex SHA-256 cover the committed log, before compression.
+    The file is named after `first_sequence`, or in format 3 after its `slot`, which is reused. The
+    size and the hex SHA-256 cover the committed log, before compression.
     """
 
     first_sequence: int
     size_bytes: int
     sha256: str
     gzip: bool = False
+    slot: int = 0
 
     def __post_init__(self) -> None:
         require_uint("first_sequence", self.first_sequence, MAX_U64, 1)
         require_uint("size_bytes", self.size_bytes, MAX_U64)
+        require_uint("slot", self.slot, MAX_U64)
 
     @property
     def name(self) -> str:
+        if self.slot:
+            return f"open/{self.slot:06}.log.gz"
         return f"log/{self.first_sequence:020}.log{'.gz' if self.gzip else ''}"
 
 
@@ -87,10 +91,7 @@ class LogFileAppender:
         """Ends the current chunk, and returns the manifest entry for the file."""
         if self._pending:
             self._write_chunk()
-        part = self._part
-        return LogFileEntry(
-            part.first_sequence, self.size_bytes, self.hashed.hexdigest(), part.gzip
-        )
+        return replace(self._part, size_bytes=self.size_bytes, sha256=self.hashed.hexdigest())
 
     def _write_chunk(self) -> None:
         chunk = self._pending[:CHUNK_BYTES]
@@ -147,10 +148,15 @@ def unreadable_file_error(part: LogFileEntry, error: OSError) -> LogFileError:
     return LogFileError(f"failed to read {part.name}: {error.strerror}")
 
 
+class _Files(Protocol):
+    def open(self, name: str) -> IO[bytes]:
+        """Opens a log file for reading."""
+
+
 class JoinedFiles:
     """A seekable view of the log in several files, with one file open at a time."""
 
-    def __init__(self, storage: Storage, parts: Sequence[LogFileEntry]) -> None:
+    def __init__(self, storage: _Files, parts: Sequence[LogFileEntry]) -> None:
         self._storage = storage
         self._parts = parts
         self._part_starts = [0, *accumulate(part.size_bytes for part in parts)]

@@ -29,7 +29,7 @@ from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import FileBlocks, NodeBlocks, audit
+from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import BackupWriter
@@ -109,8 +109,8 @@ def restore_node(
     identity = NodeIdentity.with_incarnation(directory, raft_id, incarnation)
     if (directory / DATABASE_DIRECTORY).exists():
         shutil.rmtree(directory / DATABASE_DIRECTORY)  # incomplete, so no node has run on it
-    with backup.log() as joined:
-        make_store(directory, identity, FileBlocks(joined), on_written)
+    with backup.blocks() as blocks:
+        make_store(directory, identity, blocks, on_written)
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
 

@@ -14,6 +14,7 @@ import secrets
 from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import replace
+from itertools import count
 from typing import Final
 
 from tallystick_core import block_header, check_block
@@ -26,7 +27,14 @@ from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members, decode
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
+from tallystick_node.archive.boundaries import starts_epoch
+from tallystick_node.backups.files import (
+    CONTENTS_FILE,
+    Backup,
+    BackupError,
+    DamagedBackupError,
+    Manifest,
+)
 from tallystick_node.backups.log_files import (
     LogFileAppender,
     LogFileEntry,
@@ -36,6 +44,8 @@ from tallystick_node.backups.log_files import (
 from tallystick_node.backups.merkle_leaves import find_members_record, leaf_hashes
 
 _SEED_BYTES: Final = 32
+# In format 3, every round rereads the last file.
+_OPEN_PART_BYTES: Final = 16 * 1024 * 1024
 
 
 class BackupWriter:
@@ -56,7 +66,7 @@ class BackupWriter:
         """
         self._backup = backup
         self._threads = threads
-        self._part_bytes = part_bytes or backup.storage.part_bytes
+        self._max_part_bytes = part_bytes or backup.storage.part_bytes
         self._proofs: dict[int, Note] = {}
         self._tail: LogFileAppender | None = None
         with ExitStack() as stack:
@@ -91,9 +101,11 @@ class BackupWriter:
     def is_full(self) -> bool:
         """Whether a checkpoint is due.
 
-        It is after a membership change, and when a file is full and no proved change follows.
+        It is after a membership change, and when a file is full or an epoch has ended and no proved
+        change follows.
         """
-        return self._has_changed or (self._is_long and self.tree_size > max([0, *self._proofs]))
+        is_due = self._is_long or self._has_cut
+        return self._has_changed or (is_due and self.tree_size > max([0, *self._proofs]))
 
     @property
     def proof(self) -> Note | None:
@@ -113,6 +125,11 @@ class BackupWriter:
         return self._new.signers < len(self._new.members)
 
     @property
+    def _part_bytes(self) -> int:
+        limit = self._max_part_bytes
+        return limit if self._new.epoch is None else min(limit, _OPEN_PART_BYTES)
+
+    @property
     def _is_long(self) -> bool:
         return self._tail is not None and self._tail.size_bytes >= self._part_bytes
 
@@ -124,9 +141,6 @@ class BackupWriter:
             ValueError: `row` belongs to a different block.
             OSError: The block cannot be written.
         """
-        if self._tail is not None and self._is_long:
-            self._new = replace(self._new, parts=self._store_log_file(self._tail, self._new.parts))
-            self._close_log_file()
         genesis, before = self._backup.genesis, self._new
         check = check_block(
             block,
@@ -149,6 +163,12 @@ class BackupWriter:
             before.tree.extended(leaf_hashes(block, row)),
             find_members_record(block, row),
         )
+        is_cut = before.epoch is not None and starts_epoch(before.next_timestamp_ns, block)
+        if self._tail is not None and (self._is_long or is_cut):
+            parts = self._store_log_file(self._tail, before.parts)
+            before = self._new = replace(before, parts=parts)
+            self._close_log_file()
+        self._has_cut |= is_cut
         tail = self._tail = self._tail or self._open_log_file()
         tail.write(block)
         self._new = replace(
@@ -184,13 +204,17 @@ class BackupWriter:
         parts = self._new.parts
         if self._tail is not None:
             parts = self._store_log_file(self._tail, parts)
-        self._new = replace(self._new, parts=parts, checkpoint=note.encode())
-        self._backup.storage.write(CONTENTS_FILE, self._new.encode())
-        self._backup.contents = self._new
-        # Later checkpoints are signed by the new membership.
-        self._new = replace(self._new, signers=len(self._new.members))
+        self.amend(replace(self._new, parts=parts, checkpoint=note.encode()))
+        self._has_cut = False
         if self._is_long:
             self._close_log_file()
+
+    def amend(self, contents: Manifest) -> None:
+        """Stores a manifest that describes all the blocks added so far."""
+        self._backup.storage.write(CONTENTS_FILE, contents.encode())
+        self._backup.contents = contents
+        # Later checkpoints are signed by the new membership.
+        self._new = replace(contents, signers=len(contents.members))
 
     def roll_back(self) -> None:
         """Discards the blocks added since the last commit.
@@ -199,12 +223,12 @@ class BackupWriter:
             BackupError: The last log file is corrupt.
         """
         self._close_log_file()
-        contents = self._backup.contents
+        contents, self._has_cut = self._backup.contents, False
         self._new = replace(contents, signers=len(contents.members))
         if not contents.parts or contents.parts[-1].size_bytes >= self._part_bytes:
             return
         last = contents.parts[-1]
-        if not last.gzip:  # a file of format 1, which a compressed one will follow
+        if not last.gzip or (contents.epoch and not last.slot):  # of an earlier format
             self._backup.verify(last)
             return
         try:
@@ -239,7 +263,9 @@ class BackupWriter:
         return (*(each for each in parts if each.name != part.name), part)
 
     def _open_log_file(self) -> LogFileAppender:
-        part = LogFileEntry(self._new.next_sequence, 0, "", gzip=True)
+        used = {*self._new.retired, *(each.slot for each in self._new.parts)}
+        slot = next(each for each in count(1) if each not in used) if self._new.epoch else 0
+        part = LogFileEntry(self._new.next_sequence, 0, "", gzip=True, slot=slot)
         return LogFileAppender(self._backup.storage.edit(part.name, is_new=True), part)
 
     def _close_log_file(self) -> None:

@@ -270,7 +270,9 @@ async def test_tampered_backup_with_updated_hashes_is_detected(
 @pytest.mark.parametrize(
     "change",
     [
+        {"format": 4},
         {"format": 3},
+        {"format": 3, "epoch": {"number": 1, "name": "../x"}},
         {"next_sequence": 0},
         {"next_sequence": "7"},
         {"rules_version": 99},

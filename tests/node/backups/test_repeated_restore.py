@@ -27,6 +27,7 @@ from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.audit import AuditResult, audit
 from tallystick_node.backups import final_backup
+from tallystick_node.backups.check import audit_backup
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.errors import ReplacedError, StartRefusedError
@@ -90,7 +91,7 @@ async def test_final_backup_fails_if_membership_changed(
 
 def after_an_order(*args: Any, **more: Any) -> AuditResult:
     """Runs an audit that reports a quorum raised since the genesis."""
-    return replace(audit(*args, **more), operator_quorum=2)
+    return replace(audit_backup(*args, **more), operator_quorum=2)
 
 
 async def test_restore_decision_is_single_use(
@@ -121,7 +122,7 @@ async def test_restore_decision_is_single_use(
     shutil.copytree(home / IDENTITY_DIRECTORY, new / IDENTITY_DIRECTORY)
     shutil.copy(home / CONFIG_FILE, new)
     with monkeypatch.context() as patch:
-        patch.setattr(module, "audit", after_an_order)
+        patch.setattr(module, "audit_backup", after_an_order)
         with pytest.raises(InvalidArgument, match="needs 1 more operator"):
             restore(Options(), directory, [new])
     later_ns = time.time_ns() + VALID_NS

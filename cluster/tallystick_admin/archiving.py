@@ -1,0 +1,180 @@
+"""One round of `tallystick backup` on an archive: copy, build epochs, collect signatures, scrub.
+
+Apart from a list of 88 bytes for each epoch, nothing here grows with the ledger's age. New log is
+copied first, and also while epochs cannot be built, so the backup stays current.
+"""
+
+import json
+import math
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from dataclasses import replace
+from typing import Final
+
+from tallystick import Client
+from tallystick.errors import TallystickError
+from tallystick_admin.backup import back_up
+from tallystick_admin.backup_locations import read_members
+from tallystick_ledger.errors import ProofError
+from tallystick_ledger.governance.members_file import History
+from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch
+from tallystick_node.backups.archiver import Archiver
+from tallystick_node.backups.files import Backup, DamagedBackupError, LastEpoch
+from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.errors import NodeError
+from tallystick_node.process_setup import processor_count
+from tallystick_node.throttle import Throttle
+
+SCRUB_FILE: Final = "scrub.json"
+_SCRUB_PASS_S: Final = 30 * 86_400
+# After a pause, the scrub catches up on at most this much time.
+_SCRUB_BACKLOG_S: Final = 3_600
+
+
+def archive_once(client: Client, backup: Backup) -> None:
+    """Brings an archive up to date and collects the nodes' signatures, as one round of `--follow`.
+
+    Converts the backup to format 3. Nodes sign a new epoch once they have read it back, so its
+    signatures come in a later round.
+    """
+    with closing(Archiver(backup)) as archiver:
+        extend_archive(client, backup, archiver, Throttle(math.inf))
+    collect_signatures(client, backup)
+    client.proofs.report_backup()
+
+
+def extend_archive(
+    client: Client,
+    backup: Backup,
+    archiver: Archiver,
+    pace: Throttle,
+    *,
+    quorum: int | None = None,
+    within_s: float = math.inf,
+    on_copied: Callable[[int, int], None] = lambda _, __: None,
+) -> tuple[list[str], bool]:
+    """Copies new blocks like `back_up`, and builds epochs for up to `within_s` after each commit.
+
+    Returns:
+        The errors of nodes that failed, and whether all epochs are built.
+    """
+    failures, is_done = list[Exception](), True
+
+    def build() -> None:
+        nonlocal is_done
+        try:
+            is_done = not failures and archiver.catch_up(writer, within_s)
+        except (NodeError, OSError) as error:
+            failures.append(error)
+
+    with closing(BackupWriter(backup, threads=processor_count())) as writer:
+        if backup.contents.epoch is None:
+            writer.amend(replace(backup.contents, epoch=LastEpoch()))
+            writer.roll_back()
+        complaints = back_up(
+            client, backup, writer, pace, quorum=quorum, on_copied=on_copied, on_commit=build
+        )
+    if failures:
+        raise failures[0]
+    return complaints, is_done
+
+
+def collect_signatures(client: Client, backup: Backup) -> int:
+    """Stores the newest epoch note that a majority has signed, and returns its number or 0."""
+    epochs, restorations = backup.epochs, backup.restorations
+    if not epochs.summaries:
+        return 0
+    _, history = read_members(backup, backup.genesis)
+    content, stored, best, unanimous = backup.storage.read(SIGNED_FILE), None, None, None
+    rank = (0, False, 0)  # the number, whether it is from after the last restore, the signers
+
+    def rank_of(signed: SignedEpoch) -> tuple[int, bool, int]:
+        with suppress(ProofError, ValueError):
+            if epochs.summary(signed.number).name == signed.name:
+                is_current = signed.verify(history, restorations)[1]
+                return signed.number, is_current, len(signed.signers(history))
+        return 0, False, 0
+
+    with suppress(ProofError):
+        stored = SignedEpoch.decode(content or b"")
+        best, rank = stored, rank_of(stored)
+        unanimous = stored.unanimous if stored.is_unanimous(history) else None
+    if rank == (len(epochs.summaries), True, len(history.at(epochs.end.tree_size).voters)):
+        return rank[0]
+    for signed in _merged_notes(client, history, len(epochs.summaries), stored):
+        if (found := rank_of(signed)) > rank:
+            best, rank = signed, found
+        # A voter that always lags appears only here, and nodes must learn that it has signed.
+        voters = history.at(signed.tree_size).voters
+        if found[2] == len(voters) and (
+            unanimous is None or SignedEpoch(unanimous, ()).signers(history) != voters
+        ):
+            unanimous = signed.note
+    if best is not None and (best := replace(best, unanimous=unanimous)) != stored:
+        backup.storage.write(SIGNED_FILE, best.encode())
+    return rank[0]
+
+
+def _merged_notes(
+    client: Client, history: History, last: int, stored: SignedEpoch | None
+) -> list[SignedEpoch]:
+    """Returns the notes for the last epoch that each node has verified, with all signatures."""
+    notes = {stored.note.text: stored} if stored else {}
+
+    def ask(endpoint: str, number: int) -> tuple[bytes, int]:
+        with suppress(TallystickError):  # the node is down, or of an earlier release
+            return client.proofs.epoch_signature(number, endpoint=endpoint)
+        return b"", 0
+
+    endpoints = [*client.endpoints]
+    with ThreadPoolExecutor(len(endpoints)) as threads:
+        answers = [*threads.map(ask, endpoints, [last] * len(endpoints))]
+        reached = dict(zip(endpoints, (verified for _, verified in answers), strict=True))
+        for number in {each for each in reached.values() if 0 < each < last}:
+            able = [each for each in endpoints if reached[each] >= number]
+            answers += threads.map(ask, able, [number] * len(able))
+    for content, _ in answers:
+        with suppress(ProofError):
+            sent = SignedEpoch.decode(content)
+            sent = SignedEpoch(replace(sent.note, signatures=sent.note.signatures[:1]), sent.runs)
+            known = notes.setdefault(sent.note.text, sent) if sent.signers(history) else sent
+            if sent.signers(history) - known.signers(history):
+                merged = known.note.with_signatures(sent.note.signatures)
+                notes[merged.text] = SignedEpoch(merged, sent.runs)
+    return sorted(notes.values(), key=lambda each: each.number)
+
+
+class Scrubber:
+    """Reads all epochs in turn, once in 30 days, and stays at a damaged one until it is repaired.
+
+    `damage` is the error of that epoch, or None. The position is stored in the archive.
+    """
+
+    def __init__(self, backup: Backup) -> None:
+        self._backup = backup
+        self._chunks: Iterator[int] | None = None
+        self.damage: DamagedBackupError | None = None
+
+    def work(self, within_s: float) -> None:
+        """Verifies the epochs that are due, for about `within_s`."""
+        backup, until_s = self._backup, time.monotonic() + within_s
+        count, now_s = len(backup.epochs.summaries), time.time_ns() // 10**9
+        done, at_s = 0, 0.0
+        with suppress(ValueError, TypeError, LookupError, OverflowError):
+            position = json.loads(backup.storage.read(SCRUB_FILE) or b"")
+            done, at_s = int(position["epoch"]), float(position["time_s"])
+        while count and not at_s <= now_s < at_s + _SCRUB_PASS_S / count:
+            chunks, self._chunks = self._chunks or backup.scrub(done % count + 1), None
+            try:
+                for _ in chunks:
+                    if time.monotonic() >= until_s:
+                        self._chunks = chunks
+                        return
+            except DamagedBackupError as error:
+                self.damage = error
+                return
+            done, self.damage = done % count + 1, None
+            at_s = min(now_s, max(now_s - _SCRUB_BACKLOG_S, at_s + _SCRUB_PASS_S / count))
+            backup.storage.write(SCRUB_FILE, json.dumps({"epoch": done, "time_s": at_s}).encode())

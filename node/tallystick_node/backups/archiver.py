@@ -1,0 +1,136 @@
+"""Turns the committed log files of a backup into epochs, which also audits the log.
+
+An epoch is listed in the manifest only after its files have been read back. Log files leave the
+manifest only after the archiver's own kernel has reached a root that nodes signed. An interruption
+at any point therefore loses nothing, and the next run resumes at the newest snapshot.
+"""
+
+import math
+import time
+from collections.abc import Generator
+from contextlib import closing
+from dataclasses import replace
+
+from tallystick_core import BlockError
+
+from tallystick_node.admin.audit import FileBlocks
+from tallystick_node.archive.boundaries import NO_NAME
+from tallystick_node.archive.builder import Built
+from tallystick_node.archive.epochs import Epochs
+from tallystick_node.archive.replay import EpochReplay
+from tallystick_node.archive.table_file import TableFile
+from tallystick_node.backups.files import (
+    Backup,
+    BackupError,
+    LastEpoch,
+    blocks_from,
+    parts_from,
+)
+from tallystick_node.backups.log_files import JoinedFiles
+from tallystick_node.backups.writer import BackupWriter
+
+
+class Archiver:
+    """Builds the epochs of a backup in format 3. It keeps its kernel between calls."""
+
+    _writer: BackupWriter
+
+    def __init__(self, backup: Backup, *, threads: int = 1) -> None:
+        self._backup, self._threads = backup, threads
+        self._replay: EpochReplay | None = None
+        self._steps: Generator[None, None, None] | None = None
+
+    def catch_up(self, writer: BackupWriter, within_s: float = math.inf) -> bool:
+        """Processes committed blocks for about `within_s`, and returns whether none are left.
+
+        `writer` must have no uncommitted blocks.
+
+        Raises:
+            NodeError: A file is damaged, or the log violates the rules.
+            OSError: A file cannot be written.
+        """
+        self._writer, backup, until_s = writer, self._backup, time.monotonic() + within_s
+        try:
+            with backup.reading():
+                replay = self._resume()
+                while self._steps or replay.builder.next_sequence < backup.contents.next_sequence:
+                    self._steps = self._steps or self._process(replay)
+                    for _ in self._steps:
+                        if time.monotonic() >= until_s:
+                            return False
+                    self._steps = None
+        except BaseException:
+            self.close()
+            raise
+        return True
+
+    def close(self) -> None:
+        """Discards the open epoch, which the next call builds again."""
+        for each in (self._steps, self._replay):
+            if each is not None:
+                each.close()
+        self._steps = self._replay = None
+
+    def _resume(self) -> EpochReplay:
+        backup, epochs, replay = self._backup, self._backup.epochs, self._replay
+        # Another process may have written to the backup, or replaced it with an older copy.
+        if (
+            replay is None
+            or replay.epochs.end != epochs.end
+            or replay.builder.next_sequence > backup.contents.next_sequence
+        ):
+            self.close()
+            start = epochs.newest_snapshot()
+            replay = EpochReplay(backup.genesis, epochs, start, self._store, keep=True)
+            self._replay = replay
+        return replay
+
+    def _process(self, replay: EpochReplay) -> Generator[None, None, None]:
+        """Executes the blocks that are committed now, yielding after each."""
+        backup, contents, builder = self._backup, self._backup.contents, replay.builder
+        try:
+            for block in blocks_from(
+                replay.epochs.blocks(len(builder.summaries)), builder.next_sequence
+            ):
+                replay.apply(block, self._threads)
+                yield
+            for part in parts_from(contents.parts, builder.next_sequence):
+                backup.verify(part)
+                with closing(JoinedFiles(backup, [part])) as joined:
+                    for block in blocks_from(FileBlocks(joined), builder.next_sequence):
+                        replay.apply(block, self._threads)
+                        yield
+        except BlockError as error:
+            raise BackupError(f"invalid block {builder.blocks + 1:,}: {error}") from error
+        found = (builder.next_sequence, replay.kernel.status().tree_root)
+        if found != (contents.next_sequence, contents.tree.root()):
+            raise BackupError(
+                f"the audit failed: the log up to record {contents.next_sequence - 1:,} does not "
+                "give the results that nodes signed"
+            )
+        self._drop_covered_files(replay.epochs.end.next_sequence)
+
+    def _store(self, built: Built) -> None:
+        backup, replay, last = self._backup, self._replay, self._backup.contents.epoch
+        if replay is None or last is None or built.number <= last.number:
+            return
+        if broken := replay.kernel.verify_invariants():
+            raise BackupError(f"the audit failed after epoch {built.number}: {broken[0]}")
+        names = [each for each in (built.snapshot_name, built.summary.name) if each != NO_NAME]
+        size_bytes = last.size_bytes
+        for (path, file), name in zip(built.files, names, strict=True):
+            backup.storage.put_file(path, file)
+            stored = TableFile(backup.storage.read_range, path, name)
+            sum(stored.scrub())
+            size_bytes += stored.size_bytes
+        epoch = LastEpoch(built.number, built.summary.name.hex(), size_bytes)
+        self._writer.amend(replace(backup.contents, epoch=epoch))
+        summaries = [*replay.builder.summaries]
+        replay.epochs = backup.epochs = Epochs(backup.storage.read_range, summaries)
+
+    def _drop_covered_files(self, next_sequence: int) -> None:
+        contents = self._backup.contents
+        parts = parts_from(contents.parts, next_sequence)
+        if dropped := contents.parts[: len(contents.parts) - len(parts)]:
+            retired = tuple(each.slot for each in dropped if each.slot)
+            self._writer.amend(replace(contents, parts=parts, retired=retired))

@@ -1,0 +1,83 @@
+"""Three nodes that have a signed log and sign its epochs, as the backup's client sees them."""
+
+from functools import cache
+from types import SimpleNamespace
+
+import pytest
+from tests.differential.builders import raw
+from tests.ledger.governance import test_members_file as members
+
+from tallystick.errors import ConnectionFailed
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_node import limits
+from tallystick_node.archive.builder import EpochBuilder
+from tallystick_node.archive.notes import sign_epoch
+
+
+@pytest.fixture
+def short_epochs(monkeypatch):
+    """Epoch N ends with block 4N - 1, and every third has a snapshot, starting with the first."""
+    monkeypatch.setattr(limits, "EPOCH_RECORD_BITS", 2)
+    monkeypatch.setattr(limits, "SNAPSHOT_EVERY_NS", 10_000_000)
+
+
+@cache
+def _log():
+    ledger, build, blocks = members.Ledger(), members.block.build, []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(members.block, "build", lambda *x: blocks.append(build(*x)) or blocks[-1])
+        notes = [ledger.send(members.NODES[1].ledger, raw.tick()).checkpoint for _ in range(48)]
+    return ledger.genesis, blocks, notes
+
+
+class FakeLedger:
+    """`size` is the number of blocks so far, and `verified` each node's last epoch."""
+
+    def __init__(self, size):
+        self.genesis, self.log, self.checkpoints = _log()
+        self.size, self.reports, self.decisions = size, 0, ()
+        self.proofs, self.node_history = self, History.from_genesis(self.genesis)
+        self.endpoints, self.verified = ["1", "2", "3"], dict.fromkeys("123", 99)
+        builder = EpochBuilder(self.genesis, None, keep=False)
+        self.built = []
+        for block in self.log:
+            self.built += filter(None, [builder.cut_before(block)])
+            builder.add(block, b"")
+
+    def rules(self, **_):
+        nodes = [SimpleNamespace(role="", address=x, tree_size=self.size) for x in self.endpoints]
+        return SimpleNamespace(nodes=nodes)
+
+    def members(self, **_):
+        return MembersFile(self.genesis)
+
+    def restorations(self, **_):
+        return self.decisions
+
+    def checkpoint(self, **_):
+        pass
+
+    def blocks(self, sequence, **_):
+        return [(block, b"") for block in self.log[sequence - 1 : self.size]]
+
+    def notes(self, size):
+        return [self.checkpoints[size - 1]]
+
+    def report_backup(self):
+        self.reports += 1
+
+    def sign(self, raft_id, built):
+        identity = SimpleNamespace(
+            genesis=self.genesis,
+            restorations=self.decisions,
+            member=self.node_history.newest.members[raft_id],
+            cosigner_key=members.NODES[raft_id].cosigner,
+        )
+        place = (built.summary.blocks + 1, ((1, 1),))
+        return sign_epoch(identity, built.number, built.summary, built.root, *place)
+
+    def epoch_signature(self, number, *, endpoint):
+        if (verified := self.verified[endpoint]) is None:
+            raise ConnectionFailed("The node is down.")
+        signed = self.sign(int(endpoint), self.built[number - 1]).encode()
+        return signed if number <= verified else b"", verified
