@@ -186,7 +186,7 @@ SEALED_AT_ONCE_BYTES: Final = 1 * _MIB
 SEALED_ROWS_BYTES: Final = 128 * _MIB
 # The unit of decompression, also part of the format. Larger chunks compress no better.
 SEGMENT_CHUNK_BYTES: Final = 256 * _KIB
-# These four are part of the archive's format (format.md section 21), since all nodes must compute
+# These four are part of the archive's format (format.md section 20), since all nodes must compute
 # the same files. An epoch has at most about 2^22 records, which bounds the memory to build it.
 EPOCH_RECORD_BITS: Final = 22
 EPOCH_CHUNK_BYTES: Final = 256 * _KIB

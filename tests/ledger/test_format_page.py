@@ -207,4 +207,4 @@ def test_documented_limits_match_code() -> None:
 
 
 def test_worked_example_is_current() -> None:
-    assert section(20) == worked_example.render(), "python -m tests.vectors.worked_example"
+    assert section(21) == worked_example.render(), "python -m tests.vectors.worked_example"

@@ -1,4 +1,4 @@
-"""Renders section 20 of format.md: `python -m tests.vectors.worked_example` rewrites it.
+"""Renders section 21 of format.md: `python -m tests.vectors.worked_example` rewrites it.
 
 A test renders it again and compares, so the example cannot go stale.
 """
@@ -20,7 +20,7 @@ from tallystick_ledger.results import OK_RESULT
 from tallystick_ledger.signing import read_token
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
-HEADING: Final = "## 20. Worked example\n"
+HEADING: Final = "## 21. Worked example\n"
 PAGE: Final = Path(__file__).resolve().parents[2] / "docs/internals/format.md"
 TIME_MS: Final = 1_767_225_600_000
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
@@ -191,7 +191,7 @@ class AuditedSource:
         found: The audit's statistics and final hashes.
         restorations: The operators' restore decisions.
         given_up: Signed files that cover records discarded by a restore.
-        start: Where the audit started.
+        start: Where the audit of an archive started.
     """
 
     source: Path | str
@@ -199,7 +199,7 @@ class AuditedSource:
     found: AuditResult
     restorations: Sequence[Restoration]
     given_up: Sequence[tuple[SignedTreeHead, Restoration]]
-    start: Trusted = field(default_factory=Trusted)
+    start: Trusted | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -372,7 +372,8 @@ def _audit(
         raise CommandFailed(
             f"{opened.name}: {error}.", advice="Preserve the files unchanged as evidence."
         ) from error
-    return AuditedSource(opened.name, trusted, found, restorations, given_up, start)
+    began = start if backup and backup.contents.epoch else None
+    return AuditedSource(opened.name, trusted, found, restorations, given_up, began)
 
 
 def _audit_backup(
@@ -520,7 +521,9 @@ def _build_report(audited: AuditedSource) -> Report:
         ("tree root", found.tree_root.hex()),
         ("state digest", found.state_digest.hex()),
     ]
-    describe_trust(audited.start, data, facts)
+    start = audited.start or Trusted()
+    if audited.start is not None:
+        describe_trust(start, data, facts)
     if found.compared:
         sizes = ", ".join(f"{size:,}" for size in found.compared)
         facts.append(("signed", f"matches the signed checkpoints at {sizes} envelopes"))
@@ -530,5 +533,5 @@ def _build_report(audited: AuditedSource) -> Report:
     for each, restoration in given_up:
         gone = counted(each.size - restoration.size, "envelope")
         facts.append(("discarded", f"{gone} that {each.name} covers"))
-    after = f" after record {audited.start.last_sequence:,}" if audited.start.epoch else ""
+    after = f" after record {start.last_sequence:,}" if start.epoch else ""
     return Report(data, f"Audit passed: every record{after} follows the rules.", facts)

@@ -1,6 +1,6 @@
 """Where epochs end, and what their files contain. Both depend only on the log.
 
-Everything here is a stored format (format.md section 21): nodes sign an epoch only if they compute
+Everything here is a stored format (format.md section 20): nodes sign an epoch only if they compute
 the same bytes as the archive's writer.
 """
 

@@ -10,7 +10,7 @@
     — example.org/ledger/4559…aa42/1 …  cosigned by each node that has computed the same name
 
 The *runs* are the first index and the term of each Raft term. Epochs number only blocks, and the
-runs say where the empty entries lie between them. Source: format.md section 21.
+runs say where the empty entries lie between them. Source: format.md section 20.
 """
 
 import base64

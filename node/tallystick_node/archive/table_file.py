@@ -2,7 +2,7 @@
 
 A file's *name* is the SHA-256 of its table, which has the hash of each uncompressed chunk. The name
 therefore authenticates every row, and does not depend on the compression library. Rows are grouped
-in numbered *families*. The layout is in format.md section 21.
+in numbered *families*. The layout is in format.md section 20.
 """
 
 import hashlib

@@ -6,7 +6,7 @@
 | log/NUMBER.log.gz | compressed blocks (format.md section 8), from this sequence number |
 | log/NUMBER.log | the same without compression, as written in format 1 |
 | open/SLOT.log.gz | in format 3: the same, for the blocks that are in no epoch yet |
-| epochs/, signed.json | in format 3: the older log, and the nodes' note (format.md section 21) |
+| epochs/, signed.json | in format 3: the older log, and the nodes' note (format.md section 20) |
 | backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
 | RESTORED | the ledger's restorations, if any (governance/restore.py) |
 

@@ -25,7 +25,7 @@ from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.audit import AuditResult, audit
+from tallystick_node.admin.audit import AuditResult
 from tallystick_node.backups import final_backup
 from tallystick_node.backups.check import audit_backup
 from tallystick_node.backups.files import Backup, BackupError
@@ -129,9 +129,9 @@ async def test_restore_decision_is_single_use(
 
     def audit_for_three_days(*arguments: Any, **options: Any) -> AuditResult:
         monkeypatch.setattr(time, "time_ns", lambda: later_ns)
-        return audit(*arguments, **options)
+        return audit_backup(*arguments, **options)
 
-    monkeypatch.setattr(module, "audit", slow := Mock(side_effect=audit_for_three_days))
+    monkeypatch.setattr(module, "audit_backup", slow := Mock(side_effect=audit_for_three_days))
     restore(Options(), directory, [shutil.copytree(new, tmp_path / "in-time")])
     assert (tmp_path / "in-time" / INCARNATION_FILE).exists()
     with pytest.raises(InvalidArgument, match="three days old"):
