@@ -25,6 +25,9 @@ from tallystick_ledger.records.kinds import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.applying.apply import Applier
 from tallystick_node.applying.replay import rebuild_state
+from tallystick_node.archive.node_archive import NodeArchive
+from tallystick_node.archive.old_log import attach
+from tallystick_node.archive_jobs import ArchiveJob
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
@@ -134,6 +137,9 @@ class Node:
         self.connections = ConnectionTable(machine.monotonic_s)
         self.membership = config.membership(identity.genesis)
         self.lost_nodes = LostNodes(self.genesis.ledger_id, self.membership, config.raft_id)
+        self.archive: NodeArchive | None = None
+        if config.archive is not None:
+            self.archive = NodeArchive(config, config.archive, identity, self.metrics, machine)
         self._started_s = machine.monotonic_s()
         self._tasks: list[asyncio.Task[None]] = []
         self.stopped = asyncio.Event()
@@ -148,13 +154,7 @@ class Node:
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
         check_replaced(self.config.directory)  # only now: it needs the store's lock
-        if on_open is not None:
-            await on_open(self.store)
-        self._refuse_draft_rules()
-        self.kernel, applied, self.history = await loop.run_in_executor(
-            None, partial(rebuild_state, identity.genesis_bytes, self.store, machine=machine)
-        )
-        check_signed_tree(self.store)
+        applied = await self._replay(on_open)
         self.membership = self._recovered_membership()
         self._warn_of_unknown_nodes()
         self.lost_nodes.membership = self.membership
@@ -179,6 +179,8 @@ class Node:
         )
         self.disk = DiskMonitor(self.store, self.metrics, self.replica.transfer_leadership, now_s)
         self._make_readers(applied)
+        if self.archive is not None:
+            self.archive.connect(self.replica, self.reads)
         self.budget = DailyWriteQuota(self.kernel, self.config.work.daily_log_bytes, now_s)
         self._make_pipeline()
         self.ticker = Ticker(
@@ -209,11 +211,30 @@ class Node:
             "disk": self.disk.run(),
             "certificate": watch_certificate(identity),
         }
+        if self.archive is not None:
+            jobs["archive"] = self.archive.run(lambda: self.steps.history, lambda: self.membership)
         self._tasks = [loop.create_task(self._exit_on_failure(*job)) for job in jobs.items()]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
+    async def _replay(self, on_open: Callable[[Store], Awaitable[None]] | None) -> int:
+        """Rebuilds the state from the store, and returns the last applied index."""
+        if self.archive is None:
+            attach(self.store, self.config)  # refuses a store that has a base
+        else:
+            await self.archive.open(self.store)
+        if on_open is not None:
+            await on_open(self.store)
+        self._refuse_draft_rules()
+        genesis = self.identity.genesis_bytes
+        replay = ArchiveJob(partial(rebuild_state, genesis, self.store, machine=self._machine))
+        self.kernel, applied, self.history = await replay.run(
+            partial(asyncio.get_running_loop().run_in_executor, None)
+        )
+        check_signed_tree(self.store)
+        return applied
+
     def _refuse_draft_rules(self) -> None:
-        log_end_first = range(self.store.last_index, 0, -1)
+        log_end_first = range(self.store.last_index, self.store.base_index, -1)
         rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
         refuse_draft(self.config.directory, rules or self.genesis.rules_version)
 
@@ -267,11 +288,12 @@ class Node:
             on_new_nodes=self._on_new_nodes,
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
             is_next=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
+            fetch_citations=self.archive.citations.fetch_for_apply if self.archive else None,
         )
 
     def _make_pipeline(self) -> None:
         may_lack_log = self.config.archive is not None or self.store.has_signed
-        self.pipeline = Pipeline(
+        self.pipeline: Pipeline = Pipeline(
             proposer=self.replica,
             verifier=self.verifier,
             originals=self.originals,
@@ -398,7 +420,7 @@ class Node:
                 raft_id=self.config.raft_id,
                 lost_nodes=self.lost_nodes,
             ),
-            LogService(*common, store=self.store, lookups=self.lookups),
+            LogService(*common, store=self.store, lookups=self.lookups, sign=self._sign_epoch),
             MonitoringService(*common, health=self.health),
         )
         self.server.add_generic_rpc_handlers(tuple(each.handler() for each in services))
@@ -445,6 +467,8 @@ class Node:
         self.verifier.close()
         self.originals.close()
         await self.trail.stop()
+        if self.archive is not None:
+            await self.archive.close()
         self.store.close()
         self.stopped.set()
         log.info("stopped")
@@ -470,6 +494,9 @@ class Node:
 
     async def _sign_checkpoint(self, size: int) -> bytes:
         return await self.steps.signed_checkpoint(size)
+
+    def _sign_epoch(self, number: int) -> tuple[bytes, int]:
+        return self.archive.signer.signature(number) if self.archive else (b"", 0)
 
     def _on_read_blocked(self) -> None:
         self.applier.flush_batch()

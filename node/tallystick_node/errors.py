@@ -15,7 +15,9 @@ NodeError
 │   ├── RecoveryRefusedError   the recovery of a node that lost its directory was rejected
 │   └── DamagedLogError        acknowledged data is missing or corrupt (.index)
 │       ├── UnreadableIndexError a restart rebuilds the index (also a TemporaryStartError)
-│       └── DamagedSegmentError  a running node fetches it from a peer (admin/scrubber.py)
+│       ├── DamagedSegmentError  a running node fetches it from a peer (admin/scrubber.py)
+│       └── ArchiveUnavailableError  old log cannot be read now (also a TemporaryStartError)
+│           └── ArchiveNeededError   this thread must not wait for it (archive_jobs.py)
 ├── UnauthenticatedError       the caller is not authenticated (clients/access.py)
 ├── DeniedError                the caller is not authorized (clients/access.py)
 ├── AuditLogError              the audit log cannot be written (reading/audit_log.py)
@@ -123,6 +125,14 @@ class DamagedSegmentError(DamagedLogError):
     def __init__(self, message: str, index: int, first: int) -> None:
         super().__init__(message, index)
         self.first = first
+
+
+class ArchiveUnavailableError(DamagedLogError, TemporaryStartError):
+    """The archive is unreachable, slow or damaged."""
+
+
+class ArchiveNeededError(ArchiveUnavailableError):
+    """A read needs the archive, and can be repeated as an `ArchiveJob`."""
 
 
 class UnauthenticatedError(NodeError):

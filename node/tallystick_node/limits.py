@@ -163,6 +163,9 @@ HISTORY_PAUSE_S: Final = 0.005
 HISTORY_WAIT_S: Final = 30.0
 # Files that RocksDB keeps open; others are opened on demand. The log has one per 64 MiB.
 MAX_STORE_FILES: Final = 512
+# RocksDB's diagnostic log and its list of files grow with each flush, until they reach these sizes.
+MAX_INFO_LOG_BYTES: Final = 128 * _KIB
+MAX_MANIFEST_BYTES: Final = 512 * _KIB
 # A WAL file is freed once all column families are flushed. This limit flushes the small ones.
 MAX_WAL_BYTES: Final = 512 * _MIB
 # Evict the synced WAL from the page cache, at most once per second, after this much growth.
@@ -239,6 +242,35 @@ ID_SPAN_BITS: Final = 13
 MIN_KEEP_DAYS: Final = 97
 # The default pause between a node's checks of the archive, and the writer's interval.
 ARCHIVE_POLL_S: Final = 20.0
+# How long a client's read waits for the archive, and how many do so at once in each thread pool.
+ARCHIVE_WAIT_S: Final = 3.0
+ARCHIVE_READERS: Final = 4
+# How long an empty node waits for the archive's first response, before it starts without it.
+FIRST_NOTE_WAIT_S: Final = 15.0
+# Resent envelopes whose results are being read from the archive, or wait for their sender's retry.
+MAX_ARCHIVE_LOOKUPS: Final = 64
+# While there are payments, rebuilding and copying epochs take this share of the time, in pieces
+# too short to delay a payment. Rebuilding a block is cheaper than applying it, so it keeps up.
+ARCHIVE_SHARE: Final = 0.3
+ARCHIVE_PIECE_S: Final = 0.001
+PROGRESS_INTERVAL_S: Final = 10.0
+# A node deletes nothing while the archive's log ends earlier than this before its own.
+ARCHIVE_LAG_NS: Final = 3_600 * 10**9
+# The base stays this many signed epochs behind.
+EPOCHS_AFTER_BASE: Final = 2
+# On an old ledger, the base advances in steps, so that an interruption loses little work.
+EPOCHS_A_MOVE: Final = 256
+# How long deleting waits for the blocks in flight, before it gives up until the next round.
+SETTLE_S: Final = 10.0
+# A node that is this far behind a signed snapshot installs it. Below `MIN_KEEP_DAYS`, so that any
+# node that is less far behind can be served by the leader.
+INSTALL_BEHIND_NS: Final = 90 * 86_400 * 10**9
+# The time in which a node verifies all of its local epochs.
+EPOCH_SCRUB_NS: Final = 30 * 86_400 * 10**9
+OLD_ENTRIES_A_READ: Final = 256
+ROWS_A_BATCH: Final = 512
+# Accounts whose first record is remembered, so that their history needs no archive.
+ACCOUNT_STARTS_KEPT: Final = 4_096
 
 # --- the leader's write path ----------------------------------------------------------------------
 

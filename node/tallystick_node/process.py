@@ -1,4 +1,4 @@
-"""Runs a node as a process: signals, shutdown and restart after key rotation."""
+"""Runs a node as a process: signals, shutdown and restart after a key rotation or an install."""
 
 import asyncio
 import signal
@@ -28,7 +28,7 @@ log = structlog.get_logger(__name__)
 
 
 async def serve(directory: Path) -> bool:
-    """Runs a node until SIGTERM or SIGINT, and returns whether to restart with new keys."""
+    """Runs a node until SIGTERM or SIGINT, and returns whether it needs a restart."""
     config = NodeConfig.load(directory)
     configure_logs(config.log, config.raft_id)
     connections = max_client_connections()
@@ -46,12 +46,13 @@ async def serve(directory: Path) -> bool:
     scrubber = Scrubber(config, node.identity, node.metrics)
     await node.start(scrubber.open)
     scrubber.start(node.replica.alarm)
-    has_left, table = False, b""
-    while not (stop.is_set() or has_left or table):
+    has_left, has_staged, table = False, False, b""
+    while not (stop.is_set() or has_left or has_staged or table):
         with suppress(TimeoutError):
             async with asyncio.timeout(VITALS_INTERVAL_S):
                 await stop.wait()
         has_left = node.replica.fitness.may_leave()
+        has_staged = node.archive is not None and node.archive.staged is not None
         table = rotated_node_table(directory, _membership_view(node))
     await scrubber.stop()
     await node.stop()
@@ -59,7 +60,7 @@ async def serve(directory: Path) -> bool:
         raise RemovedError(config.raft_id)
     if table:
         activate_staged_keys(directory, table)
-    return bool(table) and not stop.is_set()
+    return bool(table or has_staged) and not stop.is_set()
 
 
 def _membership_view(node: Node) -> MembershipView:
@@ -75,7 +76,7 @@ def _membership_view(node: Node) -> MembershipView:
 
 
 def run_node(directory: Path) -> None:
-    """Runs a node on uvloop, and re-executes the process after a key rotation.
+    """Runs a node on uvloop, and re-executes the process after a key rotation or an install.
 
     Implements ``tallystick node run``.
 

@@ -13,6 +13,7 @@ After all faults are repaired, `settle_up` resolves the payments with unknown ou
 import asyncio
 from collections import Counter
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from tests.simulator.ledger import FUNDS, Party
@@ -20,6 +21,7 @@ from tests.simulator.ledger import FUNDS, Party
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, errors
 from tallystick.building.envelopes import Stored
 from tallystick_ledger.records import Transfer
+from tallystick_node.archive_jobs import ArchiveJob
 
 if TYPE_CHECKING:
     from tests.simulator.node import SimNode
@@ -174,6 +176,7 @@ class Customers:
         fail = self._simulation.checks.fail
         for node in self._simulation.members:
             for sequence, payment in self._places.items():
-                found = node.running.reads.find(sequence)
+                job = ArchiveJob(partial(node.running.reads.find, sequence))
+                found = node.process.context.run(job._call)
                 if found is None or found.envelope != payment.stored.envelope or found.code:
                     fail(f"{node} does not have {payment} at {sequence}")

@@ -45,6 +45,9 @@ class Family:
     def flush(self, _: bool = True) -> None:
         """Does nothing, because no data is buffered."""
 
+    def compact_range(self, *_: object) -> None:
+        """Does nothing, because deleted rows take no space."""
+
     def close(self) -> None:
         """Does nothing, because there is nothing to release."""
 
@@ -143,6 +146,7 @@ class SimDisk(Family):
         used_bytes: Bytes used by the store.
         others_bytes: Bytes used by other programs.
         is_broken: Whether every sync fails.
+        on_write: Called after each batch.
     """
 
     def __init__(self, now_s: Callable[[], float], sync: Callable[[], float]) -> None:
@@ -160,6 +164,7 @@ class SimDisk(Family):
         self.used_bytes = 0
         self.others_bytes = 0
         self.is_broken = False
+        self.on_write: Callable[[Batch], None] = lambda _: None
 
     # -- the RocksDB interface ---------------------------------------------------------------------
 
@@ -190,6 +195,11 @@ class SimDisk(Family):
             else:
                 before.append((family, key, family.put(key, value)))
         self._unsynced.append(_Written(before))
+        self.on_write(batch)
+
+    def before(self, key: bytes) -> bytes | None:
+        """Returns the former value of a row that the last batch has changed."""
+        return next(old for _, changed, old in self._unsynced[-1].before if changed == key)
 
     def delete(self, key: bytes) -> None:
         batch = Batch()

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from tests.simulator.disk import Image
-from tests.simulator.machine import NS_PER_S, START_NS
+from tests.simulator.machine import wall_clock_ns
 from tests.simulator.node import SimNode, database_on
 
 from tallystick_ledger.governance.node_recovery import SignedRecovery
@@ -48,7 +48,7 @@ def lose_disk(node: SimNode) -> Callable[[], None]:
 
 async def sign(node: SimNode, lost: Collection[int] = ()) -> SignedRecovery:
     """Returns the operator's signed recovery for a node. `lost` lists other lost nodes."""
-    now_ns = START_NS + int(node.simulation.loop.time() * NS_PER_S)
+    now_ns = wall_clock_ns(node.simulation.loop)
     others, ask = _others(node, lost), partial(_ask, node)
     recovery, _ = await draft_statement(node.identity, others, ask, now_ns, lost=lost)
     return SignedRecovery(recovery).signed_by(node.simulation.ledger.operator)

@@ -26,6 +26,10 @@ START_NS: Final = 1_790_000_000_000_000_000
 NS_PER_S: Final = 1_000_000_000
 
 
+def wall_clock_ns(loop: VirtualLoop, ahead_s: float = 0.0) -> int:
+    return START_NS + loop.skipped_ns + int((loop.time() + ahead_s) * NS_PER_S)
+
+
 class SimMachine:
     """The clocks, randomness and workers of one node.
 
@@ -55,7 +59,7 @@ class SimMachine:
         return max(self.sync_s, self.work_s) <= SHORT_SYNC_S and not self.apply_s
 
     def clock_ns(self) -> int:
-        return START_NS + int((self._loop.time() + self.ahead_s) * NS_PER_S)
+        return wall_clock_ns(self._loop, self.ahead_s)
 
     def monotonic_s(self) -> float:
         return self._loop.time() + self._spent_s

@@ -23,7 +23,8 @@ from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings, WorkSe
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
-from tallystick_node.storage.database import Database
+from tallystick_node.storage.database import INDEXES, Database
+from tallystick_node.storage.indexes import must_rebuild
 from tallystick_node.storage.log import STATE_KEY
 from tallystick_node.storage.row_encoding import StateRow, index_key
 from tallystick_node.storage.sync_mark import MARK_FILE
@@ -303,6 +304,9 @@ def database_on(disk: SimDisk) -> type[Database]:
         @classmethod
         def open(cls, path: Path, *, drop_torn_log: bool = False, turn: int = 0) -> "SimDatabase":
             del drop_torn_log, turn
+            for name in INDEXES if must_rebuild(path.parent) else ():
+                family = disk.get_column_family(name)
+                family.keys, family.values = [], {}
             return cls(disk, path.parent)  # type: ignore[arg-type]
 
         def batch(self) -> Any:

@@ -23,6 +23,7 @@ from typing import Any, Final, NoReturn
 from unittest.mock import patch
 
 import grpc.aio
+from tests.simulator.archive import SimArchive
 from tests.simulator.calls import Channel, Server
 from tests.simulator.checks import Checks
 from tests.simulator.client_links import Listener, open_link, secure
@@ -30,7 +31,7 @@ from tests.simulator.customers import Customers
 from tests.simulator.disk import SIZE_BYTES
 from tests.simulator.ledger import Founded, Ledger, copy_files, scratch
 from tests.simulator.links import Switch
-from tests.simulator.machine import NS_PER_S, START_NS
+from tests.simulator.machine import wall_clock_ns
 from tests.simulator.network import Network
 from tests.simulator.node import SimNode, address_of
 from tests.simulator.trace import Trace
@@ -42,6 +43,7 @@ from tallystick.transport import nodes as sdk_nodes
 from tallystick.transport.direct_connection import DirectConnection
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node import app, fatal_errors
+from tallystick_node.archive import old_log, table_file
 from tallystick_node.clients import direct_connections
 from tallystick_node.storage import disk_space
 
@@ -55,6 +57,7 @@ class Simulation:
     Attributes:
         nodes: The nodes, by Raft id.
         customers: The payers, available once the scene starts.
+        archive: The archive, for the scenes that start it.
         chance: The random generator for injecting faults.
         seen: Counts of events by name.
         may_complain: A node may exit or accuse another only with a message that contains one of
@@ -74,6 +77,7 @@ class Simulation:
         self.chance = Random(f"{seed} faults")
         self.network = Network(self.loop, Random(f"{seed} network"))
         self.switch = Switch(self.network, self.trace)
+        self.archive = SimArchive(self)
         self.seen: Counter[str] = Counter()
         self.may_complain: list[str] = []
         self._directory = scratch()
@@ -176,6 +180,7 @@ class Simulation:
         """Repairs all faults, except on one given node."""
         self.trace.say("", "everything is repaired")
         self.network.repair()
+        self.archive.repair()
         self.network.weather = type(self.network.weather)()
         for node in self.nodes.values():
             node.machine.ahead_s = node.machine.apply_s = 0.0
@@ -214,7 +219,7 @@ class Simulation:
             signer=signer,
             attempt_timeout_s=2.0,
             surroundings=Environment(
-                lambda: START_NS + int(self.loop.time() * NS_PER_S),
+                lambda: wall_clock_ns(self.loop),
                 self._clients.randbytes,
                 self._clients.random,
             ),
@@ -284,6 +289,8 @@ class Simulation:
                 ),
                 (direct_connections, "keep_alive", lambda _: None),
                 (direct_connections, "start_tls", secure),
+                (old_log, "open_location", lambda *_: self.archive),
+                (table_file, "_CACHED_CHUNKS", 0),  # the nodes would share the cache
                 (app, "server_credentials", lambda *_, **__: None),
                 (app, "watch_certificate", lambda _: asyncio.Event().wait()),
             ):

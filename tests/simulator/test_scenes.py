@@ -5,6 +5,7 @@ from tests.simulator.checks import Violation
 from tests.simulator.collected import FAULTS, SCENES
 from tests.simulator.faults.planting import Fault
 from tests.simulator.founding import found
+from tests.simulator.scenes import stored_epochs
 from tests.simulator.simulation import Scene, Simulation
 from tests.simulator.trouble import Trouble, profile_of
 
@@ -12,6 +13,12 @@ from tests.simulator.trouble import Trouble, profile_of
 def play(scene: Scene, seed: int = 1) -> None:
     founded = found(3, getattr(scene, "newcomers", 0))
     Simulation(seed, founded.ledger, founded).run(scene)
+
+
+def _marks(scene: Scene | None, turn: int) -> list[pytest.MarkDecorator]:
+    is_long = scene is not None and scene.__module__ == stored_epochs.__name__
+    is_quick = scene is stored_epochs.an_installed_node_leads if is_long else not turn
+    return [] if is_quick else [pytest.mark.thorough]
 
 
 def look_for(fault: Fault) -> None:
@@ -25,7 +32,7 @@ def look_for(fault: Fault) -> None:
 @pytest.mark.parametrize(
     "scene",
     [
-        pytest.param(scene, id=scene.__name__, marks=[pytest.mark.thorough] if number % 2 else [])
+        pytest.param(scene, id=scene.__name__, marks=_marks(scene, number % 2))
         for number, scene in enumerate(SCENES)
     ],
 )
@@ -36,7 +43,7 @@ def test_scripted_scenario_keeps_invariants(scene: Scene) -> None:
 @pytest.mark.parametrize(
     "fault",
     [  # These test the scenes. One in eight runs by default, to show that the checks work.
-        pytest.param(fault, id=fault.name, marks=[pytest.mark.thorough] if number % 8 else [])
+        pytest.param(fault, id=fault.name, marks=_marks(fault.scene, number % 8))
         for number, fault in enumerate(FAULTS)
     ],
 )

@@ -109,6 +109,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._now_s = self._until_s = start_s
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._timer_count = 0
+        self.skipped_ns = 0  # how far all wall clocks have jumped ahead
         self._error: BaseException | None = None
         self.set_task_factory(_make_task)
         self.set_exception_handler(VirtualLoop._failed)

@@ -113,7 +113,7 @@ async def repair_entries(
         return await asyncio.to_thread(store.restore_payloads, payloads)
 
     put_back: dict[int, int] = {}
-    checked, last = 0, store.last_index
+    checked, last = store.base_index, store.last_index
     while checked < last:
         try:
             whole = await asyncio.to_thread(store.entries, checked + 1, last + 1)

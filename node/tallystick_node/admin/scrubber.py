@@ -69,7 +69,7 @@ class Scrubber:
         segments.damage.wait_s = None
         self._add(asyncio.create_task(self._repair_forever(), name="segment repair"))
         # The node reads its newest block on the event loop, where it cannot wait for a repair.
-        indexes = range(store.last_index, 0, -1)
+        indexes = range(store.last_index, store.base_index, -1)
         blocks = (block for index in indexes for _, block in store.payloads(index, index + 1))
         await asyncio.to_thread(newest_rules, blocks)
 

@@ -18,7 +18,8 @@ Invariants:
    the event loop is notified.
 4. The history index (history_index.py), snapshots (snapshot_writer.py) and log segments
    (segment_writer.py) are maintained in the background and never delay a response.
-5. Any failure terminates the process: a node that cannot apply committed entries must not serve.
+5. A block that cites a record which only the archive has waits for it, with all later entries.
+6. Any other failure terminates the process: a node that cannot apply entries must not serve.
 """
 
 import asyncio
@@ -26,6 +27,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -40,7 +42,7 @@ from tallystick_node.applying.segment_writer import SegmentSealer
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.consensus.replica import CommittedEntry
 from tallystick_node.environment import Environment
-from tallystick_node.errors import DamagedSegmentError
+from tallystick_node.errors import ArchiveUnavailableError, DamagedSegmentError
 from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
@@ -66,9 +68,10 @@ def apply_entry(
     if not payload:
         return None
     try:
-        citations = load_citations(store, payload)
+        citations = load_citations(store, payload, store.cited_row)
     except DamagedSegmentError:  # blocks with citations are never applied on the event loop
-        citations = store.segments.retry_after_repair(lambda: load_citations(store, payload))
+        load = partial(load_citations, store, payload, store.cited_row)
+        citations = store.segments.retry_after_repair(load)
     applied = kernel.apply(payload, threads, citations)
     store.update_operators(kernel.operators())
     superseded_cards.save_of_block(kernel, store, payload, applied.timestamp_ns)
@@ -109,6 +112,8 @@ class Applier:
             starts waiting calls `flush_batch`.
         is_next: Returns whether no message or write should go first, because the node is the leader
             and its whole log is committed.
+        fetch_citations: Called on the event loop with a block that needs the archive, and with a
+            callback for when its citations are stored.
     """
 
     kernel: Kernel
@@ -124,6 +129,7 @@ class Applier:
     on_new_nodes: Callable[[bytes], None] = lambda _: None
     is_awaited: Callable[[], bool] = lambda: True
     is_next: Callable[[], bool] = lambda: False
+    fetch_citations: Callable[[bytes, Callable[[], None]], None] | None = None
 
     def __post_init__(self) -> None:
         self._sealer = SegmentSealer(self.store, self.applied_index, self.machine)
@@ -134,6 +140,7 @@ class Applier:
         self._waiting: deque[CommittedEntry] = deque()
         self._gathered: list[CommittedEntry] = []
         self._gathered_bytes = 0
+        self._deferred_count = 0  # the jobs that wait for the archive
         self._timer: asyncio.TimerHandle | None = None
         self._loop = asyncio.get_running_loop()
 
@@ -188,8 +195,16 @@ class Applier:
         await self._saver.stop(self.applied_index)
         await self._sealer.stop()
 
+    def _apply_deferred(self) -> None:
+        count, self._deferred_count = self._deferred_count, 0
+        for _ in range(count):
+            self._apply_next()
+
     def _apply_next(self) -> None:
         """Applies the oldest queued entry, which preserves log order on any thread."""
+        if self._deferred_count:
+            self._deferred_count += 1
+            return
         entry = self._waiting.popleft()
         index, term, payload = entry.index, entry.term, entry.payload
         if index != self.applied_index + 1:
@@ -197,7 +212,16 @@ class Applier:
         if payload and self.machine.clock_ns() - block_header(payload).timestamp_ns < _CHARGED_NS:
             self.charge(payload)  # first, because the block may evict a key that signed in it
         started_s = time.perf_counter()
-        applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
+        try:
+            applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
+        except ArchiveUnavailableError:  # raised before the kernel sees the block
+            if self.fetch_citations is None:
+                raise
+            self._waiting.appendleft(entry)
+            self._deferred_count = 1
+            resume = partial(self._worker.put, self._apply_deferred)
+            self._worker.post_callback(self.fetch_citations, payload, resume)
+            return
         self.applied_index = index
         self.metrics.apply.observe(time.perf_counter() - started_s)
         if applied is not None:  # before any notification, so no reader misses the block

@@ -17,7 +17,8 @@ Invariants:
 3. Before a snapshot, all collected postings are written as a partial chunk (`flush`), because a
    kernel restored from the snapshot starts with none. Partial runs are merged once their chunk is
    complete, so the runs depend only on the log and not on when the node was stopped.
-4. An index that is behind the snapshot is deleted, and the log is replayed from the start.
+4. An index that is behind the snapshot is deleted, and the log is replayed from the base, or from
+   the start. Runs that end before the base are replaced by one run that refers to the epoch files.
 
 A corrupt page fails the search that reads it, and the next start rebuilds the index. A failed write
 or merge terminates the process.
@@ -47,24 +48,36 @@ from tallystick_node.limits import (
 )
 from tallystick_node.storage import Store
 from tallystick_node.storage.disk_space import UsageLevel
-from tallystick_node.storage.history import Page, RunCatalog, SortedRun, search_run
+from tallystick_node.storage.history import ARCHIVED_LEVEL, Page, RunCatalog, SortedRun, search_run
+from tallystick_node.storage.indexes import Cursor
+from tallystick_node.storage.old_log import ShouldPause
 
 _FIRST_SEQUENCE: Final = 1  # format.md section 8
 
 
 def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> RunCatalog | None:
-    """Returns the history index's catalogue (its list of sorted runs), or None if it is missing or
-    was built with a different chunk size.
+    """Returns the history index's catalogue (its list of sorted runs), or None if it is missing,
+    ends before the base or was built with a different chunk size.
     """
     catalogue = store.read_catalogue()
-    is_usable = catalogue is not None and catalogue.chunk_records == chunk_records
-    return catalogue if is_usable else None
+    if catalogue is None or catalogue.chunk_records != chunk_records:
+        return None
+    return catalogue if catalogue.end(_FIRST_SEQUENCE) >= _base_sequence(store) else None
+
+
+def _base_sequence(store: Store) -> int:
+    base = store.stored_base()
+    return _FIRST_SEQUENCE if base is None else base.next_sequence
+
+
+def _archived_run(end: int) -> SortedRun:
+    return SortedRun(ARCHIVED_LEVEL, _FIRST_SEQUENCE, end, is_complete=True)
 
 
 def first_unindexed_sequence(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> int:
     """Returns the first sequence number that the on-disk history index lacks."""
     catalogue = usable_catalogue(store, chunk_records)
-    return _FIRST_SEQUENCE if catalogue is None else catalogue.end(_FIRST_SEQUENCE)
+    return _base_sequence(store) if catalogue is None else catalogue.end(_FIRST_SEQUENCE)
 
 
 class HistoryIndex:
@@ -81,7 +94,7 @@ class HistoryIndex:
         """Opens the history index, and resets it if its stored list of runs is unusable or was
         built with a different chunk size.
 
-        `kernel` must be the genesis state, or one that the on-disk index covers
+        `kernel` must be the state of the genesis or the base, or one that the on-disk index covers
         (`first_unindexed_sequence`).
 
         Raises:
@@ -90,7 +103,8 @@ class HistoryIndex:
         catalogue = usable_catalogue(store, chunk_records)
         if catalogue is None:
             store.reset_history()
-            catalogue = RunCatalog(chunk_records)
+            archived = (_archived_run(store.base.next_sequence),) if store.base else ()
+            catalogue = RunCatalog(chunk_records, archived)
         self._store = store
         self._catalogue = catalogue
         end = catalogue.end(_FIRST_SEQUENCE)
@@ -165,6 +179,8 @@ class HistoryIndex:
         """Writes the next page of a merge of index runs. Returns False if no merge is due or the
         disk is full.
         """
+        if self._merging is None and self._store.base is not None:
+            self._drop_archived_runs()
         self._merging = self._merging or self._next_merge()
         # A merge rewrites its input, so it pauses while the disk is full.
         if self._merging is None or self._store.room.fill >= UsageLevel.FULL:
@@ -173,6 +189,17 @@ class HistoryIndex:
             if next(self._merging, True):
                 self._merging = None  # the merge is complete
         return True
+
+    def _drop_archived_runs(self) -> None:
+        runs, end = self._catalogue.runs, _base_sequence(self._store)
+        old = [run for run in runs if run.end <= end]
+        if old and old[-1].level != ARCHIVED_LEVEL:
+            catalogue = replace(
+                self._catalogue, runs=(_archived_run(old[-1].end), *runs[len(old) :])
+            )
+            with self._lock:
+                self._store.publish(catalogue, old)
+                self._catalogue = catalogue
 
     def _write(self, chunk: HistoryChunk) -> None:
         runs = self._catalogue.runs
@@ -229,18 +256,28 @@ class HistoryIndex:
         """The number of applied records that the on-disk index does not cover yet."""
         return max(0, self._kernel.status().next_sequence - self._catalogue.end(_FIRST_SEQUENCE))
 
-    def search(self, search: HistorySearch, *, account: bytes, newest_first: bool) -> None:
+    def search(
+        self,
+        search: HistorySearch,
+        *,
+        account: bytes,
+        newest_first: bool,
+        should_pause: ShouldPause = lambda _: False,
+    ) -> None:
         """Runs a search over the in-memory chunks and on-disk runs, in the given order.
 
         `account` (16 bytes) and `newest_first` must match the account and order of `search`.
+
+        Raises:
+            SearchPausedError: `should_pause` has stopped the search before an epoch.
         """
         with self._store.checking_history_pages():
             if newest_first:
-                self._search_back(search, account)
+                self._search_back(search, account, should_pause)
             else:
-                self._search_forward(search, account)
+                self._search_forward(search, account, should_pause)
 
-    def _search_back(self, search: HistorySearch, account: bytes) -> None:
+    def _search_back(self, search: HistorySearch, account: bytes, pause: ShouldPause) -> None:
         with self._lock:
             search.narrow(0, self._gathering.search(search))
             waiting, runs = self._waiting, self._catalogue.runs
@@ -254,10 +291,10 @@ class HistoryIndex:
             if _is_done(search):
                 return
             if run.first < search.high:
-                search_run(cursor, run, search, account=account, newest_first=True)
+                self._search_run(cursor, run, search, account, pause, newest_first=True)
                 search.narrow(0, run.first)
 
-    def _search_forward(self, search: HistorySearch, account: bytes) -> None:
+    def _search_forward(self, search: HistorySearch, account: bytes, pause: ShouldPause) -> None:
         until = search.high
         while not _is_done(search):
             with self._lock:
@@ -271,7 +308,7 @@ class HistoryIndex:
                 if _is_done(search):
                     return
                 if run.end > search.low:
-                    search_run(cursor, run, search, account=account, newest_first=False)
+                    self._search_run(cursor, run, search, account, pause, newest_first=False)
                     search.narrow(run.end, until)
             for chunk in waiting:
                 if _is_done(search):
@@ -281,6 +318,21 @@ class HistoryIndex:
                     search.narrow(chunk.end_sequence, until)
             if search.low < first:  # older records are in no chunk, and none are missing
                 search.narrow(first, until)
+
+    def _search_run(
+        self,
+        cursor: Cursor,
+        run: SortedRun,
+        search: HistorySearch,
+        account: bytes,
+        pause: ShouldPause,
+        *,
+        newest_first: bool,
+    ) -> None:
+        if run.level == ARCHIVED_LEVEL:
+            self._store.old_log().search(search, account, pause, newest_first=newest_first)
+        else:
+            search_run(cursor, run, search, account=account, newest_first=newest_first)
 
 
 def _is_done(search: HistorySearch) -> bool:

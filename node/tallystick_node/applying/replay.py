@@ -27,7 +27,7 @@ def rebuild_state(
 ) -> tuple[Kernel, int, HistoryIndex]:
     """Rebuilds the state at startup from the latest snapshot and the committed log.
 
-    Replays the whole log if an on-disk index is behind the snapshot.
+    Replays from the base, or from the genesis, if an on-disk index is behind the snapshot.
 
     Returns:
         The kernel, the last applied log index and the history index.
@@ -35,8 +35,8 @@ def rebuild_state(
     kernel, applied = Kernel(genesis), 0
     store.index_operators(_operator_ids(kernel))
     checkpoint = store.load_snapshot()
-    if checkpoint is None:
-        log.info("no snapshot", replays=store.commit_index)
+    if checkpoint is None or checkpoint[0] < store.base_index:
+        log.info("no snapshot", replays=store.commit_index - store.base_index)
     else:
         try:
             restored = Kernel.restore(genesis, checkpoint[1])
@@ -46,6 +46,8 @@ def rebuild_state(
             if _indexes_cover_snapshot(store, restored.status(), chunk_records):
                 kernel, applied = restored, checkpoint[0]
                 log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
+    if applied < store.base_index:
+        kernel, applied = _base_state(genesis, store)
     superseded_cards.save_of_snapshot(kernel, store)
     history = HistoryIndex(kernel, store, chunk_records=chunk_records, machine=machine)
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
@@ -54,6 +56,12 @@ def rebuild_state(
             history.on_applied(done.first_sequence + done.record_count)
         applied = index
     return kernel, applied, history
+
+
+def _base_state(genesis: bytes, store: Store) -> tuple[Kernel, int]:
+    """Returns the state and the index of the base, and writes its rows into the indexes."""
+    state = store.old_log().read_snapshot(store.write_base_rows)
+    return Kernel.restore(genesis, state), store.base_index
 
 
 def _operator_ids(kernel: Kernel) -> list[PrincipalId]:

@@ -51,7 +51,7 @@ class SegmentBuilder:
         self._segment_entries = segment_entries
         self._segment_bytes = segment_bytes
         self._writer: SegmentWriter | None = None
-        self._written_bytes = 0
+        self._first = self._written_bytes = 0
 
     def write_next_batch(self, applied_index: int) -> bool:
         """Writes the next batch of entries to a segment and returns whether more remain.
@@ -62,6 +62,13 @@ class SegmentBuilder:
             DamagedLogError: An entry is corrupt.
             OSError: The disk is full or a write failed. The next call restarts the segment.
         """
+        with self._store.segments.lock:
+            if self._first != self._store.first_unsealed_index:  # the base may have passed it
+                self.close()
+                self._writer, self._first = None, self._store.first_unsealed_index
+            return self._write_next_batch(applied_index)
+
+    def _write_next_batch(self, applied_index: int) -> bool:
         writer = self._writer
         low = self._store.first_unsealed_index if writer is None else writer.next_index
         if low > applied_index:

@@ -39,6 +39,7 @@ class SnapshotWriter:
         self._every_bytes = checkpoint_every_bytes
         self._log_bytes = checkpoint_every_bytes * store.turn // WRITE_TURNS
         self._state_bytes = store.snapshot_bytes
+        self._base = store.base
         self._is_writing = False
         self._worker = machine.worker("saver")
 
@@ -46,7 +47,9 @@ class SnapshotWriter:
         """Counts an applied entry and starts a snapshot if enough log has accumulated."""
         self._log_bytes += size_bytes
         due_bytes = max(self._every_bytes, CHECKPOINT_SIZE_FACTOR * self._state_bytes)
-        if self._log_bytes >= due_bytes and not self._is_writing:
+        # After a move of the base, this lets the history index drop its older part.
+        is_due = self._log_bytes >= due_bytes or self._base is not self._store.base
+        if is_due and not self._is_writing:
             self._start_snapshot(index)
 
     async def stop(self, index: int) -> None:
@@ -56,7 +59,7 @@ class SnapshotWriter:
         await self._worker.stop()
 
     def _start_snapshot(self, index: int) -> None:
-        self._is_writing = True
+        self._is_writing, self._base = True, self._store.base
         log_bytes, self._log_bytes = self._log_bytes, 0
         self._store.record_applied(index)
         snapshot = self._kernel.snapshot()

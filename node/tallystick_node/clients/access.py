@@ -121,6 +121,7 @@ RULES: Final[dict[str, AccessRule]] = {
         "anybody; authorized by the signatures in the request", TokenRequirement.NONE
     ),
     _LEDGER + "GetBlocks": AccessRule("AUDIT", TokenRequirement.REQUIRED),
+    _LEDGER + "GetEpochSignature": AccessRule("AUDIT", TokenRequirement.REQUIRED),
     _MONITORING + "GetHealth": AccessRule(
         "anybody; with details: OPERATE, AUDIT", TokenRequirement.ON_DEMAND
     ),

@@ -36,6 +36,7 @@ from tallystick_ledger.state_rows import Table
 from tallystick_node.clients.access import RULES, Reader, TokenRequirement, look_up_reader
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.errors import (
+    ArchiveUnavailableError,
     AuditLogError,
     DamagedLogError,
     DeniedError,
@@ -51,6 +52,7 @@ _HINT: Final = (
 )
 # These replace the error's own message, which may contain a path on the node.
 _DAMAGED: Final = "this part of the log is damaged on this node: ask another node"
+_ARCHIVED: Final = "this part of the log is in the archive, which is unavailable: try again later"
 _FAILED: Final = "the read failed on this node, whose log has the reason: ask another node"
 
 _STATUS: Final[dict[type[BaseException], grpc.StatusCode]] = {
@@ -218,6 +220,7 @@ class Authenticator:
         if type(error) in _STATUS:
             await abort(context, _STATUS[type(error)], str(error))
         message = _DAMAGED if isinstance(error, DamagedLogError) else _FAILED
+        message = _ARCHIVED if isinstance(error, ArchiveUnavailableError) else message
         await abort(context, grpc.StatusCode.UNAVAILABLE, message)
 
     @contextmanager

@@ -1,4 +1,4 @@
-"""The GetBlocks RPC, which serves the raw log to auditors and backups.
+"""The GetBlocks and GetEpochSignature RPCs, which serve auditors and backups.
 
 Only AUDIT keys may read the log, because it contains everything in plaintext. Requests share the
 envelope lookup threads through a fair queue, about one megabyte per turn, so a backup delays other
@@ -6,6 +6,7 @@ callers by at most one page. The node serves its applied state without contactin
 verifies the blocks against a signed checkpoint.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import grpc
@@ -13,7 +14,7 @@ import grpc
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
-from tallystick_node.errors import DamagedLogError
+from tallystick_node.errors import ArchiveUnavailableError, DamagedLogError
 from tallystick_node.limits import MAX_PAGE_BYTES
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
@@ -24,9 +25,19 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 class LogService(ReadService):
     store: Store
     lookups: FairThreadPool
+    sign: Callable[[int], tuple[bytes, int]] = lambda _: (b"", 0)  # see `EpochSigner.signature`
 
     def methods(self) -> dict[str, Work]:
-        return {"GetBlocks": self.get_blocks}
+        return {"GetBlocks": self.get_blocks, "GetEpochSignature": self.get_epoch_signature}
+
+    async def get_epoch_signature(
+        self, request: pb.GetEpochSignatureRequest, caller: Caller, context: RawContext
+    ) -> pb.GetEpochSignatureResponse:
+        """Returns this node's note for an epoch that it has verified. Requires an AUDIT key."""
+        del context
+        access.require_auditor(caller.reader())
+        signed, verified = self.sign(request.number)
+        return pb.GetEpochSignatureResponse(signed=signed, verified=verified)
 
     async def get_blocks(
         self, request: pb.GetBlocksRequest, caller: Caller, context: RawContext
@@ -45,6 +56,8 @@ class LogService(ReadService):
             return pb.GetBlocksResponse(next_sequence=end)
         try:
             return await self.lookups.run(reader.principal, lambda: self._read_page(first, end))
+        except ArchiveUnavailableError:
+            raise
         except DamagedLogError as error:
             self.authenticator.on_failure(error)
             await abort(

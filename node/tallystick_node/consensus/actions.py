@@ -144,6 +144,7 @@ class AlarmKind(StrEnum):
     OLDER_COPY = "older_copy"
     ALONE = "alone"
     DAMAGED_SEGMENT = "damaged_segment"
+    ARCHIVE = "archive"
     FAILED_REQUEST = "failed_request"
 
 

@@ -10,6 +10,7 @@ import structlog
 
 from tallystick_node.consensus.actions import Alarm, AlarmKind, BadBlock, FrameRejected
 from tallystick_node.consensus.invalid_block_evidence import write_evidence
+from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S, RECENT_ALARM_S
 from tallystick_node.metrics import ReplicaMetrics
 
@@ -62,7 +63,9 @@ class Alarms:
         """Raises an alarm for an error that failed a client's request, and says where it arose."""
         frames = traceback.extract_tb(error.__traceback__, limit=-1)
         place = "".join(f" ({Path(each.filename).name}:{each.lineno})" for each in frames)
-        self.alarm(Alarm(AlarmKind.FAILED_REQUEST, 0, 0, f"{type(error).__name__}: {error}{place}"))
+        is_archive = isinstance(error, ArchiveUnavailableError)
+        kind = AlarmKind.ARCHIVE if is_archive else AlarmKind.FAILED_REQUEST
+        self.alarm(Alarm(kind, 0, 0, f"{type(error).__name__}: {error}{place}"))
 
     def on_frame_rejected(self, frame: FrameRejected) -> None:
         """Counts a rejected frame and logs it at a limited rate."""

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from tallystick_node.consensus.actions import FetchEntries
 from tallystick_node.environment import Worker
-from tallystick_node.errors import DamagedSegmentError
+from tallystick_node.errors import ArchiveUnavailableError, DamagedSegmentError
 from tallystick_node.limits import REPAIR_FIRST_RETRY_S
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.throttle import Throttle
@@ -26,14 +26,17 @@ class CatchUpReader:
         reader: Worker,
         pace: Throttle,
         give: Callable[[int, list[LogEntry]], None],
+        on_archived: Callable[[FetchEntries], None],
     ) -> None:
         """Creates a reader that reads from `store` on the worker `reader`, and passes the first
-        index and the entries to the callback `give`.
+        index and the entries to the callback `give`. `on_archived` is called for entries that only
+        the archive has, which are never sent.
         """
         self._store = store
         self._reader = reader
         self._pace = pace
         self._give = give
+        self._on_archived = on_archived
 
     def fetch(self, wanted: FetchEntries, *, is_for_newcomer: bool) -> None:
         """Queues a read of the requested entries, which are then passed to `give`."""
@@ -42,6 +45,9 @@ class CatchUpReader:
     def _read(self, wanted: FetchEntries, is_for_newcomer: bool) -> None:
         try:
             entries = self._store.entries(wanted.low, wanted.high, wanted.max_bytes)
+        except ArchiveUnavailableError:
+            self._reader.post_callback(self._on_archived, wanted)
+            self._reader.post_callback(self._postpone, wanted.low)
         except DamagedSegmentError:
             self._reader.post_callback(self._postpone, wanted.low)
         else:

@@ -18,17 +18,18 @@ skipped, so a process that was paused does not mistake its own pause for its pee
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 import structlog
-from tallystick_core import ProposalDropped, RaftMessageType
+from tallystick_core import ProposalDropped, RaftCore, RaftFrameError, RaftMessageType
 
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.actions import (
     Action,
     Alarm,
+    AlarmKind,
     BadBlock,
     CheckBlocks,
     Commit,
@@ -51,6 +52,7 @@ from tallystick_node.consensus.catch_up_reads import CatchUpReader
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.read_index import ReadBatcher
+from tallystick_node.consensus.sent_entries import position_probe
 from tallystick_node.consensus.stale_replica import refresh_marker_forever
 from tallystick_node.consensus.startup import restore_consensus
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, get_status
@@ -94,7 +96,12 @@ EndProcess = Callable[[str, BaseException, ExitCode], None]
 
 
 class Replica:
-    """One node's Raft replica. Use only on the event loop."""
+    """One node's Raft replica. Use only on the event loop.
+
+    Once the node has deleted log, it accepts only blocks for which `has_citations` is true.
+    """
+
+    has_citations: Callable[[Iterable[bytes]], bool] = staticmethod(lambda _: False)
 
     def __init__(
         self,
@@ -151,7 +158,9 @@ class Replica:
         )
         self._reader = machine.worker("log reader")
         pace = Throttle(config.work.newcomer_bytes_per_s, machine.monotonic_s)
-        self._old_log = CatchUpReader(store, self._reader, pace, self._on_fetched)
+        self._old_log = CatchUpReader(
+            store, self._reader, pace, self._on_fetched, self._on_archived
+        )
         self._alarms = Alarms(
             config.directory, metrics.replica, clock_ns=machine.clock_ns, off_loop=self._reader.put
         )
@@ -321,6 +330,21 @@ class Replica:
         self.fitness.change_members(membership)
         self._feed_input(self._consensus.change_members, membership.voters, membership.learners)
 
+    def step_down(self) -> None:
+        """Steps down and sits out elections for a while."""
+        self._feed_input(self._consensus.step_down)
+
+    async def settle(self, timeout_s: float) -> bool:
+        """Returns whether all blocks accepted so far were applied or dropped in time."""
+        consensus, until_s, last = self._consensus, self._loop.time() + timeout_s, None
+        while self._loop.time() < until_s:
+            if last is None and not any(map(consensus.backlog_bytes, self._membership.known)):
+                last = consensus.last_index
+            if last is not None and consensus.applied_index >= min(last, consensus.last_index):
+                return True
+            await asyncio.sleep(self._config.raft.tick_ms / 1000)
+        return False
+
     def on_applied(self, index: int) -> None:
         self._feed_input(self._consensus.on_applied, index)
 
@@ -390,9 +414,11 @@ class Replica:
         """Passes a peer's frame to the consensus layer and reports how it was handled."""
         if frame[4:5] != _APPEND:
             refused = self._feed_input(self._consensus.receive, peer, frame, 0, peer=peer)
-        elif self._can_store(peer, len(frame)):
+        elif self._can_store(peer, len(frame)) and (
+            self._store.first_local_sequence == 1 or self._can_apply(frame)
+        ):
             refused = self._feed_input(self._receive_append, peer, frame, peer=peer)
-        else:  # drop it, and Raft retries: waiting for disk space would also delay votes
+        else:  # drop it, and Raft retries: waiting for the disk or archive would delay votes
             return DeliveryResult.TAKEN
         if refused:
             return DeliveryResult.REFUSED
@@ -412,6 +438,14 @@ class Replica:
             return True
         waiting = self._consensus.backlog_bytes(peer) + self._consensus.uncommitted_bytes
         return self._store.room.has_room(2 * (frame_bytes + waiting))
+
+    def _can_apply(self, frame: bytes) -> bool:
+        """Returns whether the node has the records that an append's new blocks cite."""
+        try:
+            entries, known = RaftCore.peek(frame).entries, self._consensus.commit_index
+        except RaftFrameError:
+            return True  # the consensus layer rejects it
+        return self.has_citations(block for index, _, _, block in entries if index > known)
 
     def _has_room(self, peer: int) -> bool:
         """Returns whether the peer's backlog is small enough to read another frame."""
@@ -434,6 +468,19 @@ class Replica:
 
     def _on_fetched(self, low: int, entries: list[LogEntry]) -> None:
         self._feed_input(self._consensus.on_fetched, low, entries)
+
+    def _on_archived(self, wanted: FetchEntries) -> None:
+        """Asks a follower that needs deleted entries whether it has installed a snapshot by now."""
+        detail = (
+            f"node {wanted.peer} needs entry {wanted.low}, which only the archive has. That node "
+            "installs a snapshot if it has an [archive] section"
+        )
+        self.alarm(Alarm(AlarmKind.ARCHIVE, wanted.peer, self.term, detail))
+        if self.role is Role.LEADER and not self._halted:
+            for peer in self._peers:
+                if self._consensus.match_index(peer) < wanted.low:
+                    probe = position_probe(self._config.raft_id, peer, self.term)
+                    self.links.send(peer, probe, bulk=True)
 
     def _request_read_index(self, context: bytes) -> None:
         self._consensus.read_index(context)

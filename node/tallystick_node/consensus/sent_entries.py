@@ -75,6 +75,14 @@ class SentEntries:
             del self._sent[peer]
 
 
+def position_probe(leader: int, peer: int, term: int) -> bytes:
+    """Returns an empty append at the start of the log, to which a follower responds with its commit
+    index.
+    """
+    address = struct.pack("<4xQQ", leader, peer)
+    return _HEADER.pack(b"TSR1" + _APPEND, 0, address, term, 0, 0, b"")
+
+
 def _drop_first_entries(frame: bytes, dropped: int) -> bytes:
     """Returns an append without its first `dropped` entries, which must be at least one."""
     start, count, address, term, _, index, end = _HEADER.unpack_from(frame)

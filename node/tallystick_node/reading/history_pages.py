@@ -11,10 +11,12 @@ record. Visible records include their CONT records on request.
 """
 
 import hashlib
+import math
 import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import groupby
 from typing import Final
 
@@ -28,12 +30,13 @@ from tallystick_core import (
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, object_id
-from tallystick_ledger.limits import EFFECT_BYTES, RECORD_BYTES
-from tallystick_ledger.records import Kind
+from tallystick_ledger.limits import EFFECT_BYTES, MAX_U64, RECORD_BYTES
+from tallystick_ledger.records import Account, AccountOperation, Kind, decode
 from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
 from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
+    ACCOUNT_STARTS_KEPT,
     HISTORY_READERS,
     MAX_PAGE_BLOCK_BYTES,
     MAX_PAGE_BYTES,
@@ -44,6 +47,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
+from tallystick_node.storage.old_log import SearchPausedError
 
 _CUT: Final = struct.Struct("<IIQ16s32s128s")
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
@@ -179,6 +183,7 @@ class HistoryReads:
         self._store = store
         self._history = history
         self._turns = FairThreadPool(HISTORY_READERS, "history-reads")
+        self._opened_at = lru_cache(ACCOUNT_STARTS_KEPT)(self._find_opening)
 
     def close(self) -> None:
         self._turns.close()
@@ -216,11 +221,29 @@ class HistoryReads:
         return 0
 
     def _narrow_to_period(self, listing: HistoryQuery, low: int, high: int) -> tuple[int, int]:
+        if low < (first_local := self._store.first_local_sequence) and first_local > 1:
+            low = max(low, self._opened_at(listing.account, first_local))
         if listing.since_ns:
             low = max(low, self._store.sequence_of_time(listing.since_ns, high))
         if listing.until_ns:
             high = min(high, self._store.sequence_of_time(listing.until_ns, high))
         return low, high
+
+    def _find_opening(self, account: bytes, low: int) -> int:
+        """Returns the record from `low` on that opened an account, or 0.
+
+        The history of a recent account thus never needs the archive.
+        """
+        listing, base = HistoryQuery(account, newest_first=False), self._store.base
+        for start in (base.next_sequence, low) if base else ():
+            search, _ = self._search(listing, account, (start, MAX_U64), 1, always=_ANY_TAG)
+            for sequence, tag in zip(_unpack_integers(search.sequences), search.tags, strict=True):
+                if tag & ~_SWEPT == history_tag_of_kind(Kind.ACCOUNT):
+                    block = read_block(self._store, find_block_index(self._store, sequence))
+                    record = decode(cut_records(block.content, search.sequences)[-RECORD_BYTES:])
+                    if isinstance(record, Account) and record.operation is AccountOperation.OPEN:
+                        return sequence
+        return 0
 
     def _read_page(self, listing: HistoryQuery, low: int, high: int, limit: int) -> Page:
         until_s = self._monotonic_s() + MAX_PAGE_S
@@ -228,10 +251,10 @@ class HistoryReads:
         if low >= high:
             return Page()
         if listing.counterparty:
-            wanted, end = self._counterparty_matches(listing, low, high)
+            wanted, end = self._counterparty_matches(listing, low, high, until_s)
         else:
             most = MAX_PAGE_CANDIDATES if listing.is_filtered else limit
-            wanted, end = self._account_matches(listing, low, high, most)
+            wanted, end = self._account_matches(listing, low, high, most, until_s)
         records: list[bytes] = []
         effects: list[bytes] = []
         conts: list[bytes] = []
@@ -250,35 +273,37 @@ class HistoryReads:
         return Page(b"".join(records), b"".join(effects), b"".join(conts), position)
 
     def _account_matches(
-        self, listing: HistoryQuery, low: int, high: int, most: int
+        self, listing: HistoryQuery, low: int, high: int, most: int, until_s: float
     ) -> tuple[list[tuple[int, int]], int | None]:
         """Returns the (sequence number, tag) of the account's records that may match, and the last
-        of those sequence numbers if more remain.
+        sequence number that was searched if more remain.
         """
-        search = self._search(
-            listing, listing.account, (low, high), most + 1, always=listing.tags()
+        search, end = self._search(
+            listing, listing.account, (low, high), most + 1, always=listing.tags(), until_s=until_s
         )
         found = list(zip(_unpack_integers(search.sequences), search.tags, strict=True))
-        return found[:most], None if len(found) <= most else found[most - 1][0]
+        return found[:most], end if len(found) <= most else found[most - 1][0]
 
     def _counterparty_matches(
-        self, listing: HistoryQuery, low: int, high: int
+        self, listing: HistoryQuery, low: int, high: int, until_s: float
     ) -> tuple[list[tuple[int, int]], int | None]:
         """Returns the account's records that may match and also involve the counterparty, in the
         same form as `_account_matches`.
 
-        The page always ends at one of the caller's own records. An end that depended on the other
-        account would leak the number and timing of that account's records.
+        The page ends at one of the caller's own records, or with an epoch. An end that depended on
+        the other account would leak the number and timing of that account's records.
         """
         account, other, most = listing.account, listing.counterparty, MAX_PAGE_COMPARED
-        search = self._search(listing, account, (low, high), most, always=listing.tags())
+        search, end = self._search(
+            listing, account, (low, high), most, always=listing.tags(), until_s=until_s
+        )
         own, tags = _unpack_integers(search.sequences), search.tags
         if not own:
-            return [], None
+            return [], end
         if listing.newest_first:
             own, tags = own[::-1], tags[::-1]
         within, numbers = (own[0], own[-1] + 1), own.tobytes()
-        search = self._search(listing, other, within, MAX_PAGE_CANDIDATES, listed=numbers)
+        search, _ = self._search(listing, other, within, MAX_PAGE_CANDIDATES, listed=numbers)
         shared: list[tuple[int, int]] = []
         for sequence, other_tag in zip(
             _unpack_integers(search.sequences), search.tags, strict=True
@@ -289,7 +314,7 @@ class HistoryReads:
         if len(shared) == MAX_PAGE_CANDIDATES:
             return shared, shared[-1][0]
         if len(own) < most:
-            return shared, None
+            return shared, end
         return shared, own[0] if listing.newest_first else own[-1]
 
     def _search(
@@ -301,9 +326,14 @@ class HistoryReads:
         *,
         always: bytes = _NO_TAG,
         listed: bytes = b"",
-    ) -> HistorySearch:
+        until_s: float = math.inf,
+    ) -> tuple[HistorySearch, int | None]:
         """Searches an account's history index for records whose tag is in `always` or whose
         sequence number is in `listed`.
+
+        With `until_s`, the search may pause between two epochs, and then also returns the last
+        sequence number that it has covered. A filtered search looks far ahead, so it pauses before
+        slower storage if it has found anything.
         """
         search = HistorySearch(
             account,
@@ -314,8 +344,21 @@ class HistoryReads:
             if_listed=_ANY_TAG,
             listed=listed,
         )
-        self._history.search(search, account=account, newest_first=listing.newest_first)
-        return search
+        newest_first, first = listing.newest_first, (max(within[0], 1), within[1])
+
+        def should_pause(is_slower: bool) -> bool:
+            if until_s == math.inf or (max(search.low, 1), search.high) == first:
+                return False
+            is_enough = is_slower and listing.is_filtered and bool(search.tags)
+            return is_enough or self._monotonic_s() >= until_s
+
+        try:
+            self._history.search(
+                search, account=account, newest_first=newest_first, should_pause=should_pause
+            )
+        except SearchPausedError:
+            return search, search.high if newest_first else search.low - 1
+        return search, None
 
     def _read_rows(
         self, listing: HistoryQuery, wanted: Sequence[tuple[int, int]]

@@ -81,7 +81,7 @@ class MembershipProofs:
     async def run(self) -> None:
         """Proves new membership changes and updates the members file, until cancelled."""
         await self._forget_former_keys()
-        is_new = False
+        is_new = bool(self.store.base and self.store.proved_changes)  # an install adds proofs
         while True:
             while (
                 len(self.store.proved_changes) < len(self.store.steps) and await self.prove_next()

@@ -4,7 +4,8 @@ The log tree's hashes are on disk (storage/merkle_tree.py), so any past tree siz
 proved at any time. Nodes do not coordinate. A client that wants all signatures asks each node for
 the same size, and gets the same text with a different signature, unless a node's log has diverged.
 
-All work runs on one dedicated thread, because a proof takes about a millisecond.
+All work runs on one dedicated thread, because a proof takes about a millisecond. Only a proof that
+needs the archive is repeated on another.
 
 Invariants:
 
@@ -16,6 +17,7 @@ Invariants:
    is requested.
 """
 
+import threading
 import time
 from collections.abc import Callable, Hashable
 from typing import Final, TypeVar
@@ -69,7 +71,11 @@ def check_signed_tree(store: Store) -> int:
         DamagedLogError: The log has reached that size, and has another root there.
     """
     size, root = store.signed_tree()
-    if size <= store.tree_leaf_count() and merkle_tiles.root(store.tree_hashes, size) != root:
+    first = store.base.tree_size if store.base else 0  # a majority has signed the log before it
+    if (
+        first <= size <= store.tree_leaf_count()
+        and merkle_tiles.root(store.tree_hashes, size) != root
+    ):
         raise DamagedLogError(
             f"the log of {size} envelopes differs from the one that this node signed earlier"
         )
@@ -97,6 +103,7 @@ class Proofs:
         self._next_write_s = 0.0
         self._signed_size: int | None = None  # as stored; None until checked against the log
         self._notes: dict[int, Note] = {}  # by size, oldest first
+        self._lock = threading.Lock()
         self._newest_size = 0
         self._newest_at_s = 0.0
         self._turns = FairThreadPool(1, "proofs")
@@ -164,12 +171,13 @@ class Proofs:
         """Returns a signed checkpoint, at most a second old, that covers `leaf_index`."""
         now_s = self._monotonic_s()
         is_fresh = now_s - self._newest_at_s < CHECKPOINT_INTERVAL_S
-        if self._newest_size <= leaf_index or not is_fresh:
+        size = self._newest_size
+        if size <= leaf_index or not is_fresh:
             size = self._store.tree_leaf_count()
             if not size:
                 raise NotReachedError("the log is empty, so there is no checkpoint to sign yet")
             self._newest_size, self._newest_at_s = size, now_s
-        return self._sign(self._newest_size)
+        return self._sign(size)
 
     def _sign(self, size: int) -> Note:
         note = self._notes.get(size)
@@ -183,12 +191,14 @@ class Proofs:
         log_time_ns = self._store.tree_time_ns(size)
         if log_time_ns is None:
             raise NoSuchTreeError(f"tree size {size} is not at a block boundary")
-        self._persist_tree_head(size, leaf_count)
+        with self._lock:
+            self._persist_tree_head(size, leaf_count)
         tree = (size, merkle_tiles.root(self._store.tree_hashes, size))
         note = checkpoints.sign(self._genesis, self._node, self._keys, tree, log_time_ns)
-        self._notes[size] = note
-        if len(self._notes) > CHECKPOINTS_REMEMBERED:
-            del self._notes[next(iter(self._notes))]
+        with self._lock:
+            self._notes[size] = note
+            if len(self._notes) > CHECKPOINTS_REMEMBERED:
+                del self._notes[next(iter(self._notes))]
         return note
 
     def _persist_tree_head(self, size: int, leaf_count: int) -> None:

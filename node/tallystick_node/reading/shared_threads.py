@@ -5,17 +5,23 @@ Reading the log takes milliseconds, so it runs on a few threads. Parties are ser
 as watches, use dynamic thresholds (fair_queue.py): a party may hold as many as remain free, which
 leaves some for the next party.
 
+A job that needs the archive is repeated on other threads, so that it delays only similar jobs.
+
 A party is a principal, or the host of an unauthenticated caller.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Hashable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
+from tallystick_node.archive_jobs import DAEMON_THREADS, ArchiveJob
+from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError
 from tallystick_node.fair_queue import FairQueue
+from tallystick_node.limits import ARCHIVE_READERS, ARCHIVE_WAIT_S
 
 _Answer = TypeVar("_Answer")
 
@@ -27,19 +33,42 @@ class FairThreadPool:
     """
 
     def __init__(self, threads: int, name: str) -> None:
-        self._executor = ThreadPoolExecutor(threads, name)
-        self._free = threads
+        self._local = _Threads(ThreadPoolExecutor(threads, name), threads)
+        self._archive = _Threads(DAEMON_THREADS, ARCHIVE_READERS)
+
+    async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
+        """Runs `work` on a thread when it is the turn of `party`, and returns the result.
+
+        Work that reads old log must be thread-safe, and may run twice.
+        """
+        with suppress(ArchiveNeededError):
+            return await self._local.run(party, work)
+        try:
+            async with asyncio.timeout(ARCHIVE_WAIT_S):
+                return await ArchiveJob(work).run(partial(self._archive.run, party))
+        except TimeoutError as error:
+            message = f"the archive did not respond within {ARCHIVE_WAIT_S:g} s"
+            raise ArchiveUnavailableError(message) from error
+
+    def close(self) -> None:
+        """Cancels the queued jobs, and waits for the running ones that do not read the archive."""
+        self._archive.close()
+        self._local.close()
+
+
+class _Threads:
+    def __init__(self, executor: Executor, count: int) -> None:
+        self._executor = executor
+        self._free = count
         self._queue: FairQueue[tuple[Callable[[], Any], asyncio.Future[Any]]] = FairQueue(1)
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
-        """Runs `work` on a thread when it is the turn of `party`, and returns the result."""
         future: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
         self._queue.push(party, (work, future), 1)
         self._start_next_job()
         return await future
 
     def close(self) -> None:
-        """Cancels the queued jobs and waits for the running ones."""
         for _, future in self._queue.drain():
             future.cancel()
         self._executor.shutdown(wait=True, cancel_futures=True)

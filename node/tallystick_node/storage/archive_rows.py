@@ -2,24 +2,120 @@
 
 | key | value |
 |---|---|
+| `base` | an encoded `Base` |
+| `untidy` | empty; files or rows before the base may be left |
 | `has_signed` | empty; written before the node's first signature of an epoch |
+| `epoch` ‖ number | an epoch that the node has verified (archive/signing.py) |
+| `signer` ‖ Raft id | empty; that node has signed an epoch |
+| `cited` ‖ sequence number | the citation of a record that is only in the archive |
 """
 
-from typing import Final
+import struct
+from collections.abc import Iterator, Mapping
+from dataclasses import astuple, dataclass
+from typing import Final, Self
 
+from tallystick_node.errors import DamagedLogError
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
+from tallystick_node.storage.row_encoding import checksum, index_key, index_of_key, verify_checksum
+from tallystick_node.storage.sync_mark import SyncMark
 
-_HAS_SIGNED: Final = b"has_signed"
+BASE_KEY: Final = b"base"
+UNTIDY_KEY: Final = b"untidy"
+HAS_SIGNED_KEY: Final = b"has_signed"
+EPOCH_PREFIX: Final = b"epoch"
+SIGNER_PREFIX: Final = b"signer"
+CITED_PREFIX: Final = b"cited"
+_BASE: Final = struct.Struct("<Q32s6Q?")
+
+
+@dataclass(frozen=True, slots=True)
+class Base:
+    """The signed snapshot before which a node has only epoch files, and never replays.
+
+    Attributes:
+        number, name: The snapshot's epoch.
+        index: The Raft index of that epoch's last block.
+        next_sequence, next_timestamp_ns, tree_size: The log after that block.
+        first_local: The oldest epoch that the node keeps.
+        first_local_sequence: That epoch's first record.
+        is_restored: Whether the ledger was restored from a backup, which changes the indexes.
+    """
+
+    number: int
+    name: bytes
+    index: int
+    next_sequence: int
+    next_timestamp_ns: int
+    tree_size: int
+    first_local: int
+    first_local_sequence: int
+    is_restored: bool
+
+    def encode(self) -> bytes:
+        row = _BASE.pack(*astuple(self))
+        return row + checksum(row)
+
+    @classmethod
+    def decode(cls, row: bytes) -> Self:
+        try:
+            return cls(*_BASE.unpack(verify_checksum(row, _BASE.size)))
+        except ValueError as error:
+            raise DamagedLogError("the row that names the log's base is corrupt") from error
 
 
 class ArchiveRows:
-    """Reads and writes those rows. Thread-safe.
+    """Reads and writes those rows. Thread-safe. A failed write is fatal.
 
     Attributes:
         has_signed: Whether this node has ever signed an epoch, or started from one. Other nodes may
             then delete old log, so as leader it must refuse corrections of old records.
     """
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, mark: SyncMark) -> None:
         self._database = database
-        self.has_signed = database.rows.get(_HAS_SIGNED) is not None
+        self._mark = mark
+        self.has_signed = database.rows.get(HAS_SIGNED_KEY) is not None
+
+    def stored_base(self) -> Base | None:
+        row: bytes | None = self._database.rows.get(BASE_KEY)
+        return None if row is None else Base.decode(row)
+
+    @property
+    def is_untidy(self) -> bool:
+        return self._database.rows.get(UNTIDY_KEY) is not None
+
+    def cited_row(self, sequence: int) -> bytes | None:
+        row: bytes | None = self._database.rows.get(CITED_PREFIX + index_key(sequence))
+        return row
+
+    def numbered_rows(self, prefix: bytes) -> Iterator[tuple[int, bytes]]:
+        cursor = self._database.rows.iter()
+        cursor.seek(prefix)
+        while cursor.valid() and cursor.key().startswith(prefix):
+            yield index_of_key(cursor.key()[len(prefix) :]), cursor.value()
+            cursor.next()
+
+    def write_numbered_rows(self, prefix: bytes, rows: Mapping[int, bytes]) -> None:
+        """Writes rows, which the next sync of the log makes durable."""
+        try:
+            batch = self._database.batch()
+            for number, row in rows.items():
+                batch.put(prefix + index_key(number), row)
+            self._database.write(batch)
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
+            fatal("archive: write", error)
+
+    def write_verified_epoch(self, number: int, row: bytes) -> None:
+        """Durably records an epoch before it is signed. Earlier releases then refuse the store."""
+        try:
+            self._mark.require_archive()
+            batch = self._database.batch()
+            batch.put(HAS_SIGNED_KEY, b"")
+            batch.put(EPOCH_PREFIX + index_key(number), row)
+            self._database.write(batch)
+            self._database.sync()
+            self.has_signed = True
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
+            fatal("archive: write", error)

@@ -9,6 +9,7 @@ All column families share one write-ahead log (WAL), so a batch across several i
 |  | `history` | the history index's catalogue, see history.py |
 |  | `sealed`, `segment` ‖ first index | the sealed log, see segment_chain.py |
 |  | `step`, `proof` ‖ sequence number | see membership_changes.py |
+|  | `base`, `epoch` ‖ number, and others | see archive_rows.py |
 | log | log index | payload |
 | meta | log index | term, length, SHA-256 of the payload |
 | applied | log index | results and effects, unless all records simply succeeded |
@@ -39,7 +40,7 @@ rocksdict's `get`, `put` and `write` hold the GIL; `flush_wal` does not.
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Self
@@ -47,6 +48,7 @@ from typing import Final, Self
 from rocksdict import (
     AccessType,
     BlockBasedOptions,
+    BottommostLevelCompaction,
     ColumnFamily,
     CompactOptions,
     DBCompressionType,
@@ -70,6 +72,8 @@ from tallystick_node.limits import (
     HISTORY_WRITE_BUFFERS,
     LOG_WRITE_BUFFER_BYTES,
     LOG_WRITE_BUFFER_STEP_BYTES,
+    MAX_INFO_LOG_BYTES,
+    MAX_MANIFEST_BYTES,
     MAX_STORE_FILES,
     MAX_WAL_BYTES,
     TABLE_WRITE_BUFFER_BYTES,
@@ -241,6 +245,17 @@ class Database:
         options.set_exclusive_manual_compaction(False)
         self.log.compact_range(None, index_key(high - 1), options)
 
+    def compact(self, rest: Callable[[], None]) -> None:
+        """Reclaims the space of deleted rows, and frees the WAL. Calls `rest` between families."""
+        options = CompactOptions()
+        options.set_exclusive_manual_compaction(False)
+        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+        for family in self._families:
+            family.flush(True)
+            if family is not self.log:  # see `free_payloads`
+                family.compact_range(None, None, options)
+            rest()
+
     def close(self) -> None:
         # Each handle keeps RocksDB's lock held.
         self.handles.clear()
@@ -284,6 +299,8 @@ def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 
     # Otherwise the last cursor's owner deletes obsolete files, holding the GIL for seconds.
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_keep_log_file_num(4)
+    options.set_max_log_file_size(MAX_INFO_LOG_BYTES)
+    options.set_max_manifest_file_size(MAX_MANIFEST_BYTES)
     try:
         rocks = Rdict(str(path), options, column_families=families)
     except Exception as error:

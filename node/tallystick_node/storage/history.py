@@ -34,6 +34,8 @@ _RUN: Final = struct.Struct("<BB6xQQ")
 _PREFIX: Final = struct.Struct(">BQ")
 _NUMBER: Final = struct.Struct(">Q")
 _IS_COMPLETE: Final = 1
+# The level of a first run without pages, which stands for records that the epoch files index.
+ARCHIVED_LEVEL: Final = MAX_HISTORY_LEVEL + 1
 
 Page = tuple[bytes, bytes, int]
 """A page of the history index: its 24-byte key (account, first sequence number), its content and

@@ -167,7 +167,7 @@ class LogRows:
         """Deletes the database rows of entries that were copied to segments, once those segments
         total `min_bytes`.
 
-        Call only on the sealer thread. A failure is fatal.
+        Call only with the lock of `segments`. A failure is fatal.
         """
         cursor = self._database.log.iter()
         cursor.seek_to_first()
@@ -177,8 +177,11 @@ class LogRows:
         size = sum(path.stat().st_size for path in self._sealed.paths(low))
         if size < min_bytes:
             return
+        cursor.seek_for_prev(index_key(self.first_unsealed_index - 1))  # an install leaves a gap
+        high = index_of_key(cursor.key()) + 1
+        del cursor  # it would keep the old files
         try:
-            self._database.free_payloads(low, self.first_unsealed_index)
+            self._database.free_payloads(low, high)
         except BaseException as error:  # noqa: BLE001 - as in `write` and `sync`
             fatal("seal: free rows", error)
 
@@ -239,7 +242,7 @@ class LogRows:
         Raises:
             DamagedLogError: The entry is missing or does not match its digest.
         """
-        if not self._sealed.row.whole_from <= index <= self._state.last_index:
+        if not 0 < index <= self._state.last_index:
             return None
         found = self.entries(index, index + 1)
         return found[0].payload if found else None

@@ -73,6 +73,17 @@ class MembershipChangeRows:
                 )
                 self._steps.append(step)
 
+    def put_proved_changes(
+        self, batch: WriteBatch, changes: Sequence[tuple[MembershipChange, str | None]]
+    ) -> None:
+        """Adds all changes since the genesis to a batch, with their proofs up to the first gap."""
+        self.put_changes(batch, [step for step, _ in changes])
+        for step, proof in changes[self._proved_count :]:
+            if proof is None:
+                break
+            batch.put(_PROOF + index_key(step.sequence), proof.encode())
+            self._proved_count += 1
+
     def read_proof(self, step: MembershipChange) -> str | None:
         text: bytes | None = self._database.rows.get(_PROOF + index_key(step.sequence))
         return None if text is None else text.decode()

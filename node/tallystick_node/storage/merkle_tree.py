@@ -12,12 +12,14 @@ immutable. Column family `tree`:
 """
 
 import struct
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from rocksdict import WriteBatch
 
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_ledger.proofs.merkle import EMPTY_ROOT
+from tallystick_ledger.proofs.merkle_tiles import LEVEL_WIDTH
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
@@ -57,6 +59,16 @@ class TreeRows:
         for start in range(0, len(leaves.subtrees), _SUBTREE_BYTES):
             subtree = leaves.subtrees[start : start + _SUBTREE_BYTES]
             batch.put(subtree[:-HASH_BYTES], subtree[-HASH_BYTES:], family)
+
+    def put_tree_base(
+        self, batch: WriteBatch, size: int, rows: Iterable[tuple[bytes, bytes]]
+    ) -> None:
+        """Replaces the rows of the first `size` leaves by those of that tree's snapshot."""
+        family = self._database.handles["tree"]
+        for level, end in ((0, size), (1, size // LEVEL_WIDTH), (_BLOCK_ENDS, size)):
+            batch.delete_range(_row_key(level, 0), _row_key(level, end), family)
+        for key, hashes in rows:
+            batch.put(key, hashes, family)
 
     def tree_hashes(self, level: int, first: int, count: int) -> bytes:
         """Returns `count` concatenated hashes of one tree level, starting at `first`.

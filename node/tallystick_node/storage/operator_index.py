@@ -73,8 +73,10 @@ class OperatorRows:
         """
         for principal, place in self._operators.items():
             for row in _principal_rows(ids, principal):
-                key = _ENVELOPE + row[_SEQUENCE]
-                batch.put(key, bytes((place,)), self._database.handles["operators"])
+                self.put_operator(batch, row[_SEQUENCE], bytes((place,)))
+
+    def put_operator(self, batch: WriteBatch, sequence: bytes, place: bytes) -> None:
+        batch.put(_ENVELOPE + sequence, place, self._database.handles["operators"])
 
     def operators_envelopes(
         self, low: int, high: int, limit: int, *, newest_first: bool

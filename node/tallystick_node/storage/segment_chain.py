@@ -1,8 +1,9 @@
 """The older part of the log, stored as a hash chain of segment files.
 
-Entries 1 … `last` are in segment files (segments.py). Later entries, the *open part*, are in
-RocksDB rows (log.py). A segment takes effect with the batch that registers it; until then, its
-entries are read from their rows. Unregistered files are leftovers from a crash.
+Entries `whole_from` … `last` are in segment files (segments.py). Later entries, the *open part*,
+are in RocksDB rows (log.py), and earlier ones in epoch files (old_log.py). A segment takes effect
+with the batch that registers it; until then, its entries are read from their rows. Unregistered
+files are leftovers from a crash.
 
 Startup reads only the `sealed` row, however many segments exist. In the default column family:
 
@@ -14,10 +15,11 @@ Startup reads only the `sealed` row, however many segments exist. In the default
 
 import os
 import struct
+import threading
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple, Self, TypeVar
@@ -59,10 +61,10 @@ class SealedRow:
     """The database row that records how much of the log has been moved to segments.
 
     Attributes:
-        whole_from: The first index that this node has. 1, unless it started without the old log.
+        whole_from: The first index after the base, or 1.
         last: The last sealed index, or `whole_from` - 1 if nothing is sealed.
         name: The hash of the last segment, or `NO_SEGMENT`.
-        runs: The terms of the sealed entries.
+        runs: The terms of the entries from 1 to `last`.
     """
 
     whole_from: int = 1
@@ -107,7 +109,7 @@ class SealedLog:
     """Locates, reads and repairs the segment files of one store. `row` records how much of the log
     they cover, and `damage` collects the segments that a read found damaged.
 
-    Only one thread may call `put`, and only one `repair`. Any thread may read.
+    Hold `lock` to add or remove segments. Only one thread may call `repair`. Any thread may read.
     """
 
     def __init__(self, database: Database, directory: Path, ledger_id: bytes) -> None:
@@ -118,6 +120,7 @@ class SealedLog:
         self._ledger_id = ledger_id
         self.directory = directory / SEGMENTS_DIRECTORY
         self.damage = DamageReports()
+        self.lock = threading.Lock()
         self._open = lru_cache(_TABLES_KEPT)(Segment.open)
         row: bytes | None = database.rows.get(SEALED_KEY)
         try:
@@ -144,6 +147,23 @@ class SealedLog:
         batch.put(SEGMENT_PREFIX + index_key(segment.first), row.name)
         batch.put(SEALED_KEY, row.encode())
         return row
+
+    def put_base(self, batch: WriteBatch, index: int, runs: Runs) -> SealedRow:
+        """Like `put`, to drop the segments that end by `index`. `runs` must reach that entry."""
+        if self.row.last < index:
+            row, kept = SealedRow(index + 1, index, NO_SEGMENT, runs), index + 1
+        else:  # a repair needs the hash of the segment before the first
+            row = replace(self.row, whole_from=index + 1)
+            first = self._find_segment(index + 1).first if index < row.last else index + 1
+            kept = self._predecessor(first).first
+        batch.delete_range(SEGMENT_PREFIX, SEGMENT_PREFIX + index_key(kept))
+        batch.put(SEALED_KEY, row.encode())
+        return row
+
+    def remove_unlisted_files(self) -> None:
+        for path in {*self.directory.glob("*.segment")} - {*self.paths()}:
+            path.unlink()
+        self._open.cache_clear()
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[LogEntry]:
         """Returns entries from [low, high), all from the segment that contains `low`.
@@ -175,9 +195,13 @@ class SealedLog:
         Raises:
             DamagedSegmentError: The file is missing or corrupt.
         """
-        named = self._find_segment(first)
-        with self._reporting_damage(named, first):
-            yield from self._reopen(named).scrub()
+        try:
+            named = self._find_segment(first)
+            with self._reporting_damage(named, first):
+                yield from self._reopen(named).scrub()
+        except DamagedLogError:
+            if not self._is_dropped(first):
+                raise
 
     def first_indexes(self) -> list[int]:
         """Returns the first log index of each segment, in order."""
@@ -189,6 +213,8 @@ class SealedLog:
 
     def indexes_to_repair(self, index: int) -> list[int]:
         """Returns the unreadable indexes in the segment that contains `index`."""
+        if self._is_dropped(index):
+            return []
         named = self._find_segment(index)
         known = self._salvage(named)
         self._open.cache_clear()  # the file may have been replaced
@@ -207,7 +233,7 @@ class SealedLog:
         payload_of = {**self._salvage(named), **payloads}
         if any(each not in payload_of for each in self._indexes(named)):
             return False  # the damage has spread since `lost_with`
-        before = self._find_segment(named.first - 1).name if named.first > 1 else NO_SEGMENT
+        before = self._predecessor(named.first).name
         entries = (
             LogEntry(
                 each, runs[bisect_right(runs, each, key=_first_index) - 1][1], payload_of[each]
@@ -226,8 +252,22 @@ class SealedLog:
         try:
             yield
         except DamagedLogError as error:
-            self.damage.report(named.first)
+            if not self._is_dropped(low):
+                self.damage.report(named.first)
             raise DamagedSegmentError(str(error), max(low, error.index), named.first) from error
+
+    def _is_dropped(self, index: int) -> bool:
+        """Returns whether the segment that had entry `index` ended before the base."""
+        row = self.row
+        return index < row.whole_from and (
+            row.last < row.whole_from or index < self._find_segment(row.whole_from).first
+        )
+
+    def _predecessor(self, first: int) -> _SegmentRef:
+        try:
+            return self._find_segment(first - 1)
+        except DamagedLogError:  # the chain starts at entry 1, or after a base
+            return _SegmentRef(0, NO_SEGMENT)
 
     def _reopen(self, named: _SegmentRef) -> Segment:
         """Opens a segment after evicting it from the page cache, which would hide a bad disk."""

@@ -4,6 +4,7 @@
 |---|---|
 | rocks/ | the log, hard state, derived rows and pins (database.py) |
 | segments/ | the sealed part of the log (segment_chain.py) |
+| epochs/ | copies of the archive's files, for the log before the base (old_log.py) |
 | checkpoints/ | state snapshots (snapshots.py) |
 | SYNCED | a lower bound on what is durable (sync_mark.py) |
 | RESERVE | disk space reserved for a start (disk_space.py) |
@@ -17,13 +18,14 @@ node votes, and segments whenever they are read. A failed check prevents the sta
 truncates the log.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol, Self
 
 import structlog
 from tallystick_core import Checkpoint
 
+from tallystick_ledger.limits import MAX_U64
 from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import (
     AlreadyInitialisedError,
@@ -33,13 +35,14 @@ from tallystick_node.errors import (
 )
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import WRITE_TURNS
-from tallystick_node.storage.archive_rows import ArchiveRows
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.derived_rows import APPLIED_KEY, DerivedRows
+from tallystick_node.storage.derived_rows import APPLIED_KEY
 from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open, total_bytes
 from tallystick_node.storage.history import HistoryRows
 from tallystick_node.storage.indexes import clear_rebuild_marker, must_rebuild
-from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
+from tallystick_node.storage.log import STATE_KEY, check_log
+from tallystick_node.storage.membership_changes import MembershipChange
+from tallystick_node.storage.old_log import OldLog, WholeLog
 from tallystick_node.storage.row_encoding import (
     HardState,
     OwnerRow,
@@ -49,6 +52,7 @@ from tallystick_node.storage.row_encoding import (
     index_of_key,
 )
 from tallystick_node.storage.segment_chain import SealedLog, SealedRow
+from tallystick_node.storage.segments import Runs
 from tallystick_node.storage.snapshots import Snapshots
 from tallystick_node.storage.sync_mark import SyncMark
 
@@ -77,7 +81,7 @@ class StoreOwner(Protocol):
         """The node's incarnation (16 bytes)."""
 
 
-class Store(LogRows, DerivedRows, HistoryRows, ArchiveRows):
+class Store(WholeLog, HistoryRows):
     """All durable state of one node.
 
     Log writes and syncs run on the persist thread, `write_applied` on the apply thread, and
@@ -100,10 +104,8 @@ class Store(LogRows, DerivedRows, HistoryRows, ArchiveRows):
         runs: tuple[tuple[int, int], ...],
         turn: int,
     ) -> None:
-        LogRows.__init__(self, database, mark, state, sealed)
-        DerivedRows.__init__(self, database)
+        WholeLog.__init__(self, database, mark, state, sealed)
         HistoryRows.__init__(self, database)
-        ArchiveRows.__init__(self, database)
         self._checkpoints = checkpoints
         self._recovered = RecoveredState(state.hard_state, runs, state.last_index)
         self.room = room
@@ -221,13 +223,38 @@ class Store(LogRows, DerivedRows, HistoryRows, ArchiveRows):
 
     @property
     def recovered(self) -> RecoveredState:
-        """The Raft state that was found when the store was opened."""
+        """The Raft state that was found when the store was opened, or that an install has set."""
         return self._recovered
 
     @property
     def commit_index(self) -> int:
         """The commit index that was found when the store was opened."""
         return self._recovered.hard_state.commit
+
+    def replace_log(
+        self,
+        old: OldLog,
+        runs: Runs,
+        tree: Sequence[tuple[bytes, bytes]],
+        changes: Sequence[tuple[MembershipChange, str | None]],
+    ) -> None:
+        """Like `move_base`, for a log that lacks the base's entry, while nothing else runs.
+
+        All entries go. `changes` are the membership changes up to the base, with their proofs.
+        """
+        batch, index, before = self._database.batch(), old.base.index, self._state.hard_state
+        term = max(before.term, runs[-1][1])
+        hard_state = HardState(term, before.vote if term == before.term else 0, index)
+        self._state = StateRow(hard_state, index, self._state.group + 1)
+        self._recovered = RecoveredState(hard_state, runs, index)
+        batch.put(STATE_KEY, self._state.encode())
+        for name in ("log", "meta"):
+            batch.delete_range(
+                index_key(index + 1), index_key(MAX_U64), self._database.handles[name]
+            )
+        self.put_applied_index(batch, index)
+        self.put_proved_changes(batch, changes)
+        self._switch(batch, old, runs, tree)
 
     # -- snapshots -------------------------------------------------------------------------------
 

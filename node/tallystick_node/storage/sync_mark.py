@@ -11,7 +11,8 @@ To keep to one fsync per group, the file itself is synced only about once per se
 lower bound, it can prove that data is missing, but not that none is.
 
 The file also carries a format version. Releases without segment support (segment_chain.py) reject
-version 2 before they look for rows that no longer exist.
+version 2 before they look for rows that no longer exist. Those without the archive reject version
+3, because they would order corrections of records that other nodes have deleted.
 """
 
 import errno
@@ -28,6 +29,7 @@ MARK_FILE: Final = "SYNCED"
 _MARK: Final = struct.Struct("<4sQ")
 _ALL_IN_ROWS: Final = b"TSM1"
 _HAS_SEGMENTS: Final = b"TSM2"
+_USES_ARCHIVE: Final = b"TSM3"
 
 
 class SyncMark:
@@ -80,7 +82,7 @@ class SyncMark:
                 f"{path} is corrupt: cannot verify that the store has all synced writes"
             ) from error
         magic, group = _MARK.unpack(row)
-        if magic not in {_ALL_IN_ROWS, _HAS_SEGMENTS}:
+        if magic not in {_ALL_IN_ROWS, _HAS_SEGMENTS, _USES_ARCHIVE}:
             os.close(descriptor)
             raise DamagedLogError(f"{path} has an unknown version")
         return cls(descriptor, magic, group)
@@ -107,9 +109,16 @@ class SyncMark:
         Raises:
             OSError: The file cannot be written.
         """
-        if self._magic != _HAS_SEGMENTS:
+        self._require(_HAS_SEGMENTS)
+
+    def require_archive(self) -> None:
+        """Like `require_segments`, for a store that has signed an epoch or has a base."""
+        self._require(_USES_ARCHIVE)
+
+    def _require(self, version: bytes) -> None:
+        if self._magic < version:
             with self._lock:
-                self._magic = _HAS_SEGMENTS
+                self._magic = max(self._magic, version)
                 self._write(self._group)
             self.sync()
 

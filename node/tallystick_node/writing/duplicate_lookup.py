@@ -10,7 +10,8 @@ resend anything, so the cost is bounded:
   and is limited to `MAX_ID_LOOKUP_S`.
 
 Envelopes beyond the budget get OVERLOADED, and each retry has fewer left. One thread does all
-lookups, message by message, which keeps the event loop free.
+lookups, message by message, which keeps the event loop free. An envelope that needs the archive
+gets OVERLOADED too, so that its message does not wait. A retry collects the result.
 
 TOO_LATE is final: the client responds by creating a new envelope. It must therefore never rest on
 the wall clock alone. An earlier copy may still be in flight, here or under a newer leader, and
@@ -19,6 +20,7 @@ point is every such block applied here, with no other possible. Until then, the 
 retry, and `undecided_until_ns` tells the ticker how far log time must advance.
 """
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -35,8 +37,9 @@ from tallystick_ledger.limits import (
 )
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
-from tallystick_node.errors import DamagedLogError
+from tallystick_node.errors import ArchiveNeededError, DamagedLogError
 from tallystick_node.limits import (
+    MAX_ARCHIVE_LOOKUPS,
     MAX_ID_LOOKUP_S,
     MAX_ID_USES,
     MAX_ORIGINAL_BYTES,
@@ -77,6 +80,7 @@ class DuplicateLookup:
     def __post_init__(self) -> None:
         self._thread = FairThreadPool(1, "earlier answers")
         self.close = self._thread.close
+        self._archived: dict[bytes, asyncio.Task[OriginalResult | Code]] = {}
 
     async def by_sequence(
         self, first_sequences: Sequence[int]
@@ -97,7 +101,28 @@ class DuplicateLookup:
         and its key was evicted), BAD_SIGNATURE, OVERLOADED (still undecided, or over budget) or
         UNAVAILABLE (this node cannot read the old log, so try another).
         """
-        return await self._run(partial(self._find, envelopes))
+        found = await self._run(partial(self._find, envelopes))
+        pairs = zip(envelopes, found, strict=True)
+        return [self._from_archive(envelope) if x is None else x for envelope, x in pairs]
+
+    def _from_archive(self, envelope: bytes) -> OriginalResult | Code:
+        """Returns the result of an earlier lookup in the archive, or starts one."""
+        tasks = self._archived
+        if envelope in tasks:
+            return tasks.pop(envelope).result() if tasks[envelope].done() else Code.OVERLOADED
+        if len(tasks) >= MAX_ARCHIVE_LOOKUPS:
+            tasks.pop(next((each for each, task in tasks.items() if task.done()), b""), None)
+        if len(tasks) < MAX_ARCHIVE_LOOKUPS:
+            tasks[envelope] = asyncio.create_task(self._ask_archive(envelope))
+        return Code.OVERLOADED
+
+    async def _ask_archive(self, envelope: bytes) -> OriginalResult | Code:
+        log_time_ns = self.kernel.status().min_next_timestamp_ns
+        try:
+            return await self._thread.run(None, partial(self._find_one, envelope, log_time_ns))
+        except DamagedLogError as error:
+            self.on_failure(error)
+            return Code.UNAVAILABLE
 
     async def _run(self, lookup: Callable[[list[DamagedLogError]], _Found]) -> _Found:
         """Runs `lookup` on the thread, and reports the first failure that it has listed."""
@@ -141,16 +166,19 @@ class DuplicateLookup:
 
     def _find(
         self, envelopes: Sequence[bytes], failures: list[DamagedLogError]
-    ) -> list[OriginalResult | Code]:
+    ) -> list[OriginalResult | Code | None]:
+        """Returns each envelope's result or code, or None if that needs the archive."""
         until_s = self.monotonic_s() + MAX_ID_LOOKUP_S
         # Read before the lookups, so they find everything ordered up to this time.
         log_time_ns = self.kernel.status().min_next_timestamp_ns
-        found: list[OriginalResult | Code] = [Code.OVERLOADED] * len(envelopes)
+        found: list[OriginalResult | Code | None] = [Code.OVERLOADED] * len(envelopes)
         for number, envelope in enumerate(envelopes):
             if self.monotonic_s() >= until_s:
                 break
             try:
                 found[number] = self._find_one(envelope, log_time_ns)
+            except ArchiveNeededError:
+                found[number] = None
             except DamagedLogError as error:
                 failures.append(error)
                 found[number] = Code.UNAVAILABLE

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 ELSEWHERE: Final = {
     *("GetEnvelope", "ListRecords", "Watch", "GetReceipt", "GetLabels"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
-    *("GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),
+    *("GetEpochSignature", "GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),
 }
 
 

@@ -1,0 +1,178 @@
+"""Starts a node's log from the archive's newest signed snapshot.
+
+`stage` verifies the note and copies the files. It changes nothing that the node uses, and a second
+call continues where the first ended. `install` then switches the store with one batch.
+"""
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import structlog
+from tallystick_core import block_header
+
+from tallystick_ledger.errors import ProofError
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_ledger.governance.membership import Membership
+from tallystick_node.archive.boundaries import SnapshotRows
+from tallystick_node.archive.epochs import Epochs
+from tallystick_node.archive.local_files import EpochFiles, Rest
+from tallystick_node.archive.notes import Runs, SignedEpoch, read_signed
+from tallystick_node.archive.old_log import ArchivedLog, first_local_epoch
+from tallystick_node.backups.storage import Storage
+from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.storage import Store
+from tallystick_node.storage.membership_changes import MembershipChange
+from tallystick_node.storage.row_encoding import KEY_BYTES, index_of_key
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedNote:
+    """The archive's note, with the runs that apply now and the longest membership history."""
+
+    signed: SignedEpoch
+    runs: Runs
+    members: MembersFile
+    history: History
+
+    @classmethod
+    def read(
+        cls, files: EpochFiles, identity: NodeIdentity, known: History | None
+    ) -> "VerifiedNote | None":
+        """Returns None if no epoch is signed yet. Raises `ProofError` if the note is invalid."""
+        with files.archive() as storage:
+            found = read_signed(storage, identity.genesis, identity.restorations, known)
+        if found is None:
+            return None
+        history = History.kept(found[2])
+        return cls(*found, history if known is None or history.continues(known) else known)
+
+
+@dataclass(frozen=True, slots=True)
+class Staged:
+    """A signed snapshot, with the log before it and the proofs of the membership changes."""
+
+    log: ArchivedLog
+    members: MembersFile
+
+    @property
+    def epochs(self) -> Epochs:
+        return self.log.epochs
+
+    def download(self, on_progress: Callable[[int, int], None], rest: Rest) -> None:
+        wanted = self.log.local_files()
+        for done, (path, name) in enumerate(wanted, 1):
+            self.log.files.download(path, name, rest)
+            on_progress(done, len(wanted))
+
+    def check_discarded_log(
+        self, store: Store, on_progress: Callable[[int, int], None], rest: Rest
+    ) -> None:
+        """Verifies that the archive has the log that `install` would discard from `store`.
+
+        Entries that arrive later need no check: they come from a leader's disk, and that node reads
+        them back before it drops them.
+
+        Raises:
+            ArchiveUnavailableError: The archive lacks an epoch that this node still has.
+            ProofError: The node has applied another log.
+        """
+        log, size = self.log, store.tree_leaf_count()
+        if 0 < size <= log.base.tree_size and (
+            store.tree_hashes(0, size - 1, 1) != log.tree_hashes(0, size - 1, 1)
+        ):
+            raise ProofError(f"envelope {size} of the archive differs from this node's")
+        newest_first = map(store.payload, range(store.last_index, store.base_index, -1))
+        header = next((block_header(block) for block in newest_first if block), None)
+        end = store.base.number + 1 if store.base else 1
+        if header is not None:
+            last = min(header.first_sequence, log.base.next_sequence - 1)
+            end = log.epochs.number_of_sequence(last) + 1
+        first = store.base.first_local if store.base else 1
+        leaving = log.epoch_files(first, min(end, log.base.first_local))
+        for done, (path, name) in enumerate(leaving, 1):
+            log.files.read_back(path, name, rest)
+            on_progress(done, len(leaving))
+
+
+def newest_snapshot(
+    files: EpochFiles, note: VerifiedNote, identity: NodeIdentity, keep_days: int, now_ns: int
+) -> Staged:
+    """Returns the newest snapshot that a note covers, without downloading it."""
+    epochs = files.checked(partial(Epochs.load, files.read, note.signed.number, note.signed.name))
+    summaries = epochs.summaries[: epochs.newest_snapshot()]
+    first_local = first_local_epoch(summaries, keep_days, now_ns)
+    is_restored = bool(identity.restorations)
+    log = ArchivedLog.ending_with(files, summaries, first_local, note.runs, is_restored=is_restored)
+    return Staged(log, note.members)
+
+
+def may_join(note: VerifiedNote, identity: NodeIdentity) -> bool:
+    """Returns whether all voters have once signed, and so refuse to order old corrections.
+
+    Raises:
+        ProofError: The archive's members file ends before the node's invitation, so that retired
+            keys could have signed the note.
+    """
+    invited = Membership.from_rows(identity.genesis, identity.nodes).number
+    if (known := note.history.newest.number) < invited:
+        raise ProofError(
+            f"the archive's members file ends at membership {known}, but this node joined at "
+            f"{invited}. Check that `tallystick backup --follow` is running"
+        )
+    return note.signed.is_unanimous(note.history)
+
+
+def stage(
+    storage: Storage,
+    directory: Path,
+    identity: NodeIdentity,
+    keep_days: int,
+    on_progress: Callable[[int, int], None],
+    *,
+    is_restore: bool = False,
+) -> Staged | None:
+    """Copies the newest signed snapshot and its recent log for an empty store in `directory`.
+
+    Returns None if there is none that the node may use. `on_progress` gets the number of files that
+    are done, and of all files.
+
+    Raises:
+        ProofError: The note or the members file is invalid.
+        ArchiveUnavailableError: The archive is unreachable or damaged.
+        OSError: A copy cannot be written.
+    """
+    files = EpochFiles(directory, lambda: storage, always_waits=True)
+    note = VerifiedNote.read(files, identity, None)
+    if note is None or not (is_restore or may_join(note, identity)):
+        return None
+    staged = newest_snapshot(files, note, identity, keep_days, time.time_ns())
+    staged.download(on_progress, lambda: None)
+    return staged
+
+
+def install(store: Store, staged: Staged, runs: Runs | None = None) -> bool:
+    """Makes a staged snapshot the base and the end of the log, while nothing else uses the store.
+
+    Returns False, and changes nothing, if the log has the snapshot's last entry: later entries may
+    then be acknowledged. `runs` replaces the Raft terms of the note.
+    """
+    log = staged.log
+    if runs is not None:
+        first, summaries = log.base.first_local, log.epochs.summaries
+        log = ArchivedLog.ending_with(log.files, summaries, first, runs, is_restored=True)
+    if store.has_entry(log.base.index, log.runs[-1][1]):
+        return False
+    proofs = {int(step.sequence): step.encode() for step in staged.members.steps}
+    changes = []
+    for key, place in log.snapshot_rows(SnapshotRows.STEPS):
+        index = log.index_of_block(index_of_key(place[:KEY_BYTES]))
+        change = MembershipChange(index_of_key(key), index, index_of_key(place[KEY_BYTES:]))
+        changes.append((change, proofs.get(change.sequence)))
+    store.replace_log(log, log.runs, log.snapshot_rows(SnapshotRows.TREE), changes)
+    _log.info("snapshot installed", epoch=log.base.number, next_sequence=log.base.next_sequence)
+    return True

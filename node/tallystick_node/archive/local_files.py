@@ -1,0 +1,164 @@
+"""A node's copies of the archive's files in `db/epochs`, and its reads of the archive itself.
+
+A copy gets its name only once it is synced and verified. A read that finds one damaged goes to the
+archive instead, until the copy has been replaced.
+"""
+
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from pathlib import Path
+from typing import Final, TypeVar
+
+from tallystick_node.archive.table_file import DamagedFileError, TableFile
+from tallystick_node.archive_jobs import idle, may_wait
+from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
+from tallystick_node.directory_sync import owner_only_opener, sync_directory
+from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError
+from tallystick_node.limits import MARGIN_SHARE, MAX_MARGIN_BYTES, READ_CHUNK_BYTES
+
+_T = TypeVar("_T")
+_FOLDER: Final = "epochs"
+_UNFINISHED: Final = f"{_FOLDER}/unfinished"
+Rest = Callable[[], None]
+"""Called between the pieces of a long task, to limit its share of the processor."""
+
+
+class EpochFiles:
+    """Reads files by their paths in the archive. Only one thread may change the copies.
+
+    Attributes:
+        damaged: The paths of the copies that need to be replaced.
+    """
+
+    def __init__(
+        self, directory: Path, open_storage: Callable[[], Storage], *, always_waits: bool
+    ) -> None:
+        """Keeps copies under `directory`, the store's. Without `always_waits`, only an `ArchiveJob`
+        reads the archive.
+        """
+        self._directory, self._local = directory, DirectoryStorage(directory)
+        self._open_storage, self._always_waits = open_storage, always_waits
+        self.damaged: set[str] = set()
+
+    def read(self, path: str, offset: int, size: int) -> bytes:
+        """Reads part of a file, from its copy if there is one."""
+        try:
+            if path not in self.damaged:
+                return self._local.read_range(path, offset, size)
+        except FileNotFoundError:
+            pass
+        except OSError:
+            self.damaged.add(path)
+        return self.read_remote(path, offset, size)
+
+    def read_remote(self, path: str, offset: int, size: int) -> bytes:
+        with self.archive() as storage:
+            return storage.read_range(path, offset, size)
+
+    @contextmanager
+    def archive(self) -> Iterator[Storage]:
+        """Yields the archive, and turns its errors into `ArchiveUnavailableError`."""
+        if not self._may_wait:
+            raise ArchiveNeededError("this part of the log is only in the archive")
+        try:
+            with idle():
+                yield self._storage
+        except (OSError, StorageError, DamagedFileError) as error:
+            raise ArchiveUnavailableError(f"cannot read the archive: {error}") from error
+
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Reports a damaged copy as `ArchiveNeededError`, and other damage as unavailable."""
+        try:
+            yield
+        except DamagedFileError as error:
+            if not self.has(error.path):
+                raise ArchiveUnavailableError(f"the archive's {error}") from error
+            self.damaged.add(error.path)
+            raise ArchiveNeededError(f"this node's copy of {error}") from error
+
+    def checked(self, read: Callable[[], _T]) -> _T:
+        """Returns `read()`, which is repeated on the archive if a copy is damaged."""
+        while True:
+            try:
+                with self.checking():
+                    return read()
+            except ArchiveNeededError:
+                if not self._may_wait:
+                    raise
+
+    def has(self, path: str) -> bool:
+        return path not in self.damaged and (self._directory / path).exists()
+
+    def read_back(self, path: str, name: bytes, rest: Rest) -> None:
+        """Verifies every byte of the archive's file, or raises `ArchiveUnavailableError`."""
+        try:
+            for _ in TableFile(self.read_remote, path, name).scrub():
+                rest()
+        except DamagedFileError as error:
+            raise ArchiveUnavailableError(f"the archive's {error}") from error
+
+    def scrub(self, path: str, name: bytes, rest: Rest) -> None:
+        """Verifies every byte of a copy, and adds it to `damaged` if that fails."""
+        try:
+            self._verify(path, name, rest)
+        except (DamagedFileError, OSError):
+            self.damaged.add(path)
+
+    def download(self, path: str, name: bytes, rest: Rest) -> None:
+        """Copies a file from the archive, unless the node has it.
+
+        Raises:
+            ArchiveUnavailableError: The archive did not supply the right bytes.
+            OSError: The copy cannot be written, or would leave too little room for payments.
+        """
+        if self.has(path):
+            return
+        unfinished = self._directory / _UNFINISHED
+        unfinished.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        try:
+            size = TableFile(self.read_remote, path, name).size_bytes
+            disk = shutil.disk_usage(self._directory)
+            if disk.free - size < 2 * min(disk.total // MARGIN_SHARE, MAX_MARGIN_BYTES):
+                raise OSError(f"the disk has no room for a copy of {path}: {size:,} bytes")
+            with open(unfinished, "wb", opener=owner_only_opener) as file:
+                for at in range(0, size, READ_CHUNK_BYTES):
+                    file.write(self.read_remote(path, at, min(READ_CHUNK_BYTES, size - at)))
+                    file.flush()
+                    os.fsync(file.fileno())  # limits the dirty data that a log sync may wait for
+                    rest()
+            self._verify(_UNFINISHED, name, rest)
+        except DamagedFileError as error:
+            raise ArchiveUnavailableError(f"the archive's {path} is corrupt") from error
+        unfinished.rename(self._directory / path)
+        for each in (unfinished.parent, self._directory):
+            sync_directory(each)
+        self.damaged.discard(path)
+
+    def paths(self) -> list[str]:
+        """Returns the paths of all copies, oldest first."""
+        return sorted(f"{_FOLDER}/{x.name}" for x in (self._directory / _FOLDER).glob("*-*"))
+
+    def remove(self, path: str) -> None:
+        (self._directory / path).unlink(missing_ok=True)
+        self.damaged.discard(path)
+
+    def size_bytes(self) -> int:
+        return sum((self._directory / path).stat().st_size for path in self.paths())
+
+    @cached_property
+    def _storage(self) -> Storage:
+        return self._open_storage()
+
+    @property
+    def _may_wait(self) -> bool:
+        return self._always_waits or may_wait()
+
+    def _verify(self, path: str, name: bytes, rest: Rest) -> None:
+        with suppress(OSError), self._local.open(path) as file:  # the cache would hide a bad disk
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        for _ in TableFile(self._local.read_range, path, name).scrub():
+            rest()

@@ -1,0 +1,321 @@
+"""A node's background work on the archive: signing epochs, installing snapshots and deleting.
+
+It runs in rounds, on threads of its own (archive_jobs.py). A step that fails raises the alarm
+`archive`, and is tried again in the next round. No failure stops the node or delays a payment.
+"""
+
+import asyncio
+import json
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import TypeVar
+
+import structlog
+from prometheus_client import Counter
+from tallystick_core import block_header
+
+from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.governance.membership import Membership
+from tallystick_node import limits
+from tallystick_node.applying.applied_rows import find_block_index
+from tallystick_node.archive.citations import CitationFetcher
+from tallystick_node.archive.deletion import BaseMove, tidy
+from tallystick_node.archive.install import Staged, VerifiedNote, install, may_join, newest_snapshot
+from tallystick_node.archive.old_log import ArchivedLog, attach, files_of
+from tallystick_node.archive.signing import EpochMismatchError, EpochSigner
+from tallystick_node.archive_jobs import ArchiveJob, idle
+from tallystick_node.backups.files import CONTENTS_FILE
+from tallystick_node.config import ArchiveSettings, NodeConfig
+from tallystick_node.consensus.actions import Alarm, AlarmKind
+from tallystick_node.consensus.replica import Replica
+from tallystick_node.environment import Environment
+from tallystick_node.errors import ArchiveUnavailableError
+from tallystick_node.fatal_errors import is_failure
+from tallystick_node.metrics import NodeMetrics
+from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.reading.reads import Reads
+from tallystick_node.storage import Store
+from tallystick_node.storage.archive_rows import SIGNER_PREFIX
+
+_T = TypeVar("_T")
+_log = structlog.get_logger(__name__)
+
+
+class NodeArchive:
+    """The archive's part in one node. Use on the event loop.
+
+    Attributes:
+        staged: A snapshot that the node needs. The node installs it when it stops, and should then
+            be started again.
+    """
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        settings: ArchiveSettings,
+        identity: NodeIdentity,
+        metrics: NodeMetrics,
+        machine: Environment,
+    ) -> None:
+        self._config, self._settings, self._identity = config, settings, identity
+        self._metrics, self._machine = metrics, machine
+        self._files = files_of(config, always_waits=False)
+        self.staged: Staged | None = None
+        self._signed = self._local_bytes = self._seen_index = 0
+        self._scrub_turn = -1
+        self._unsigned = (0, 0)  # the first record after the signed epoch, and its time
+        self._worked_from_s = self._reported_s = machine.monotonic_s()
+        self._loaded_until_s = 0.0
+
+    async def open(self, store: Store) -> None:
+        """Opens the log before the base. An empty store first gets the newest signed snapshot."""
+        self._store = store
+        if not store.last_index:
+            try:
+                _log.info("looking for a snapshot in the archive")
+                async with asyncio.timeout(limits.FIRST_NOTE_WAIT_S):
+                    read = partial(VerifiedNote.read, self._files, self._identity, None)
+                    note = await self._run(read)
+                if note is not None:
+                    await self._run(partial(self._stage, note, 0))
+                    await self._run(self._install_staged)
+            except Exception as error:  # noqa: BLE001 - the leader may still have the whole log
+                _log.warning("starting without a snapshot from the archive", why=repr(error))
+        await self._run(partial(attach, store, self._config, self._files))
+        self.signer = EpochSigner(self._identity, store, self._files)
+
+    def connect(self, replica: Replica, reads: Reads) -> None:
+        """Starts checking the citations of new blocks, and registers the metrics."""
+        self._replica, self._reads = replica, reads
+        self.citations = CitationFetcher(self._store, self._alarm, replica.step_down)
+        replica.has_citations = self.citations.has_citations
+        registry, store = self._metrics.registry, self._store
+        self._rounds, self._failures = (
+            Counter(f"tallystick_archive_{name}", text, registry=registry)
+            for name, text in (
+                ("rounds", "Number of finished checks of the archive"),
+                ("failures", "Number of failed steps of signing, installing or deleting"),
+            )
+        )
+        gauges: dict[str, tuple[str, Callable[[], float]]] = {
+            "verified_epoch": ("Last epoch that the node has verified", self._verified),
+            "signed_epoch": ("Last epoch that a majority has signed", lambda: self._signed),
+            "signed_age_seconds": ("Age of the oldest block in no signed epoch", self._unsigned_s),
+            "base_sequence": (
+                "First record after the snapshot from which the node replays, or 0",
+                lambda: store.base.next_sequence if store.base else 0,
+            ),
+            "first_local_sequence": (
+                "First record on the node's disk",
+                lambda: store.base.first_local_sequence if store.base else 1,
+            ),
+            "local_bytes": ("Size of the node's copies of epochs", lambda: self._local_bytes),
+        }
+        for name, (text, read) in gauges.items():
+            self._metrics.register_gauge(f"archive_{name}", text, read)
+
+    async def run(self, history: Callable[[], History], members: Callable[[], Membership]) -> None:
+        """Runs rounds until a snapshot is staged, given the proved and the current membership."""
+        while self.staged is None:
+            with self._reporting():
+                await self._run(self._look_after_copies)
+            with self._reporting():
+                await self._round(history, members)
+            self._rounds.inc()
+            await asyncio.sleep(self._settings.poll_s)
+
+    async def close(self) -> None:
+        """Installs the staged snapshot, if any. Call once nothing else uses the store."""
+        await self.citations.stop()
+        with self._reporting():
+            await self._run(self._install_staged)
+
+    def _install_staged(self) -> None:
+        staged, self.staged = self.staged, None
+        if staged is not None:
+            install(self._store, staged)
+
+    async def _round(
+        self, history: Callable[[], History], members: Callable[[], Membership]
+    ) -> None:
+        is_healthy = False
+        with self._reporting():  # a node that is far behind needs the snapshot in any case
+            await self._run(partial(self._sign, self._reads.applied_index))
+            is_healthy = True
+        note = await self._run(partial(self._read_note, history(), self._reads.log_time_ns))
+        while (
+            is_healthy
+            and note
+            and (move := await self._run(partial(self._prepare_move, note, members())))
+        ):
+            store, first = self._store, move.log.base.first_local_sequence
+            store.first_local_sequence = max(store.first_local_sequence, first)
+            if move.leaving and not await self._replica.settle(limits.SETTLE_S):
+                return
+            progress = partial(self._report, "reading epochs back")
+            await self._run(partial(move.finish, progress, self._rest))
+            await self._run(self._look_after_copies)
+
+    # -- on the archive's thread -------------------------------------------------------------------
+
+    def _sign(self, applied_index: int) -> None:
+        try:
+            archived, _ = self._read_manifest()
+            progress = partial(self._report, "rebuilding epochs")
+            self.signer.catch_up(applied_index, archived, progress, self._rest)
+        finally:
+            self._find_oldest_unsigned()
+
+    def _read_manifest(self) -> tuple[int, int]:
+        """Returns the archive's last epoch, and the time at which its log ends."""
+        with self._files.archive() as storage:
+            content = storage.read(CONTENTS_FILE)
+        try:
+            manifest = json.loads(content or b"")
+            return int(manifest.get("epoch", {"number": 0})["number"]), int(
+                manifest["next_timestamp_ns"]
+            )
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise ArchiveUnavailableError(
+                f"the archive has no valid {CONTENTS_FILE}. Check `url` in [archive], and that "
+                "`tallystick backup --follow` is running"
+            ) from error
+
+    def _read_note(self, known: History, log_time_ns: int) -> VerifiedNote | None:
+        """Returns the archive's note if the node has verified its epoch, or may stage it."""
+        note = VerifiedNote.read(self._files, self._identity, known)
+        if note is None:
+            return None
+        signed = note.signed
+        self._signed = signed.number
+        if signed.verify(note.history, self._identity.restorations)[1]:
+            new = signed.signers(note.history) - self._signers()
+            if new:
+                self._store.write_numbered_rows(SIGNER_PREFIX, dict.fromkeys(new, b""))
+        if signed.number > self._verified():
+            if signed.tree_size > self._store.tree_leaf_count():
+                self._stage(note, log_time_ns + limits.INSTALL_BEHIND_NS)
+            return None
+        if signed.name != self.signer.summaries[signed.number - 1].name:
+            raise EpochMismatchError(f"the signed epoch {signed.number} differs from this node's")
+        self._find_oldest_unsigned()
+        return note
+
+    def _stage(self, note: VerifiedNote, after_ns: int) -> None:
+        """Stages the newest snapshot if it is later than `after_ns`, and the log lacks it."""
+        keep_days, now_ns = self._settings.keep_days, self._machine.clock_ns()
+        staged = newest_snapshot(self._files, note, self._identity, keep_days, now_ns)
+        base = staged.log.base
+        if (
+            base.next_timestamp_ns > after_ns
+            and not self._store.has_entry(base.index, staged.log.runs[-1][1])
+            and may_join(note, self._identity)
+        ):
+            staged.download(partial(self._report, "copying epochs"), self._rest)
+            progress = partial(self._report, "reading epochs back")
+            staged.check_discarded_log(self._store, progress, self._rest)
+            self.staged = staged
+
+    def _prepare_move(self, note: VerifiedNote, members: Membership) -> BaseMove | None:
+        """Returns the next move of the base, with its files downloaded, if deleting is safe."""
+        # A node that has never signed might lead without refusing old corrections.
+        if members.learners or not members.voters <= self._signers():
+            return None
+        move = BaseMove.plan(
+            self._store,
+            self.signer,
+            self._files,
+            signed=note.signed.number,
+            keep_days=self._settings.keep_days,
+            now_ns=self._machine.clock_ns(),
+        )
+        # A full or abandoned archive still answers reads.
+        if (
+            move is None
+            or self._read_manifest()[1] < self._reads.log_time_ns - limits.ARCHIVE_LAG_NS
+        ):
+            return None
+        Staged(move.log, note.members).download(partial(self._report, "copying epochs"), self._rest)
+        return move
+
+    def _look_after_copies(self) -> None:
+        """Removes the copies that are no longer needed, scrubs one, and replaces damaged ones."""
+        log, files = self._store.old, self._files
+        if not isinstance(log, ArchivedLog):
+            return
+        if self._store.is_untidy:
+            tidy(self._store, log, self._rest)
+        kept = log.local_files()
+        turn = self._machine.clock_ns() * len(kept) // limits.EPOCH_SCRUB_NS
+        if turn != self._scrub_turn:
+            self._scrub_turn = turn
+            files.scrub(*kept[turn % len(kept)], self._rest)
+        self._local_bytes = files.size_bytes()
+        lost = [(path, name) for path, name in kept if not files.has(path)]
+        for path, name in lost:
+            files.download(path, name, self._rest)
+        if lost:
+            raise ArchiveUnavailableError(
+                f"this node's copy of {lost[0][0]} was damaged, "
+                "and has been replaced. Check the disk"
+            )
+
+    def _find_oldest_unsigned(self) -> None:
+        number = min(self._signed, self._verified())
+        first = self.signer.summaries[number - 1].next_sequence if number else 1
+        first = max(first, self._store.base.next_sequence if self._store.base else 1)
+        if first != self._unsigned[0] and first < self._reads.next_sequence:
+            block = self._store.payload(find_block_index(self._store, first)) or b""
+            self._unsigned = first, block_header(block).timestamp_ns
+
+    def _signers(self) -> set[int]:
+        return {raft_id for raft_id, _ in self._store.numbered_rows(SIGNER_PREFIX)}
+
+    def _rest(self) -> None:
+        """Limits the work to `ARCHIVE_SHARE` of the time, while the ledger has payments."""
+        now_s = self._machine.monotonic_s()
+        worked_s = now_s - self._worked_from_s
+        if worked_s >= limits.ARCHIVE_PIECE_S:
+            if self._store.last_index != self._seen_index:
+                self._seen_index, self._loaded_until_s = self._store.last_index, now_s + 1
+            with idle():
+                if now_s < self._loaded_until_s:
+                    time.sleep(min(worked_s * (1 / limits.ARCHIVE_SHARE - 1), 1))
+            self._worked_from_s = self._machine.monotonic_s()
+
+    def _report(self, event: str, done: int, total: int) -> None:
+        now_s = self._machine.monotonic_s()
+        if now_s - self._reported_s >= limits.PROGRESS_INTERVAL_S:
+            self._reported_s = now_s
+            _log.info(event, done=done, total=total)
+
+    # -- on the event loop -------------------------------------------------------------------------
+
+    def _run(self, work: Callable[[], _T]) -> Awaitable[_T]:
+        def timed() -> _T:
+            self._worked_from_s = self._reported_s = self._machine.monotonic_s()
+            return work()
+
+        return ArchiveJob(timed).run()
+
+    @contextmanager
+    def _reporting(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as error:
+            if not is_failure(error):
+                raise
+            self._alarm(f"{type(error).__name__}: {error}")
+
+    def _alarm(self, detail: str) -> None:
+        self._failures.inc()
+        self._replica.alarm(Alarm(AlarmKind.ARCHIVE, self._config.raft_id, 0, detail))
+
+    def _verified(self) -> int:
+        return len(self.signer.summaries)
+
+    def _unsigned_s(self) -> float:
+        _, since_ns = self._unsigned
+        return (self._reads.log_time_ns - since_ns) / 1e9 if since_ns else 0

@@ -1,0 +1,182 @@
+"""The log before a node's base, read from epoch files and addressed by Raft index."""
+
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from functools import partial
+from operator import itemgetter
+from typing import TYPE_CHECKING, cast
+
+from tallystick_core import HistorySearch
+
+from tallystick_node.archive.boundaries import (
+    DAY_NS,
+    EpochRows,
+    SnapshotRows,
+    Summary,
+    epoch_path,
+)
+from tallystick_node.archive.epochs import Epochs
+from tallystick_node.archive.local_files import EpochFiles
+from tallystick_node.archive.notes import Runs, block_of_index, index_of_block
+from tallystick_node.backups.storage import open_location
+from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.errors import ConfigError
+from tallystick_node.limits import OLD_ENTRIES_A_READ
+from tallystick_node.peers.identity import DATABASE_DIRECTORY
+from tallystick_node.storage import LogEntry, Store
+from tallystick_node.storage.archive_rows import Base
+from tallystick_node.storage.history import SortedRun, search_run
+from tallystick_node.storage.old_log import BaseRows, SearchPausedError, ShouldPause
+
+if TYPE_CHECKING:
+    from tallystick_node.storage.indexes import Cursor
+
+
+def files_of(config: NodeConfig, *, always_waits: bool) -> EpochFiles:
+    """Returns a node's epoch files, without opening the archive yet."""
+    if config.archive is None:
+        raise ConfigError(
+            f"{config.directory / CONFIG_FILE}: `[archive]` is missing, but this node's old log is "
+            "in an archive. Add the section again"
+        )
+    storage = partial(open_location, config.archive.url, config.directory)
+    return EpochFiles(config.directory / DATABASE_DIRECTORY, storage, always_waits=always_waits)
+
+
+def attach(store: Store, config: NodeConfig, files: EpochFiles | None = None) -> None:
+    """Lets a store that has a base read the log before it. Without `files`, all reads may wait.
+
+    Raises:
+        ConfigError: The store has a base, but `[archive]` is missing.
+        ArchiveUnavailableError: The base's files are damaged, and the archive is unreadable.
+    """
+    if (base := store.base) is not None:
+        files = files or files_of(config, always_waits=True)
+        epochs = files.checked(partial(Epochs.load, files.read, base.number, base.name))
+        store.old = ArchivedLog(files, epochs, base, store.segments.row.runs)
+
+
+def first_local_epoch(summaries: Sequence[Summary], keep_days: int, now_ns: int) -> int:
+    """Returns the oldest epoch that a node must keep, if its base is the last of `summaries`.
+
+    Every earlier epoch ended `keep_days` before both the base and the node's clock.
+    """
+    until_ns = min(summaries[-1].next_timestamp_ns, now_ns) - keep_days * DAY_NS
+    return bisect_right(summaries, until_ns, key=lambda each: each.next_timestamp_ns) + 1
+
+
+class ArchivedLog:
+    """An `OldLog`. Thread-safe. `runs` are the Raft terms up to the base."""
+
+    def __init__(self, files: EpochFiles, epochs: Epochs, base: Base, runs: Runs) -> None:
+        self.files, self.epochs, self.base = files, epochs, base
+        self.runs = tuple(run for run in runs if run[0] <= base.index)
+
+    @classmethod
+    def ending_with(
+        cls,
+        files: EpochFiles,
+        summaries: Sequence[Summary],
+        first_local: int,
+        runs: Runs,
+        *,
+        is_restored: bool,
+    ) -> "ArchivedLog":
+        """Returns the log whose base is the snapshot of the last epoch in `summaries`."""
+        epochs = Epochs(files.read, summaries)
+        end, start = epochs.end, epochs.summary(first_local - 1).next_sequence
+        index = index_of_block(end.blocks, runs, is_restored=is_restored)
+        totals = (end.next_sequence, end.next_timestamp_ns, end.tree_size)
+        base = Base(len(summaries), end.name, index, *totals, first_local, start, is_restored)
+        return cls(files, epochs, base, runs)
+
+    def epoch_files(self, low: int, high: int) -> list[tuple[str, bytes]]:
+        """Returns the path and name of each epoch in [low, high)."""
+        names = {number: self.epochs.summary(number).name for number in range(low, high)}
+        return [(epoch_path(number, name), name) for number, name in names.items()]
+
+    def local_files(self) -> list[tuple[str, bytes]]:
+        """Returns the path and name of each file that the node keeps. The snapshot is last."""
+        last = self.files.checked(partial(self.epochs.paths, self.base.number))
+        return self.epoch_files(self.base.first_local, self.base.number) + last
+
+    def snapshot_rows(self, family: SnapshotRows) -> list[tuple[bytes, bytes]]:
+        return self.files.checked(
+            lambda: [*self.epochs.snapshot(self.base.number).file.rows(family)]
+        )
+
+    def read_snapshot(self, on_rows: Callable[[BaseRows], None]) -> bytes:
+        def read() -> bytes:
+            snapshot, rows = self.epochs.snapshot(self.base.number), SnapshotRows
+            families = (rows.NAMES, rows.CARDS, rows.OPERATORS, rows.TREE)
+            on_rows(BaseRows(*map(snapshot.file.rows, families)))
+            return snapshot.state()
+
+        return self.files.checked(read)
+
+    def index_of_block(self, number: int) -> int:
+        return index_of_block(number, self.runs, is_restored=self.base.is_restored)
+
+    def entries(self, low: int, high: int, max_bytes: int) -> list[LogEntry]:
+        found: list[LogEntry] = []
+        for index in range(low, min(high, self.base.index + 1, low + OLD_ENTRIES_A_READ)):
+            number = self._block_of(index)
+            payload = self.files.checked(partial(self.epochs.payload, number)) if number else b""
+            max_bytes -= len(payload)
+            if found and max_bytes < 0:
+                break
+            _, term = self.runs[bisect_right(self.runs, index, key=itemgetter(0)) - 1]
+            found.append(LogEntry(index, term, payload))
+        return found
+
+    def applied_rows(self, index: int) -> bytes | None:
+        number = self._block_of(index)
+        return self.files.checked(partial(self.epochs.applied_rows, number)) if number else None
+
+    def index_of_sequence(self, sequence: int) -> int:
+        number = self.files.checked(partial(self.epochs.index_of_sequence, sequence))
+        return self.index_of_block(number)
+
+    def first_leaf_index(self, sequence: int) -> int:
+        return self.files.checked(partial(self.epochs.first_leaf_index, sequence))
+
+    def sequence_of_time(self, time_ns: int) -> int:
+        return self.files.checked(partial(self.epochs.sequence_of_time, time_ns))
+
+    def uses_of_id(self, envelope_id: bytes, principal: bytes) -> list[tuple[int, bytes]]:
+        return self.files.checked(partial(self.epochs.uses_of_id, envelope_id, principal))
+
+    def tree_hashes(self, level: int, first: int, count: int) -> bytes:
+        return self.files.checked(partial(self.epochs.tree_hashes, level, first, count))
+
+    def tree_time_ns(self, leaf_count: int) -> int | None:
+        return self.files.checked(partial(self.epochs.tree_time_ns, leaf_count))
+
+    def search(
+        self,
+        search: HistorySearch,
+        account: bytes,
+        should_pause: ShouldPause,
+        *,
+        newest_first: bool,
+    ) -> None:
+        base, until = self.base, search.high
+        while not search.is_full and (low := max(search.low, 1)) < (
+            high := min(search.high, base.next_sequence)
+        ):
+            if should_pause(
+                newest_first and high in {base.next_sequence, base.first_local_sequence}
+            ):
+                raise SearchPausedError
+            number = self.epochs.number_of_sequence(high - 1 if newest_first else low)
+            first, end = (self.epochs.summary(each).next_sequence for each in (number - 1, number))
+            run = SortedRun(0, first, end, is_complete=True)
+            with self.files.checking():  # not repeated, because `search` may have some matches
+                rows = self.epochs.file(number).cursor(EpochRows.HISTORY, run.prefix)
+                search_run(
+                    cast("Cursor", rows), run, search, account=account, newest_first=newest_first
+                )
+            search.narrow(*((0, first) if newest_first else (end, until)))
+
+    def _block_of(self, index: int) -> int | None:
+        return block_of_index(index, self.runs, is_restored=self.base.is_restored)
