@@ -51,6 +51,7 @@ from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditResult, BlockSource, FileBlocks, NodeBlocks, audit
+from tallystick_node.archive.old_log import attach
 from tallystick_node.backups.check import Trusted, audit_backup
 from tallystick_node.backups.files import Backup, is_backup
 from tallystick_node.backups.missing_records import SignedTreeHead, read_tree_head, split_discarded
@@ -426,14 +427,15 @@ def _open_blocks(source: Path) -> Iterator[tuple[BlockSource, int | None]]:
 
 @contextmanager
 def open_store(directory: Path) -> Iterator[Store]:
-    """Opens the database of a stopped node.
+    """Opens the database of a stopped node. Log that it has deleted is read from its archive.
 
     Raises:
         NodeError: The database cannot be opened.
     """
-    identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
-    store = Store.open(directory / DATABASE_DIRECTORY, identity)
+    config = NodeConfig.load(directory)
+    store = Store.open(directory / DATABASE_DIRECTORY, NodeIdentity.load(directory, config.raft_id))
     try:
+        attach(store, config)
         yield store
     finally:
         store.close()

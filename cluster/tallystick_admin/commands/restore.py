@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -83,7 +83,7 @@ _Kept = Annotated[
 
 _Full = Annotated[
     bool,
-    typer.Option("--full", help="Verify an archive from the genesis, instead of a signed epoch."),
+    typer.Option("--full", help="Start an archive at the genesis, instead of a signed snapshot."),
 ]
 _Yes = Annotated[
     bool,
@@ -171,7 +171,7 @@ def restore(
         summary = _describe_state(found, notes, audited)
         if nodes:
             _require_signed(found, notes[-1], audited)
-            _rebuild_nodes(found, notes, nodes)
+            facts += _rebuild_nodes(found, notes, nodes, from_snapshot=start.epoch > 0)
             summary = (
                 f"Restored {counted(len(nodes), 'node')}. Start them once all nodes are restored."
             )
@@ -476,8 +476,10 @@ def _require_signed(found: Backup, note: Note, audited: AuditResult) -> None:
         )
 
 
-def _rebuild_nodes(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> None:
-    """Rebuilds each node directory from the backup.
+def _rebuild_nodes(
+    found: Backup, notes: Sequence[Note], directories: Sequence[Path], *, from_snapshot: bool
+) -> list[tuple[str, str]]:
+    """Rebuilds each node directory from the backup, and returns report lines for an archive.
 
     All directories are checked first, so that none is written if one is unusable.
     """
@@ -487,15 +489,21 @@ def _rebuild_nodes(found: Backup, notes: Sequence[Note], directories: Sequence[P
     raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
     for directory, raft_id in zip(directories, raft_ids, strict=True):
         check_directory(directory, found, raft_id)
-    total, written = found.contents.size_bytes * len(directories), 0
-    with progress("restoring nodes") as advance:
-
-        def on_written(size_bytes: int) -> None:
-            nonlocal written
-            written += size_bytes
-            advance(written, total)
-
-        for directory, raft_id in zip(directories, raft_ids, strict=True):
-            restore_node(directory, found, raft_id, notes, on_written)
+    facts, end = [], found.contents.next_sequence
+    for directory, raft_id in zip(directories, raft_ids, strict=True):
+        # The node's code logs to standard output, which is for the report.
+        with redirect_stdout(sys.stderr), progress(f"restoring node {raft_id}") as advance:
+            epoch = restore_node(
+                directory,
+                found,
+                raft_id,
+                notes,
+                lambda sequence: advance(sequence, end),
+                from_snapshot=from_snapshot,
+                on_downloaded=advance,
+            )
+        start = f"the snapshot of epoch {epoch:,}" if epoch else "the genesis"
+        facts.append((f"node {raft_id}", f"starts at {start}"))
     if local := find_local_cluster(directories[0]):
         local.sync_after_restore(found)
+    return facts if found.contents.epoch else []

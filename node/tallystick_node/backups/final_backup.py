@@ -21,10 +21,11 @@ from pathlib import Path
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import encode_all, sign_end
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import NodeBlocks
+from tallystick_node.archive.old_log import attach
 from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.restore import append_node_log
+from tallystick_node.backups.restore import append_node_log, node_blocks_after
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import LogEnd, is_copy
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.restore_epochs import mark_replaced
@@ -111,6 +112,7 @@ def _open_stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
             identity = NodeIdentity.load(directory, raft_id)
             store = Store.open(directory / DATABASE_DIRECTORY, identity)
             stack.callback(store.close)
+            attach(store, NodeConfig.load(directory))
             stores[raft_id] = store
         yield stores
 
@@ -121,9 +123,10 @@ def _log_end(store: Store) -> LogEnd:
 
 
 def _require_complete_backup(backup: Backup, raft_id: int, store: Store) -> None:
-    """Raises BackupError unless the backup has all of the node's committed blocks."""
-    with backup.blocks() as kept:
-        for block in NodeBlocks(store):
+    """Raises BackupError unless the backup has the node's committed blocks after its base."""
+    start = min(store.base.number if store.base else 0, len(backup.epochs.summaries))
+    with backup.blocks(start) as kept:
+        for block in node_blocks_after(store, backup, start, store.commit_index):
             if next(kept, None) != block:
                 raise BackupError(
                     f"the committed log of node {raft_id} differs from the other nodes' log"

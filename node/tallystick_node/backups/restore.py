@@ -3,6 +3,7 @@
 A ledger is restored onto new nodes only. Each gets the same log: the backup's blocks in order, all
 in term 1 and all committed. It therefore does not matter who creates which node, as long as all
 start from the log that the restoration names (tallystick_ledger/governance/restore.py).
+A node with an `[archive]` section starts that log at a signed snapshot, with the same indexes.
 
 The restoration also fences off old node directories, however many of them return. They belong to an
 earlier restore epoch, and new nodes reject them.
@@ -14,25 +15,35 @@ then, they have recorded its incarnation and reject any later one. A single surv
 stopped one, thus prevents the others from being recreated.
 
 INCARNATION is renamed into place last. A directory without it cannot start, so no node runs on a
-partial log, and a retry starts from scratch.
+partial log. A retry starts from scratch, but keeps the epoch files that it has downloaded.
 """
 
 import secrets
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from tallystick_core import Applied, block_header
 
-from tallystick_ledger.governance.members_file import file_name
+from tallystick_ledger.governance.members_file import History, file_name
 from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.backups.files import Backup, BackupError
+from tallystick_node.applying.cited_payments import keep_old_citations
+from tallystick_node.archive.install import install, stage
+from tallystick_node.archive.notes import RESTORED_RUNS
+from tallystick_node.archive.old_log import attach
+from tallystick_node.archive.replay import EpochReplay
+from tallystick_node.backups.check import signed_start
+from tallystick_node.backups.files import Backup, BackupError, blocks_from
+from tallystick_node.backups.storage import open_location
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
 from tallystick_node.errors import AlreadyInitialisedError
@@ -50,6 +61,7 @@ from tallystick_node.storage.row_encoding import HardState, LogEntry
 
 _TERM: Final = 1
 _UNFINISHED: Final = f"{INCARNATION_FILE}.unfinished"
+_KEPT_EPOCHS: Final = "epochs.unfinished"
 # The amount of log to write per fsync.
 _GROUP_BYTES: Final = 16 * 1024 * 1024
 
@@ -87,7 +99,10 @@ def restore_node(
     raft_id: int,
     restorations: Sequence[Note],
     on_written: Callable[[int], None] = lambda _: None,
-) -> None:
+    *,
+    from_snapshot: bool = False,
+    on_downloaded: Callable[[int, int], None] = lambda _, __: None,
+) -> int:
     """Restores a node directory from a backup, with a new incarnation.
 
     Args:
@@ -95,9 +110,15 @@ def restore_node(
         backup: A backup that has been read back and audited.
         raft_id: The node's Raft id.
         restorations: All of the ledger's restorations. The last one names this backup's end.
-        on_written: Called with the number of bytes written since the last call.
+        on_written: Called with the sequence number that the node's log has reached.
+        from_snapshot: Whether to start at the newest signed snapshot in the node's archive, if any.
+        on_downloaded: Called with the number of epoch files that are copied, and of all.
+
+    Returns:
+        The epoch after which the node's own log starts, or 0 for the genesis.
 
     Raises:
+        BackupError: The node's archive is not the one that the backup continues.
         OSError: A file cannot be written.
     """
     incarnation = secrets.token_bytes(INCARNATION_BYTES)
@@ -107,47 +128,73 @@ def restore_node(
     if members := backup.storage.read(name):  # removed nodes cannot sign the changes again
         replace_file(directory / name, members)
     identity = NodeIdentity.with_incarnation(directory, raft_id, incarnation)
-    if (directory / DATABASE_DIRECTORY).exists():
-        shutil.rmtree(directory / DATABASE_DIRECTORY)  # incomplete, so no node has run on it
-    with backup.blocks() as blocks:
-        make_store(directory, identity, blocks, on_written)
+    config, path = NodeConfig.load(directory), directory / DATABASE_DIRECTORY
+    files, kept = path / "epochs", directory / _KEPT_EPOCHS
+    if files.exists() and not kept.exists():
+        files.rename(kept)
+    if path.exists():
+        shutil.rmtree(path)  # incomplete, so no node has run on it
+    Store.create(path, identity)
+    if kept.exists():
+        kept.rename(files)
+    staged = None
+    if from_snapshot and config.archive is not None:
+        storage = open_location(config.archive.url, directory)
+        staged = stage(
+            storage, path, identity, config.archive.keep_days, on_downloaded, is_restore=True
+        )
+    start = len(staged.epochs.summaries) if staged else 0
+    if staged is None:
+        shutil.rmtree(files, ignore_errors=True)
+    elif [*staged.epochs.summaries] != [*backup.epochs.summaries[:start]]:
+        raise BackupError(
+            f"the archive of node {raft_id} has an epoch {start} that the backup lacks. Set `url` "
+            f"in the [archive] section of its node.toml to {backup.storage}"
+        )
+    with closing(Store.open(path, identity)) as store, backup.blocks(start) as blocks:
+        if staged is not None:
+            install(store, staged, RESTORED_RUNS)
+            attach(store, config)
+        _write_log(store, blocks, on_written)
+        if staged is not None:
+            keep_old_citations(store, store.base_index + 1, store.last_index + 1)
+    mark_copy(directory)
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
+    return start
 
 
 def make_store(
     directory: Path,
     identity: NodeIdentity,
     blocks: Iterable[bytes],
-    on_written: Callable[[int], None] = lambda _: None,
     *,
     database: type[Database] = Database,
 ) -> None:
     """Creates a store whose log contains `blocks` as committed entries of term 1.
-
-    `on_written` is called with the number of bytes written since the last call.
 
     Raises:
         OSError: The store cannot be written.
     """
     path = directory / DATABASE_DIRECTORY
     Store.create(path, identity, database=database)
-    store = Store.open(path, identity, database=database)
-    try:
-        for group in _entry_batches(blocks):
-            store.write([(group, None)])
-            store.sync()
-            on_written(sum(len(entry.payload) for entry in group))
-        store.write([((), HardState(_TERM, 0, store.last_index))])
-    finally:
-        store.close()
+    with closing(Store.open(path, identity, database=database)) as store:
+        _write_log(store, blocks, lambda _: None)
     mark_copy(directory)
 
 
-def _entry_batches(blocks: Iterable[bytes]) -> Iterator[list[LogEntry]]:
+def _write_log(store: Store, blocks: Iterable[bytes], on_written: Callable[[int], None]) -> None:
+    for group in _entry_batches(blocks, store.last_index + 1):
+        store.write([(group, None)])
+        store.sync()
+        on_written(block_header(group[-1].payload).first_sequence)
+    store.write([((), HardState(_TERM, 0, store.last_index))])
+
+
+def _entry_batches(blocks: Iterable[bytes], first_index: int) -> Iterator[list[LogEntry]]:
     """Yields the blocks as log entries, in batches of about `_GROUP_BYTES`."""
     group, size_bytes = list[LogEntry](), 0
-    for index, block in enumerate(blocks, 1):
+    for index, block in enumerate(blocks, first_index):
         group.append(LogEntry(index, _TERM, block))
         size_bytes += len(block)
         if size_bytes >= _GROUP_BYTES:
@@ -170,7 +217,8 @@ def append_node_log(
 
     This includes the log's tail that the node does not know to be committed, because the lost nodes
     may have acknowledged it. Only this node signs the resulting checkpoint. `on_block` is called
-    with the number of each valid block.
+    with the number of each valid block. For an archive, the audit starts at its newest signed
+    snapshot.
 
     Raises:
         AuditError: The node's log is invalid or conflicts with the backup.
@@ -195,11 +243,28 @@ def append_node_log(
     end = block_header(last) if last else None
     if end is None or end.first_sequence + end.record_count < writer.next_sequence:
         raise BackupError(f"the log of node {identity.raft_id} is shorter than the backup")
-    blocks = NodeBlocks(store, store.last_index)
+    genesis, start = backup.genesis, 0
     signed = {known.size: known.root()} if known.size else {}
-    audit(backup.genesis, blocks, signed=signed, threads=threads, on_block=on_block, on_applied=add)
+    run = partial(audit, genesis, signed=signed, threads=threads, on_block=on_block, on_applied=add)
+    with suppress(BackupError):  # the node's whole log may still be available
+        history = History.from_genesis(genesis)
+        start = signed_start(backup, genesis, identity.restorations, history).epoch
+    if start:
+        with closing(EpochReplay(genesis, backup.epochs, start, lambda _: None)) as replay:
+            run(node_blocks_after(store, backup, start, store.last_index), replay=replay)
+    else:
+        run(NodeBlocks(store, store.last_index))
     if writer.tree_size > before:
         keep()
+
+
+def node_blocks_after(store: Store, backup: Backup, epoch: int, last_index: int) -> Iterator[bytes]:
+    """Yields a node's blocks from the end of one of the backup's epochs to a log index."""
+    sequence = backup.epochs.summary(epoch).next_sequence
+    entries = store.payloads(
+        store.index_of_sequence(sequence) or store.base_index + 1, last_index + 1
+    )
+    return blocks_from((payload for _, payload in entries if payload), sequence)
 
 
 def _payloads_newest_first(store: Store) -> Iterator[bytes]:
