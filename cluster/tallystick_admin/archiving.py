@@ -106,11 +106,7 @@ def collect_signatures(client: Client, backup: Backup) -> int:
     for signed in _merged_notes(client, history, len(epochs.summaries), stored):
         if (found := rank_of(signed)) > rank:
             best, rank = signed, found
-        # A voter that always lags appears only here, and nodes must learn that it has signed.
-        voters = history.at(signed.tree_size).voters
-        if found[2] == len(voters) and (
-            unanimous is None or SignedEpoch(unanimous, ()).signers(history) != voters
-        ):
+        if unanimous is None and found[2] == len(history.at(signed.tree_size).voters):
             unanimous = signed.note
     if best is not None and (best := replace(best, unanimous=unanimous)) != stored:
         backup.storage.write(SIGNED_FILE, best.encode())

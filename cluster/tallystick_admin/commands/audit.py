@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory, TemporaryFile
 from typing import Annotated, NamedTuple
 
 import typer
-from tallystick_core import Applied, CheckpointError
+from tallystick_core import Applied
 
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.genesis_file import read_genesis
@@ -369,7 +369,7 @@ def _audit(
                 )
     except (StorageError, OSError) as error:
         raise CommandFailed(f"{opened.name}: {error_text(error)}.") from error
-    except (NodeError, CheckpointError) as error:
+    except NodeError as error:
         raise CommandFailed(
             f"{opened.name}: {error}.", advice="Preserve the files unchanged as evidence."
         ) from error

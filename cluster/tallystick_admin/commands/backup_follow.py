@@ -39,6 +39,7 @@ class Follower:
         self._archiver = Archiver(self.backup, threads=processor_count())
         self._scrubber = Scrubber(self.backup)
         self._shown: tuple[int, int] | None = None
+        self._has_failed = False  # and the audit has not caught up since
 
     def run(self) -> None:
         """Runs until SIGINT or SIGTERM, which are safe at any point.
@@ -60,6 +61,7 @@ class Follower:
                         _warn(f"retrying in {self.every_s:g} s: {error.details}")
                     except (NodeError, OSError) as error:
                         _warn(f"retrying in {self.every_s:g} s: {error_text(error)}")
+                self._has_failed = True
                 time.sleep(self.every_s)
 
     def _round(self, client: Client) -> float:
@@ -85,10 +87,11 @@ class Follower:
                 f"Complete up to record {last:,}. Epochs: {epochs:,} written, {signed:,} signed.",
             )
         self._scrubber.work(_WORK_S)
-        if self._scrubber.damage is None:
-            client.proofs.report_backup()
-        else:  # the nodes' alert for an old backup fires
+        self._has_failed &= not is_done
+        if self._scrubber.damage is not None:
             _warn(f"the backup is damaged: {self._scrubber.damage}")
+        elif not self._has_failed:  # without reports, the alert for an old backup fires
+            client.proofs.report_backup()
         return max(0.0, next_s - time.monotonic()) if is_done else 0.0
 
 

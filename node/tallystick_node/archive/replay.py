@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from tallystick_core import Applied
+from tallystick_core import Applied, CheckpointError
 
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.limits import HASH_BYTES
@@ -46,7 +46,10 @@ class EpochReplay:
     ) -> None:
         self.epochs, self._on_built = epochs, on_built
         self._snapshot = epochs.snapshot(start) if start else None
-        self.builder = EpochBuilder(genesis, self._snapshot, keep=keep)
+        try:
+            self.builder = EpochBuilder(genesis, self._snapshot, keep=keep)
+        except CheckpointError as error:
+            raise WrongEpochError(f"the snapshot of epoch {start} is invalid: {error}") from error
         self.kernel = self.builder.kernel
         self._recent = tempfile.TemporaryFile()  # noqa: SIM115 - see `close`
         self._forget_recent()

@@ -6,8 +6,9 @@ import json
 import math
 import shutil
 import time
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 from tests.ledger.governance import test_members_file as members
@@ -20,6 +21,7 @@ from tallystick.errors import TallystickError
 from tallystick_admin.archiving import Scrubber, archive_once, extend_archive
 from tallystick_admin.backup import back_up
 from tallystick_admin.backup_repair import repair
+from tallystick_admin.commands.backup_follow import Follower
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.proofs import checkpoints
 from tallystick_node.archive import notes
@@ -296,6 +298,30 @@ def test_scrub_finds_damage_within_30_days_and_after_a_restart(ledger, path, mon
     for _ in range(100):
         scrubber.work(0)
     assert scrubber.damage is None
+
+
+def test_follow_survives_errors_and_reports_only_good_rounds(ledger, path, monkeypatch, capsys):
+    def pause(_):
+        reports.append(ledger.reports)
+        next(steps)()
+
+    def stop():
+        raise KeyboardInterrupt
+
+    def flip():
+        damage(path, "*01-*.epoch")
+
+    nodes, reports, ledger.reports = ledger.endpoints, [], 0
+    steps = iter([flip, nodes.clear, lambda: nodes.extend("123"), stop])
+    options = Mock(session=lambda: nullcontext(Mock(client=ledger)))
+    monkeypatch.setattr("signal.signal", Mock())
+    monkeypatch.setattr(time, "sleep", pause)
+    flip()
+    Follower(options, Backup(path), FAST, None, 20).run()
+    assert (reports, options.report.call_count) == ([0, 1, 1, 2], 1)
+    damaged, down = capsys.readouterr().err.splitlines()
+    assert "the backup is damaged: epochs/0000000001-" in damaged
+    assert "retrying in 20 s: only 0 nodes are reachable" in down
 
 
 def test_repair_takes_files_from_a_copy_or_builds_them_again(ledger, path, tmp_path):
