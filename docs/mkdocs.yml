@@ -89,6 +89,7 @@ nav:
       - operations/membership.md
       - operations/upgrade.md
       - operations/backup.md
+      - operations/archive.md
       - operations/monitoring.md
       - operations/troubleshooting.md
       - operations/security.md

@@ -7,12 +7,14 @@ therefore never holds up a payment, Raft, or a read of recent log.
 
 import asyncio
 import threading
+import time
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager
 from typing import Any, Final, Generic, TypeVar
 
 from tallystick_node.errors import ArchiveUnavailableError
+from tallystick_node.limits import MAX_PAGE_S
 
 _T = TypeVar("_T")
 _current: Final = threading.local()
@@ -63,7 +65,7 @@ class ArchiveJob(Generic[_T]):
                 await asyncio.sleep(0.005)
 
     def _call(self) -> _T:
-        _current.job = self
+        _current.job, _current.started_s = self, time.monotonic()
         try:
             self.resume()
             return self._work()
@@ -79,6 +81,11 @@ class ArchiveJob(Generic[_T]):
 def may_wait() -> bool:
     """Returns whether the caller runs in an `ArchiveJob`."""
     return getattr(_current, "job", None) is not None
+
+
+def is_page_due() -> bool:
+    """Returns whether the caller has waited so long for the archive that it should end its page."""
+    return may_wait() and time.monotonic() - _current.started_s >= MAX_PAGE_S
 
 
 @contextmanager

@@ -98,9 +98,9 @@ class SimArchive:
         simulation.start(self._restart_nodes_that_install())
         self.first = await simulation.customers.pay()
 
-    def configure(self, node: SimNode, *, has_archive: bool) -> None:
-        settings = ArchiveSettings(url="archive", poll_s=POLL_S) if has_archive else None
-        node.config = node.config.model_copy(update={"archive": settings})
+    def configure(self, node: SimNode, *, has_archive: bool = True, keep_days: int = 100) -> None:
+        settings = ArchiveSettings(url="archive", poll_s=POLL_S, keep_days=keep_days)
+        node.config = node.config.model_copy(update={"archive": settings if has_archive else None})
 
     async def pass_days(self, *days: float) -> list[Payment]:
         """Lets each number of days pass, with a payment after each."""

@@ -16,6 +16,7 @@ from tallystick_core import block_header
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.restore import hash_of
 from tallystick_node.archive.boundaries import SnapshotRows
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles, Rest
@@ -50,6 +51,16 @@ class VerifiedNote:
             return None
         history = History.kept(found[2])
         return cls(*found, history if known is None or history.continues(known) else known)
+
+    def signers(self, identity: NodeIdentity) -> set[int]:
+        """Returns the nodes that signed this or the unanimous note since the latest restore."""
+        notes, unanimous = [self.signed], self.signed.unanimous
+        if unanimous is not None and self.signed.is_unanimous(self.history):
+            notes.append(SignedEpoch(unanimous, ()))
+        latest = hash_of(identity.restorations[-1]) if identity.restorations else b""
+        return {
+            x for each in notes if each.restoration == latest for x in each.signers(self.history)
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,14 +126,17 @@ def may_join(note: VerifiedNote, identity: NodeIdentity) -> bool:
     """Returns whether all voters have once signed, and so refuse to order old corrections.
 
     Raises:
-        ProofError: The archive's members file ends before the node's invitation, so that retired
-            keys could have signed the note.
+        ProofError: The archive's members file ends before the node's invitation, and the keys that
+            signed the note may have been retired since.
     """
-    invited = Membership.from_rows(identity.genesis, identity.nodes).number
-    if (known := note.history.newest.number) < invited:
+    invited, history = Membership.from_rows(identity.genesis, identity.nodes), note.history
+    former = history.at(note.signed.tree_size).members
+    keys = {former[each].cosigner_key for each in note.signed.signers(history)}
+    current = keys & {invited.members[each].cosigner_key for each in invited.voters}
+    if (known := history.newest.number) < invited.number and len(current) < invited.majority:
         raise ProofError(
             f"the archive's members file ends at membership {known}, but this node joined at "
-            f"{invited}. Check that `tallystick backup --follow` is running"
+            f"{invited.number}. Check that `tallystick backup --follow` is running"
         )
     return note.signed.is_unanimous(note.history)
 

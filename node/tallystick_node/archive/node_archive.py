@@ -161,12 +161,10 @@ class NodeArchive:
     # -- on the archive's thread -------------------------------------------------------------------
 
     def _sign(self, applied_index: int) -> None:
-        try:
-            archived, _ = self._read_manifest()
-            progress = partial(self._report, "rebuilding epochs")
-            self.signer.catch_up(applied_index, archived, progress, self._rest)
-        finally:
-            self._find_oldest_unsigned()
+        self._find_oldest_unsigned()
+        archived, _ = self._read_manifest()
+        progress = partial(self._report, "rebuilding epochs")
+        self.signer.catch_up(applied_index, archived, progress, self._rest)
 
     def _read_manifest(self) -> tuple[int, int]:
         """Returns the archive's last epoch, and the time at which its log ends."""
@@ -190,10 +188,8 @@ class NodeArchive:
             return None
         signed = note.signed
         self._signed = signed.number
-        if signed.verify(note.history, self._identity.restorations)[1]:
-            new = signed.signers(note.history) - self._signers()
-            if new:
-                self._store.write_numbered_rows(SIGNER_PREFIX, dict.fromkeys(new, b""))
+        if new := note.signers(self._identity) - self._signers():
+            self._store.write_numbered_rows(SIGNER_PREFIX, dict.fromkeys(new, b""))
         if signed.number > self._verified():
             if signed.tree_size > self._store.tree_leaf_count():
                 self._stage(note, log_time_ns + limits.INSTALL_BEHIND_NS)
@@ -208,15 +204,12 @@ class NodeArchive:
         keep_days, now_ns = self._settings.keep_days, self._machine.clock_ns()
         staged = newest_snapshot(self._files, note, self._identity, keep_days, now_ns)
         base = staged.log.base
-        if (
-            base.next_timestamp_ns > after_ns
-            and not self._store.has_entry(base.index, staged.log.runs[-1][1])
-            and may_join(note, self._identity)
-        ):
+        has_entry = partial(self._store.has_entry, base.index, staged.log.runs[-1][1])
+        if base.next_timestamp_ns > after_ns and not has_entry() and may_join(note, self._identity):
             staged.download(partial(self._report, "copying epochs"), self._rest)
             progress = partial(self._report, "reading epochs back")
             staged.check_discarded_log(self._store, progress, self._rest)
-            self.staged = staged
+            self.staged = None if has_entry() else staged  # the leader may have been faster
 
     def _prepare_move(self, note: VerifiedNote, members: Membership) -> BaseMove | None:
         """Returns the next move of the base, with its files downloaded, if deleting is safe."""

@@ -18,6 +18,7 @@ from tallystick_node.archive.boundaries import (
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.notes import Runs, block_of_index, index_of_block
+from tallystick_node.archive_jobs import is_page_due
 from tallystick_node.backups.storage import open_location
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
@@ -123,7 +124,7 @@ class ArchivedLog:
             number = self._block_of(index)
             payload = self.files.checked(partial(self.epochs.payload, number)) if number else b""
             max_bytes -= len(payload)
-            if found and max_bytes < 0:
+            if found and (max_bytes < 0 or is_page_due()):
                 break
             _, term = self.runs[bisect_right(self.runs, index, key=itemgetter(0)) - 1]
             found.append(LogEntry(index, term, payload))

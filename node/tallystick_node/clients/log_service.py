@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 import grpc
 
+from tallystick_node.archive_jobs import is_page_due
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
@@ -79,6 +80,6 @@ class LogService(ReadService):
                 applied = self.store.applied_rows(entry.index) or b""
                 answer.blocks.add(block=entry.payload, applied=applied)
                 size_bytes += len(entry.payload) + len(applied)
-                if size_bytes >= MAX_PAGE_BYTES:
+                if size_bytes >= MAX_PAGE_BYTES or is_page_due():
                     return answer
         return answer

@@ -14,6 +14,7 @@ import structlog
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, MAX_OPERATORS
 from tallystick_ledger.state_rows import OrderRow
+from tallystick_node.archive_jobs import is_page_due
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.lost_nodes import LostNodes
@@ -131,7 +132,8 @@ class OperatorService(ReadService):
             if found is not None:
                 answer.acts.add(operator=place, envelope=envelope_message(found, end))
                 size_bytes += len(found.envelope) + len(found.results) + len(found.effects)
-            if count < len(rows) and (count == limit or size_bytes >= MAX_PAGE_BYTES):
+            is_full = count == limit or size_bytes >= MAX_PAGE_BYTES or is_page_due()
+            if count < len(rows) and is_full:
                 answer.behind = sequence
                 break
         return answer

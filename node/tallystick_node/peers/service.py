@@ -12,13 +12,15 @@ directory sends a signed recovery (node_recovery.py).
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, NoReturn, cast
 
 import grpc
 import structlog
 from grpc import aio
 
-from tallystick_node.errors import DamagedLogError, RecoveryRefusedError
+from tallystick_node.archive_jobs import ArchiveJob
+from tallystick_node.errors import ArchiveNeededError, DamagedLogError, RecoveryRefusedError
 from tallystick_node.peers.accepted_connection import AcceptedConnection
 from tallystick_node.peers.certificates import TlsContexts, server_credentials
 from tallystick_node.peers.handshake import Handshakes
@@ -83,6 +85,7 @@ class PeerServer:
         self._recoveries = recoveries
         self._server: aio.Server | None = None
         self._port: PeerPort | None = None
+        self._archive_read: asyncio.Task[bytes | None] | None = None
 
     async def start(self, address: str) -> int:
         """Starts the gRPC server and the peer port, and returns the bound port.
@@ -138,7 +141,7 @@ class PeerServer:
             await _refuse(context, Refusal.BAD_FRAME, "invalid log index: expected 8 bytes")
         index = index_of_key(key)
         try:
-            payload = await asyncio.to_thread(self._payload_of, index)
+            payload = await self._read_entry(index)
         except DamagedLogError:
             # Not fatal, unlike when this node needs the entry itself: the requester is already
             # down, and losing a second node would stop the ledger.
@@ -149,6 +152,17 @@ class PeerServer:
                 grpc.StatusCode.NOT_FOUND, "entry not found: this node's log ends before that index"
             )
         return payload
+
+    async def _read_entry(self, index: int) -> bytes | None:
+        """Reads a payload, also from the archive: a peer may need it to repair a segment."""
+        read = partial(self._payload_of, index)
+        try:
+            return await asyncio.to_thread(read)
+        except ArchiveNeededError:
+            if self._archive_read is not None and not self._archive_read.done():
+                raise  # one at a time, because the archive may hang
+        self._archive_read = asyncio.create_task(ArchiveJob(read).run())
+        return await asyncio.shield(self._archive_read)
 
     async def _serve_health_probe(self, _request: bytes, context: Context) -> bytes:
         await self._authenticate(context)

@@ -230,13 +230,16 @@ class HistoryReads:
         return low, high
 
     def _find_opening(self, account: bytes, low: int) -> int:
-        """Returns the record from `low` on that opened an account, or 0.
+        """Returns the record from `low` on that opened an account, or 0 if none is found soon.
 
         The history of a recent account thus never needs the archive.
         """
         listing, base = HistoryQuery(account, newest_first=False), self._store.base
+        until_s = self._monotonic_s() + MAX_PAGE_S
         for start in (base.next_sequence, low) if base else ():
-            search, _ = self._search(listing, account, (start, MAX_U64), 1, always=_ANY_TAG)
+            search, _ = self._search(
+                listing, account, (start, MAX_U64), 1, always=_ANY_TAG, until_s=until_s
+            )
             for sequence, tag in zip(_unpack_integers(search.sequences), search.tags, strict=True):
                 if tag & ~_SWEPT == history_tag_of_kind(Kind.ACCOUNT):
                     block = read_block(self._store, find_block_index(self._store, sequence))

@@ -43,12 +43,11 @@ class FairThreadPool:
         """
         with suppress(ArchiveNeededError):
             return await self._local.run(party, work)
-        try:
-            async with asyncio.timeout(ARCHIVE_WAIT_S):
-                return await ArchiveJob(work).run(partial(self._archive.run, party))
-        except TimeoutError as error:
-            message = f"the archive did not respond within {ARCHIVE_WAIT_S:g} s"
-            raise ArchiveUnavailableError(message) from error
+        if not self._archive.is_stuck:  # otherwise its queue would only grow
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ARCHIVE_WAIT_S):
+                    return await ArchiveJob(work).run(partial(self._archive.run, party))
+        raise ArchiveUnavailableError(f"the archive did not respond within {ARCHIVE_WAIT_S:g} s")
 
     def close(self) -> None:
         """Cancels the queued jobs, and waits for the running ones that do not read the archive."""
@@ -59,8 +58,14 @@ class FairThreadPool:
 class _Threads:
     def __init__(self, executor: Executor, count: int) -> None:
         self._executor = executor
-        self._free = count
+        self._count = count
+        self._running: set[asyncio.Future[Any]] = set()
         self._queue: FairQueue[tuple[Callable[[], Any], asyncio.Future[Any]]] = FairQueue(1)
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether each thread runs a job whose caller has given up."""
+        return sum(future.done() for future in self._running) == self._count
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
         future: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
@@ -74,15 +79,17 @@ class _Threads:
         self._executor.shutdown(wait=True, cancel_futures=True)
 
     def _start_next_job(self) -> None:
-        while self._free and (found := self._queue.pop_fitting(1)) is not None:
+        while (
+            len(self._running) < self._count and (found := self._queue.pop_fitting(1)) is not None
+        ):
             work, future = found[1]
             if not future.done():  # otherwise the caller was cancelled
-                self._free -= 1
+                self._running.add(future)
                 task = asyncio.get_running_loop().run_in_executor(self._executor, work)
                 task.add_done_callback(partial(self._on_job_done, future))
 
     def _on_job_done(self, future: "asyncio.Future[Any]", task: "asyncio.Future[Any]") -> None:
-        self._free += 1
+        self._running.remove(future)
         error = None if task.cancelled() else task.exception()
         if future.done():
             pass

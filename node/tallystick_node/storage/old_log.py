@@ -183,10 +183,14 @@ class WholeLog(LogRows, DerivedRows, ArchiveRows):
         )
 
     def uses_of_id(self, envelope_id: bytes, principal: bytes = b"") -> Iterator[tuple[int, bytes]]:
-        found = set(super().uses_of_id(envelope_id, principal))
+        recent, seen = super().uses_of_id(envelope_id, principal), set()
+        if self.base is None:  # most callers need only the first
+            for use in recent:
+                seen.add(use)
+                yield use
         if self.base is not None:
-            found.update(self.old_log().uses_of_id(envelope_id, principal))
-        return iter(sorted(found))
+            found = {*recent, *self.old_log().uses_of_id(envelope_id, principal)}
+            yield from sorted(found - seen)
 
     def _read(
         self, is_old: Callable[[Base], bool], recent: Callable[[], _T], old: Callable[[OldLog], _T]

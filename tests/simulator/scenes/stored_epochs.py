@@ -124,8 +124,10 @@ async def a_follower_returns_after_150_days(simulation: Simulation) -> None:
     away = (await simulation.followers())[0]
     away.kill()
     await _age(simulation)
+    others = [node for node in simulation.members if node is not away]
+    await _has_deleted(simulation, *others)
+    _restart(*others)  # Raft has kept the entries in memory
     leader = await simulation.leader()
-    await _has_deleted(simulation, leader)
     archive.down_for, term = (away.raft_id,), leader.running.replica.term
     away.start()
     await simulation.sleep(3.0)
@@ -174,6 +176,26 @@ async def a_leader_orders_an_old_correction(simulation: Simulation) -> None:
     archive.go_down()
     _restart(*simulation.members)
     await simulation.customers.pay_within(5.0)
+    await archive.require_same_answers()
+
+
+async def nodes_keep_different_amounts_of_log(simulation: Simulation) -> None:
+    """One has deleted the record that an old correction cites, and one has not. They agree."""
+    archive = await _begin(simulation)
+    for node, keep_days in zip(simulation.members, (97, 100, 400), strict=True):
+        archive.configure(node, keep_days=keep_days)
+        _restart(node)
+    await _age(simulation)
+    await _has_deleted(simulation, simulation[1], simulation[2])
+    for raft_id in (3, 1):
+        leader = await lead(simulation, raft_id)
+        before = leader.running.reads.next_sequence
+        _order_old_refund(simulation, leader)
+        await simulation.sleep(1.0)
+        if any(x.running.reads.next_sequence != before + 1 for x in simulation.members):
+            simulation.checks.fail("a node has not applied the old correction")
+    if base_of(simulation[3]).first_local != 1:
+        simulation.checks.fail("a node has not kept its 400 days")
     await archive.require_same_answers()
 
 

@@ -1,0 +1,139 @@
+"""Node processes sign epochs, delete old log and join from a snapshot, and answer as before."""
+
+import asyncio
+import os
+import urllib.request
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from tests.cluster.nodes import Nodes, nodes_in, until
+from tests.cluster.test_backups import Shop, client_of
+from tests.earlier_clock import earlier_clock
+
+from tallystick import Client, ConnectionFailed, Signer, errors
+from tallystick_admin.archiving import archive_once
+from tallystick_cluster.manage import LOG_FILE, stop_nodes
+from tallystick_cluster.membership import add_node
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.ids import operator_principal
+from tallystick_ledger.records import Transfer
+from tallystick_ledger.records.kinds import Scope
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.repair import PeerChannels
+from tallystick_node.backups.files import Backup
+from tallystick_node.peers.identity import NodeIdentity
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+DAY_S = 86_400
+AUDITOR = SigningKey(b"\x63" * 32)
+
+
+def metric(nodes: Nodes, raft_id: int, name: str) -> float:
+    with urllib.request.urlopen(
+        f"http://{nodes.layout.nodes[raft_id - 1].metrics}/metrics"
+    ) as page:
+        lines = page.read().decode().splitlines()
+    return next(float(x.split()[1]) for x in lines if x.startswith(f"tallystick_{name} "))
+
+
+def wait_for(nodes: Nodes, name: str, at_least: int, *raft_ids: int) -> None:
+    until(lambda: all(metric(nodes, x, f"archive_{name}") >= at_least for x in raft_ids), name)
+
+
+def publish(nodes: Nodes, backup: Backup, *raft_ids: int) -> None:
+    layout = nodes.layout
+    auditor = Signer(AUDITOR, operator_principal(layout.ledger_id, 0))
+    with Client(layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=auditor) as client:
+        nodes.leader(*raft_ids)
+        ends = lambda: {nodes.must_say(each).applied_index for each in raft_ids}  # noqa: E731
+        until(lambda: len(ends()) == 1, "all nodes have the log")
+        for name in ("verified_epoch", "signed_epoch"):
+            archive_once(client, backup)
+            wait_for(nodes, name, backup.contents.epoch.number, *raft_ids)
+
+
+async def fetch_as_peer(nodes: Nodes, index: int) -> bytes:
+    """Fetches an entry from node 1, as node 2 would to repair a segment."""
+    others = {1: [nodes.layout.nodes[0].peer]}
+    async with PeerChannels(others, NodeIdentity.load(nodes.directory(2), 2)) as peers:
+        return await peers.fetch_entry(1, index)
+
+
+def pay_without_the_archive(everybody: Nodes, shop: Shop, archive: Path, paid: list[int]) -> None:
+    """Pays and refunds while the files of the first days are missing, and then while they hang."""
+    old = {path: path.read_bytes() for path in archive.glob("epochs/000000000[12]-*.epoch")}
+    for is_hanging in (False, True):
+        for path in old:
+            os.mkfifo(path) if is_hanging else path.unlink()
+        with client_of(everybody, 4) as client, pytest.raises(errors.TallystickError) as caught:
+            client.history.page(shop.till, oldest_first=True, signer=shop.signer, deadline_s=1)
+        assert isinstance(caught.value, ConnectionFailed), caught.value
+        paid.append(shop.pay())
+    assert metric(everybody, 4, 'alarms_total{kind="archive"}')
+    with client_of(everybody) as client:
+        paid.append(client.refund(paid[4], 1, signer=shop.signer).sequence)
+        with pytest.raises(errors.CorrectionTooLate):
+            client.refund(paid[0], 1, signer=shop.signer)
+    for path, content in old.items():
+        os.close(os.open(path, os.O_RDWR))  # ends the hanging reads
+        path.unlink()
+        path.write_bytes(content)
+
+
+def test_old_log_leaves_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    archive = tmp_path / "archive"
+    monkeypatch.setenv("TALLYSTICK_ARCHIVE__URL", str(archive))
+    monkeypatch.setenv("TALLYSTICK_ARCHIVE__POLL_S", "0.2")
+    with ExitStack() as stack:
+        behind_ns = stack.enter_context(earlier_clock(160 * DAY_S))
+        nodes = stack.enter_context(nodes_in(tmp_path))
+        backup = Backup.create(archive, Genesis.decode(nodes.layout.genesis))
+        nodes.start()
+        nodes.ready()
+        shop = Shop(nodes)
+        with client_of(nodes) as client:
+            client.add_key(AUDITOR, Scope.AUDIT)
+            draft = client.draft(signer=shop.signer)
+            draft.add(Transfer(shop.till, shop.shop, 1))
+            stored = draft.seal()
+            first = client.submit(stored).sequence
+            checkpoint = client.proofs.checkpoint()
+            leaf = client.proofs.receipt(shop.till, first, signer=shop.signer).leaf
+        entry = asyncio.run(fetch_as_peer(nodes, 2))
+
+        def pass_days(days: int, *raft_ids: int) -> int:
+            behind_ns[0] -= days * DAY_S * 10**9
+            return shop.pay(*raft_ids)
+
+        paid = [first, pass_days(1)]
+        publish(nodes, backup, 1, 2, 3)
+        nodes.stop(3)
+        paid += [pass_days(days, 1, 2) for days in (0, 100, 50, 1, 1, 1)]
+        publish(nodes, backup, 1, 2)
+        wait_for(nodes, "first_local_sequence", paid[2] + 1, 1, 2)
+        nodes.stop(1, 2)  # Raft has kept the deleted entries in memory
+        nodes.start()
+        until(lambda: nodes.events(3, "snapshot installed"), "node 3 installs")
+        nodes.ready()
+        larger = add_node(nodes.layout)
+        stack.callback(stop_nodes, larger)
+        everybody = Nodes(larger)
+        assert "snapshot installed" in (everybody.directory(4) / LOG_FILE).read_text()
+        assert metric(everybody, 4, "archive_first_local_sequence") > paid[2]
+
+        pay_without_the_archive(everybody, shop, archive, paid)
+        for raft_id in (1, 3, 4):
+            with client_of(everybody, raft_id) as client:
+                receipt = client.proofs.receipt(shop.till, first, quorum=1, signer=shop.signer)
+                assert receipt.leaf == leaf
+                client.proofs.checkpoint(since=checkpoint, quorum=1)
+                records = client.history(shop.till, oldest_first=True, signer=shop.signer)
+                assert [each.sequence for each in records][2:] == paid
+        with client_of(everybody) as client:
+            assert client.submit(stored).sequence == first
+        assert asyncio.run(fetch_as_peer(nodes, 2)) == entry
+        assert shop.balance(shop.shop) == len(paid) - 2
+        everybody.settled()
+        nodes.stop()
