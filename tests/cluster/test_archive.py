@@ -67,18 +67,17 @@ def pay_without_the_archive(everybody: Nodes, shop: Shop, archive: Path, paid: l
     for is_hanging in (False, True):
         for path in old:
             os.mkfifo(path) if is_hanging else path.unlink()
-        with client_of(everybody, 4) as client, pytest.raises(errors.TallystickError) as caught:
+        with client_of(everybody, 3) as client, pytest.raises(errors.TallystickError) as caught:
             client.history.page(shop.till, oldest_first=True, signer=shop.signer, deadline_s=1)
         assert isinstance(caught.value, ConnectionFailed), caught.value
         paid.append(shop.pay())
-    assert metric(everybody, 4, 'alarms_total{kind="archive"}')
+    assert metric(everybody, 3, 'alarms_total{kind="archive"}')
     with client_of(everybody) as client:
         paid.append(client.refund(paid[4], 1, signer=shop.signer).sequence)
         with pytest.raises(errors.CorrectionTooLate):
             client.refund(paid[0], 1, signer=shop.signer)
     for path, content in old.items():
-        os.close(os.open(path, os.O_RDWR))  # ends the hanging reads
-        path.unlink()
+        path.unlink()  # node 3's read still hangs when it stops
         path.write_bytes(content)
 
 

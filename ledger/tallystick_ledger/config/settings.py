@@ -39,6 +39,7 @@ CLIENT_VARIABLES: Final = frozenset(
 # Fields of tallystick_node.config.NodeConfig. Variables under `nodes` include the node id.
 NODE_VARIABLES: Final = frozenset(
     {
+        "ARCHIVE",
         "DIRECTORY",
         "LISTEN_CLIENT",
         "LISTEN_LINKS",

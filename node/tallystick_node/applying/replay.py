@@ -12,6 +12,7 @@ from tallystick_node.applying.history_index import HistoryIndex, first_unindexed
 from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.limits import (
     HISTORY_CHUNK_RECORDS,
+    PROGRESS_INTERVAL_S,
 )
 from tallystick_node.storage import Store
 
@@ -50,7 +51,11 @@ def rebuild_state(
         kernel, applied = _base_state(genesis, store)
     superseded_cards.save_of_snapshot(kernel, store)
     history = HistoryIndex(kernel, store, chunk_records=chunk_records, machine=machine)
+    report_s = machine.monotonic_s() + PROGRESS_INTERVAL_S
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
+        if (now_s := machine.monotonic_s()) >= report_s:
+            report_s = now_s + PROGRESS_INTERVAL_S
+            log.info("replaying the log", done=applied, total=store.commit_index)
         done = apply_entry(kernel, store, index, payload)
         if done is not None:
             history.on_applied(done.first_sequence + done.record_count)

@@ -55,8 +55,9 @@ class EpochFiles:
         return self.read_remote(path, offset, size)
 
     def read_remote(self, path: str, offset: int, size: int) -> bytes:
-        with self.archive() as storage:
+        with self.archive() as storage, suppress(FileNotFoundError):
             return storage.read_range(path, offset, size)
+        raise ArchiveUnavailableError(f"the archive's {path} is missing")
 
     @contextmanager
     def archive(self) -> Iterator[Storage]:
@@ -66,7 +67,7 @@ class EpochFiles:
         try:
             with idle():
                 yield self._storage
-        except (OSError, StorageError, DamagedFileError) as error:
+        except (OSError, StorageError) as error:
             raise ArchiveUnavailableError(f"cannot read the archive: {error}") from error
 
     @contextmanager

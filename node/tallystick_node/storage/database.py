@@ -40,7 +40,7 @@ rocksdict's `get`, `put` and `write` hold the GIL; `flush_wal` does not.
 
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Self
@@ -245,16 +245,12 @@ class Database:
         options.set_exclusive_manual_compaction(False)
         self.log.compact_range(None, index_key(high - 1), options)
 
-    def compact(self, rest: Callable[[], None]) -> None:
-        """Reclaims the space of deleted rows, and frees the WAL. Calls `rest` between families."""
+    def compact(self, name: str, low: bytes, high: bytes) -> None:
+        """Reclaims the space of the deleted rows in a key range of a family. Blocks until done."""
         options = CompactOptions()
         options.set_exclusive_manual_compaction(False)
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
-        for family in self._families:
-            family.flush(True)
-            if family is not self.log:  # see `free_payloads`
-                family.compact_range(None, None, options)
-            rest()
+        self._families[("default", *FAMILIES).index(name)].compact_range(low, high, options)
 
     def close(self) -> None:
         # Each handle keeps RocksDB's lock held.

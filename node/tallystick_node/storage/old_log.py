@@ -22,7 +22,7 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.proofs.merkle_tiles import LEVEL_WIDTH
 from tallystick_node.errors import ArchiveUnavailableError, DamagedLogError
 from tallystick_node.fatal_errors import fatal
-from tallystick_node.limits import READ_CHUNK_BYTES, ROWS_A_BATCH
+from tallystick_node.limits import MAX_HISTORY_LEVEL, READ_CHUNK_BYTES, ROWS_A_BATCH
 from tallystick_node.storage.archive_rows import (
     BASE_KEY,
     EPOCH_PREFIX,
@@ -259,18 +259,21 @@ class WholeLog(LogRows, DerivedRows, ArchiveRows):
         with self._sealed.lock:
             self._sealed.remove_unlisted_files()
             self.free_rows(0)
-        ids, base_index = self._database.handles["ids"], self.base_index
+        ids, base = self._database.handles["ids"], self.old_log().base
 
         def old_ids() -> Iterator[bytes]:
             cursor = self._database.ids.cursor()
             cursor.seek(b"")
             while cursor.valid() and int.from_bytes(cursor.key()[:6], "big") <= latest_id_ms:
-                if index_of_key(cursor.key()[2 * ID_BYTES :]) <= base_index:
+                if index_of_key(cursor.key()[2 * ID_BYTES :]) <= base.index:
                     yield cursor.key()
                 cursor.next()
 
         self._write_each(old_ids(), lambda batch, key: batch.delete(key, ids), rest)
-        self._database.compact(rest)
+        self._database.flush_memtables()  # which also frees the write-ahead log
+        for deleted in _deleted_ranges(base, latest_id_ms):
+            self._database.compact(*deleted)
+            rest()
         self._write_each([UNTIDY_KEY], lambda batch, key: batch.delete(key))
 
     def _write_each(
@@ -289,6 +292,23 @@ class WholeLog(LogRows, DerivedRows, ArchiveRows):
             except BaseException as error:  # noqa: BLE001 - any failure here is fatal
                 fatal("archive: write", error)
             rest()
+
+
+def _deleted_ranges(base: Base, latest_id_ms: int) -> Iterator[tuple[str, bytes, bytes]]:
+    """Yields the key ranges with deleted rows. Compacting all could rewrite years of indexes."""
+    first = index_key(0)
+    yield "default", first, b"\xff"
+    yield from ((name, first, index_key(base.index)) for name in ("meta", "applied"))
+    yield "sequence", first, index_key(base.next_sequence)
+    yield "ids", first, (latest_id_ms + 1).to_bytes(6, "big")
+    for level, end in (
+        (0, base.tree_size),
+        (1, base.tree_size // LEVEL_WIDTH),
+        (255, base.tree_size),
+    ):
+        yield "tree", bytes([level]), bytes([level]) + index_key(end)
+    for level in range(MAX_HISTORY_LEVEL + 1):
+        yield "history", bytes([level]), bytes([level]) + index_key(base.next_sequence)
 
 
 def _first_stored_hash(level: int, tree_size: int) -> int:

@@ -227,7 +227,7 @@ async def test_cold_history_pauses_between_epochs_and_never_ends_early(world, mo
     monkeypatch.setattr(world.files, "_storage", DirectoryStorage(world.directory / "none"))
     end, newest = world.kernel.status().next_sequence, world.queries()[4]
     assert (await world.pages.page(newest, 0, end, 1)).records == before[4][0][:240]
-    with pytest.raises(ArchiveUnavailableError, match="cannot read the archive"):
+    with pytest.raises(ArchiveUnavailableError, match=r"the archive.s epochs/.* is missing"):
         await world.listing(newest)
 
 
