@@ -20,7 +20,7 @@ from tallystick.prices.adapters import detect, read_usage
 from tallystick.prices.errors import UsageRefused
 from tallystick.prices.meters import Group
 from tallystick.prices.usage import Usage
-from tallystick.texts.text_files import read_text
+from tallystick.texts.text_files import find_header, read_text
 from tallystick.texts.timestamps import parse_instant
 from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import SavedTextError
@@ -185,7 +185,10 @@ def _array_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, objec
 def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
     if not text.strip():
         return
-    skipped, delimiter = _find_header(path, text)
+    first_lines = islice(io.StringIO(text, newline=""), _MAX_TITLE_LINES)
+    if not (found := find_header(first_lines, lambda cell: _field_name(cell) in _ID)):
+        raise InvalidRequestLog(path, 1, "the header has no request_id column")
+    skipped, delimiter, _ = found
     lines = islice(io.StringIO(text, newline=""), skipped, None)
     reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
     try:
@@ -202,15 +205,6 @@ def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]
                 yield skipped + reader.line_num, cells
     except csv.Error as error:
         raise InvalidRequestLog(path, skipped + reader.line_num, f"invalid CSV: {error}") from error
-
-
-def _find_header(path: Path, text: str) -> tuple[int, str]:
-    """Returns the number of lines before the header, such as titles, and the delimiter."""
-    for number, line in enumerate(islice(io.StringIO(text, newline=""), _MAX_TITLE_LINES)):
-        delimiter = max(",;\t|", key=line.count)
-        if any(_field_name(cell.strip().strip('"')) in _ID for cell in line.split(delimiter)):
-            return number, delimiter
-    raise InvalidRequestLog(path, 1, "the header has no request_id column")
 
 
 def _field_name(key: str) -> str:

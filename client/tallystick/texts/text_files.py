@@ -12,7 +12,7 @@ import secrets
 import shutil
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -206,3 +206,15 @@ def _read(
         raise error_type(f"{path} cannot be read: {error.strerror}.") from error
     except SavedTextError as error:
         raise error_type(f"{path} cannot be read: {error}.") from error
+
+
+def find_header(
+    lines: Iterable[str], is_required: Callable[[str], bool]
+) -> tuple[int, str, list[str]] | None:
+    """Returns the index, delimiter and cells of a table's first line with a required heading."""
+    for number, line in enumerate(lines):
+        delimiter = max(",;\t|", key=line.count)
+        cells = [each.strip().strip('"').strip() for each in line.split(delimiter)]
+        if any(map(is_required, cells)):
+            return number, delimiter, cells
+    return None

@@ -10,6 +10,7 @@ from typing import Final
 
 from tallystick import ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import validate_settings
+from tallystick.texts.text_files import find_header
 from tallystick.texts.timestamps import parse_instant, parse_zone
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.budgets import WINDOWS, read_budget
@@ -44,7 +45,7 @@ def read_members(text: str, amounts: AmountFormat, zone: str) -> list[NewMember]
     `daily`, `monthly`, `total`, `expires` and `models`. Raises `Rejected` with the line's number.
     """
     lines = [*io.StringIO(text, newline="")]
-    skipped, delimiter, header = _find_header(lines)
+    skipped, delimiter, header = _header_of(lines)
     columns, found = _columns(header, amounts.decimals[0]), dict[str, NewMember]()
     reader = csv.reader(lines[skipped:], delimiter=delimiter, skipinitialspace=True, strict=True)
     try:
@@ -100,13 +101,10 @@ def read_restrictions(given: Mapping[str, str], zone: str) -> Restrictions:
     return Restrictions(expires_at=expires_at, models=tuple(filter(None, models)))
 
 
-def _find_header(lines: list[str]) -> tuple[int, str, list[str]]:
+def _header_of(lines: list[str]) -> tuple[int, str, list[str]]:
     """Returns the number of lines before the members, the delimiter, and the headings."""
-    for number, line in enumerate(lines[:_MAX_TITLE_LINES]):
-        delimiter = max(",;\t|", key=line.count)
-        cells = [each.strip().strip('"').strip() for each in line.split(delimiter)]
-        if "member" in map(_column_of, cells):
-            return number + 1, delimiter, cells
+    if found := find_header(lines[:_MAX_TITLE_LINES], lambda cell: _column_of(cell) == "member"):
+        return found[0] + 1, found[1], found[2]
     if all(re.fullmatch(r"[^,;\s]+@[^,;\s]+|", each.strip()) for each in lines):
         return 0, ",", ["email"]
     raise Rejected("The file needs a header with the column email or member.", "file")
