@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any, Final, Protocol, TypeVar
 
 from tallystick.client import Client
-from tallystick.errors import AccessDenied, TallystickError, UnknownKey
+from tallystick.errors import AccessDenied, ProtocolError, TallystickError, UnknownKey
 from tallystick.keys.keyfile import Signer
 from tallystick.limits import DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
@@ -20,9 +20,10 @@ from tallystick.statements import reports
 from tallystick.statements._booking import Batch
 from tallystick.statements._slim import SlimProjection
 from tallystick.statements._sums import day_span
+from tallystick.statements.invoice import Sum
 from tallystick.statements.reports import Charge, Dimension, Selection, _read, _trimmed
 from tallystick.statements.sqlite_projection import Projection
-from tallystick.texts.timestamps import LAST_NS, in_zone
+from tallystick.texts.timestamps import LAST_NS, format_instant, in_zone
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
 from tallystick_ledger.records import Kind
@@ -134,12 +135,24 @@ class ChargeReader:
         for from_ns, to_ns, payer in self._days(selection, end_ns):
             until_ns = self._seek(account, before, from_ns, to_ns) if from_ns == start_ns else to_ns
             wanted = HistoryFilter((), Outcome.EXECUTED, None, payer, from_ns, until_ns)
-            history = self._history(account, wanted, size)
+            history, total = self._history(account, wanted, size), Sum()
             while entries := [*islice(history, size)]:
                 span = range(entries[-1].sequence, entries[0].sequence + 1)
                 with self._booked(account, entries, payer) as booked:
                     found = _read(booked, selection, span, size)
-                yield from found
+                for each in found:
+                    total.add(each.total)
+                    yield each
+            if from_ns != start_ns:  # the whole day was read
+                self._require_total(replace(selection, from_ns=from_ns, to_ns=to_ns), total)
+
+    def _require_total(self, day: Selection, total: Sum) -> None:
+        if [total] != [*self.read(lambda file: reports.sums(file, day)).values()]:
+            raise ProtocolError(
+                f"A node's history of the day from {format_instant(day.from_ns)} UTC differs from "
+                "the cached sums.",
+                advice="Check the nodes with `tallystick audit`, or rebuild the cache.",
+            )
 
     def _old_charge(self, account: AccountId, selection: Selection, sequence: int) -> Charge | None:
         start_ns, end_ns = self._day_of(account, sequence)

@@ -13,7 +13,7 @@ from tests.client.statements.test_projection import BLOCKS, project
 from tests.client.statements.test_reports import ACME, BETA, KEY, LARGE, OTHER_KEY, SEEDS, SMALL
 from tests.client.statements.test_reports import booked as fully_booked
 
-from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed
+from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.reading.history import RecordPage
 from tallystick.statements import _old_charges, _sums, reports
 from tallystick.statements._old_charges import ChargeReader, OldChargesUnreadable
@@ -210,6 +210,8 @@ def test_what_was_deleted_is_never_reported_as_missing(tmp_path, monkeypatch):
         ):
             with pytest.raises(ConfigurationError, match="only daily sums"):
                 query()
+        with pytest.raises(ProtocolError, match="differs from the cached sums"):
+            reader_of(kept, Node(entries[2:])).charges(SALES, None, 1_000)
         for error, expected, limit in (
             (ConnectionFailed("unavailable"), ConnectionFailed, 1_000),
             (AccessDenied("revoked"), OldChargesUnreadable, 1_000),
