@@ -582,6 +582,7 @@ def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
 
 
 def test_concurrent_exports_per_login_are_limited(monkeypatch):
+    monkeypatch.setattr(calls, "_export_page", lambda *_: [])
     monkeypatch.setattr(
         calls, "_apply_filters", lambda *_, **__: (Period(date.min, date.min, UTC), None, None)
     )
