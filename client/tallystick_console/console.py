@@ -17,11 +17,12 @@ from tallystick_console import limits
 from tallystick_console.reports.balances import Balances
 from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_console.web.site import PageRequest, Viewer
+from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, hash_of
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.errors import Rejected
-from tallystick_gateway.settings import Console, Settings
+from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.customers import Customer, find, key_names, names_of
 from tallystick_gateway.store.logins import Login, Role
@@ -64,7 +65,7 @@ class ConsoleContext:
         self.account = AccountId(bytes.fromhex(self.database.bound_account() or ""))
         self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
         self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
-        own, genesis = settings.console or Console(), ledger.genesis
+        own, genesis = settings.console or gateway_settings.Console(), ledger.genesis
         kept = Retention(
             own.keep_days, own.time_zone, genesis.hold_retention_ns if genesis else None
         )
