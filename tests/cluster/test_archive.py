@@ -64,14 +64,20 @@ async def fetch_as_peer(nodes: Nodes, index: int) -> bytes:
 def pay_without_the_archive(everybody: Nodes, shop: Shop, archive: Path, paid: list[int]) -> None:
     """Pays and refunds while the files of the first days are missing, and then while they hang."""
     old = {path: path.read_bytes() for path in archive.glob("epochs/000000000[12]-*.epoch")}
-    for is_hanging in (False, True):
-        for path in old:
-            os.mkfifo(path) if is_hanging else path.unlink()
-        with client_of(everybody, 3) as client, pytest.raises(errors.TallystickError) as caught:
+
+    def alarms_after_a_read() -> float:
+        with client_of(everybody, 3) as client, pytest.raises(ConnectionFailed):
             client.history.page(shop.till, oldest_first=True, signer=shop.signer, deadline_s=1)
-        assert isinstance(caught.value, ConnectionFailed), caught.value
-        paid.append(shop.pay())
-    assert metric(everybody, 3, 'alarms_total{kind="archive"}')
+        return metric(everybody, 3, 'alarms_total{kind="archive"}')
+
+    for path in old:
+        path.unlink()
+    until(alarms_after_a_read, "an alarm")
+    paid.append(shop.pay())
+    for path in old:
+        os.mkfifo(path)
+    alarms_after_a_read()
+    paid.append(shop.pay())
     with client_of(everybody) as client:
         paid.append(client.refund(paid[4], 1, signer=shop.signer).sequence)
         with pytest.raises(errors.CorrectionTooLate):
