@@ -269,8 +269,10 @@ INSTALL_BEHIND_NS: Final = 90 * 86_400 * 10**9
 EPOCH_SCRUB_NS: Final = 30 * 86_400 * 10**9
 OLD_ENTRIES_A_READ: Final = 256
 ROWS_A_BATCH: Final = 512
-# Accounts whose first record is remembered, so that their history needs no archive.
+# Accounts whose first record and empty epochs are remembered, to spare reads of the archive.
 ACCOUNT_STARTS_KEPT: Final = 4_096
+# Ranges of old tree hashes that are remembered. One tile can span 256 epochs of a quiet ledger.
+OLD_HASH_RANGES_KEPT: Final = 1_024
 
 # --- the leader's write path ----------------------------------------------------------------------
 
@@ -457,6 +459,8 @@ READY_TIMEOUT_S: Final = 3.0
 READY_CHECK_S: Final = 1.0
 # How long a stopping node waits for calls in progress.
 STOP_GRACE_S: Final = 1.0
+# How long a node that is asked to stop may take to finish its start.
+STOP_START_S: Final = 3.0
 
 # --- log time and checkpoints ---------------------------------------------------------------------
 

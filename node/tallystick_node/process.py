@@ -19,7 +19,8 @@ from tallystick_node.admin.scrubber import Scrubber
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RemovedError
-from tallystick_node.limits import FEW_CONNECTIONS, VITALS_INTERVAL_S
+from tallystick_node.fatal_errors import ExitCode, fatal
+from tallystick_node.limits import FEW_CONNECTIONS, STOP_START_S, VITALS_INTERVAL_S
 from tallystick_node.logs import configure_logs
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.process_setup import max_client_connections, reexec_process
@@ -44,7 +45,9 @@ async def serve(directory: Path) -> bool:
     for name in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(name, stop.set)
     scrubber = Scrubber(config, node.identity, node.metrics)
+    watchdog = loop.create_task(_exit_when_stopped(stop))
     await node.start(scrubber.open)
+    watchdog.cancel()
     scrubber.start(node.replica.alarm)
     has_left, has_staged, table = False, False, b""
     while not (stop.is_set() or has_left or has_staged or table):
@@ -61,6 +64,13 @@ async def serve(directory: Path) -> bool:
     if table:
         activate_staged_keys(directory, table)
     return bool(table or has_staged) and not stop.is_set()
+
+
+async def _exit_when_stopped(stop: asyncio.Event) -> None:
+    """Ends a long start, such as a copy of a snapshot. That is as safe as any kill."""
+    await stop.wait()
+    await asyncio.sleep(STOP_START_S)
+    fatal("start", "interrupted by a signal", ExitCode.OK)
 
 
 def _membership_view(node: Node) -> MembershipView:

@@ -21,7 +21,8 @@ from tallystick_ledger.records import Transfer
 from tallystick_ledger.records.kinds import Scope
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.repair import PeerChannels
-from tallystick_node.backups.files import Backup
+from tallystick_node.archive.notes import SIGNED_FILE
+from tallystick_node.backups.files import CONTENTS_FILE, Backup
 from tallystick_node.peers.identity import NodeIdentity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -61,7 +62,9 @@ async def fetch_as_peer(nodes: Nodes, index: int) -> bytes:
         return await peers.fetch_entry(1, index)
 
 
-def pay_without_the_archive(everybody: Nodes, shop: Shop, archive: Path, paid: list[int]) -> None:
+def pay_without_the_archive(
+    nodes: Nodes, everybody: Nodes, shop: Shop, archive: Path, paid: list[int]
+) -> None:
     """Pays and refunds while the files of the first days are missing, and then while they hang."""
     old = {path: path.read_bytes() for path in archive.glob("epochs/000000000[12]-*.epoch")}
 
@@ -74,8 +77,13 @@ def pay_without_the_archive(everybody: Nodes, shop: Shop, archive: Path, paid: l
         path.unlink()
     until(alarms_after_a_read, "an alarm")
     paid.append(shop.pay())
+    old[archive / CONTENTS_FILE] = (archive / CONTENTS_FILE).read_bytes()
     for path in old:
+        path.unlink(missing_ok=True)
         os.mkfifo(path)
+    nodes.stop(1)
+    nodes.start(1)
+    until(lambda: nodes.events(1, "serving"), "node 1 starts without the archive")
     alarms_after_a_read()
     paid.append(shop.pay())
     with client_of(everybody) as client:
@@ -85,6 +93,15 @@ def pay_without_the_archive(everybody: Nodes, shop: Shop, archive: Path, paid: l
     for path, content in old.items():
         path.unlink()  # node 3's read still hangs when it stops
         path.write_bytes(content)
+
+
+def test_a_node_stops_while_its_first_start_waits_for_the_archive(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / SIGNED_FILE)
+    with nodes_in(tmp_path) as nodes:
+        nodes.start(1, env={"TALLYSTICK_ARCHIVE__URL": str(tmp_path)})
+        until(lambda: nodes.events(1, "looking for a snapshot in the archive"), "a start")
+        nodes.stop(1)
+        assert not nodes.events(1, "serving")
 
 
 def test_old_log_leaves_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,7 +145,7 @@ def test_old_log_leaves_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         assert "snapshot installed" in (everybody.directory(4) / LOG_FILE).read_text()
         assert metric(everybody, 4, "archive_first_local_sequence") > paid[2]
 
-        pay_without_the_archive(everybody, shop, archive, paid)
+        pay_without_the_archive(nodes, everybody, shop, archive, paid)
         for raft_id in (1, 3, 4):
             with client_of(everybody, raft_id) as client:
                 receipt = client.proofs.receipt(shop.till, first, quorum=1, signer=shop.signer)

@@ -138,7 +138,8 @@ def join(
     Report(
         {"raft_id": found.raft_id, "file": str(path), "fingerprint": answer.fingerprint},
         f"Send {path} to an operator, and share the fingerprint over a separate channel, such as "
-        "by telephone. Replace the file with the one that you get back, and start the node.",
+        "by telephone. Replace the file with the one that you get back, and start the node. If the "
+        f"other nodes have an [archive] section, first copy it into {directory / CONFIG_FILE}.",
         [("ledger", found.genesis.ledger_id.hex()), ("fingerprint", answer.fingerprint)],
     ).print(as_json=as_json)
     if not as_json:

@@ -8,7 +8,8 @@ import os
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cached_property
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -17,7 +18,12 @@ from tallystick_node.archive_jobs import idle, may_wait
 from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
 from tallystick_node.directory_sync import owner_only_opener, sync_directory
 from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError
-from tallystick_node.limits import MARGIN_SHARE, MAX_MARGIN_BYTES, READ_CHUNK_BYTES
+from tallystick_node.limits import (
+    ACCOUNT_STARTS_KEPT,
+    MARGIN_SHARE,
+    MAX_MARGIN_BYTES,
+    READ_CHUNK_BYTES,
+)
 
 _T = TypeVar("_T")
 _FOLDER: Final = "epochs"
@@ -26,11 +32,19 @@ Rest = Callable[[], None]
 """Called between the pieces of a long task, to limit its share of the processor."""
 
 
+@dataclass(slots=True)
+class EpochSet:
+    """Epoch numbers, as one bit each. Concurrent additions may be lost."""
+
+    bits: int = 0
+
+
 class EpochFiles:
     """Reads files by their paths in the archive. Only one thread may change the copies.
 
     Attributes:
         damaged: The paths of the copies that need to be replaced.
+        empty_epochs: Returns the epochs in which an account is known to have no records.
     """
 
     def __init__(
@@ -42,6 +56,7 @@ class EpochFiles:
         self._directory, self._local = directory, DirectoryStorage(directory)
         self._open_storage, self._always_waits = open_storage, always_waits
         self.damaged: set[str] = set()
+        self.empty_epochs = lru_cache(ACCOUNT_STARTS_KEPT)(lambda _account: EpochSet())
 
     def read(self, path: str, offset: int, size: int) -> bytes:
         """Reads part of a file, from its copy if there is one."""

@@ -63,7 +63,7 @@ class NodeArchive:
         self._metrics, self._machine = metrics, machine
         self._files = files_of(config, always_waits=False)
         self.staged: Staged | None = None
-        self._signed = self._local_bytes = self._seen_index = 0
+        self._signed = self._local_bytes = self._seen_index = self._warned_epoch = 0
         self._scrub_turn = -1
         self._unsigned = (0, 0)  # the first record after the signed epoch, and its time
         self._worked_from_s = self._reported_s = machine.monotonic_s()
@@ -213,9 +213,6 @@ class NodeArchive:
 
     def _prepare_move(self, note: VerifiedNote, members: Membership) -> BaseMove | None:
         """Returns the next move of the base, with its files downloaded, if deleting is safe."""
-        # A node that has never signed might lead without refusing old corrections.
-        if members.learners or not members.voters <= self._signers():
-            return None
         move = BaseMove.plan(
             self._store,
             self.signer,
@@ -224,11 +221,18 @@ class NodeArchive:
             keep_days=self._settings.keep_days,
             now_ns=self._machine.clock_ns(),
         )
+        if move is None or members.learners:
+            return None
+        # A node that has never signed might lead without refusing old corrections. And without a
+        # unanimous note, a new node could get neither a snapshot nor the deleted log.
+        absent = sorted(members.voters - self._signers())
+        if absent or not note.signed.is_unanimous(note.history):
+            if self._warned_epoch != note.signed.number:
+                self._warned_epoch = note.signed.number
+                _log.warning("old log stays until all voters sign an epoch", never_signed=absent)
+            return None
         # A full or abandoned archive still answers reads.
-        if (
-            move is None
-            or self._read_manifest()[1] < self._reads.log_time_ns - limits.ARCHIVE_LAG_NS
-        ):
+        if self._read_manifest()[1] < self._reads.log_time_ns - limits.ARCHIVE_LAG_NS:
             return None
         Staged(move.log, note.members).download(partial(self._report, "copying epochs"), self._rest)
         return move

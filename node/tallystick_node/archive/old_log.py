@@ -1,10 +1,11 @@
 """The log before a node's base, read from epoch files and addressed by Raft index."""
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import lru_cache, partial
+from itertools import pairwise
 from operator import itemgetter
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from tallystick_core import HistorySearch
 
@@ -22,7 +23,7 @@ from tallystick_node.archive_jobs import is_page_due
 from tallystick_node.backups.storage import open_location
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
-from tallystick_node.limits import OLD_ENTRIES_A_READ
+from tallystick_node.limits import OLD_ENTRIES_A_READ, OLD_HASH_RANGES_KEPT
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.storage.archive_rows import Base
@@ -31,6 +32,8 @@ from tallystick_node.storage.old_log import BaseRows, SearchPausedError, ShouldP
 
 if TYPE_CHECKING:
     from tallystick_node.storage.indexes import Cursor
+
+_ALL_RECORDS: Final = {"always": b"\xff" * 32, "if_listed": bytes(32), "listed": b""}
 
 
 def files_of(config: NodeConfig, *, always_waits: bool) -> EpochFiles:
@@ -72,6 +75,8 @@ class ArchivedLog:
     def __init__(self, files: EpochFiles, epochs: Epochs, base: Base, runs: Runs) -> None:
         self.files, self.epochs, self.base = files, epochs, base
         self.runs = tuple(run for run in runs if run[0] <= base.index)
+        self._tree_sizes = [each.tree_size for each in epochs.summaries]
+        self._hashes = lru_cache(OLD_HASH_RANGES_KEPT)(epochs.tree_hashes)
 
     @classmethod
     def ending_with(
@@ -148,7 +153,13 @@ class ArchivedLog:
         return self.files.checked(partial(self.epochs.uses_of_id, envelope_id, principal))
 
     def tree_hashes(self, level: int, first: int, count: int) -> bytes:
-        return self.files.checked(partial(self.epochs.tree_hashes, level, first, count))
+        """Remembers each epoch's leaves, so that a read that ran out of time gets further."""
+        sizes, end = self._tree_sizes, first + count
+        cuts = [] if level else sizes[bisect_right(sizes, first) : bisect_left(sizes, end)]
+        return b"".join(
+            self.files.checked(partial(self._hashes, level, low, high - low))
+            for low, high in pairwise([first, *cuts, end])
+        )
 
     def tree_time_ns(self, leaf_count: int) -> int | None:
         return self.files.checked(partial(self.epochs.tree_time_ns, leaf_count))
@@ -161,7 +172,7 @@ class ArchivedLog:
         *,
         newest_first: bool,
     ) -> None:
-        base, until = self.base, search.high
+        base, until, empty = self.base, search.high, self.files.empty_epochs(account)
         while not search.is_full and (low := max(search.low, 1)) < (
             high := min(search.high, base.next_sequence)
         ):
@@ -171,13 +182,26 @@ class ArchivedLog:
                 raise SearchPausedError
             number = self.epochs.number_of_sequence(high - 1 if newest_first else low)
             first, end = (self.epochs.summary(each).next_sequence for each in (number - 1, number))
-            run = SortedRun(0, first, end, is_complete=True)
-            with self.files.checking():  # not repeated, because `search` may have some matches
-                rows = self.epochs.file(number).cursor(EpochRows.HISTORY, run.prefix)
-                search_run(
-                    cast("Cursor", rows), run, search, account=account, newest_first=newest_first
+            # Clients poll from an account's last record, which may be thousands of epochs back.
+            if not empty.bits >> number & 1 and not self._add_matches(
+                search, number, account, newest_first=newest_first
+            ):
+                anything = HistorySearch(
+                    account, first, end, newest_first=False, limit=1, **_ALL_RECORDS
                 )
+                if not self._add_matches(anything, number, account, newest_first=False):
+                    empty.bits |= 1 << number
             search.narrow(*((0, first) if newest_first else (end, until)))
+
+    def _add_matches(
+        self, search: HistorySearch, number: int, account: bytes, *, newest_first: bool
+    ) -> bool:
+        """Searches one epoch, and returns whether it had a match."""
+        run, before = SortedRun(0, 0, 0, is_complete=True), len(search.tags)
+        with self.files.checking():  # not repeated, because `search` may have some matches
+            rows = cast("Cursor", self.epochs.file(number).cursor(EpochRows.HISTORY, run.prefix))
+            search_run(rows, run, search, account=account, newest_first=newest_first)
+        return len(search.tags) > before
 
     def _block_of(self, index: int) -> int | None:
         return block_of_index(index, self.runs, is_restored=self.base.is_restored)

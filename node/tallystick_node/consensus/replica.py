@@ -426,11 +426,21 @@ class Replica:
 
     def _receive_append(self, peer: int, frame: bytes) -> None:
         consensus, now_ns = self._consensus, self._machine.clock_ns()
+        if len(frame) <= MAX_EMPTY_APPEND_BYTES and self._config.archive is None:
+            self._check_for_probe(peer, frame)
         is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._machine.has_fast_paths
         if not (
             is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.is_valid)
         ):
             consensus.receive(peer, frame, now_ns, self.fitness.max_accepted_time_ns())
+
+    def _check_for_probe(self, peer: int, frame: bytes) -> None:
+        if frame == position_probe(peer, self._config.raft_id, self.term):
+            detail = (
+                "the leader has moved old log to an archive. Copy the [archive] section of "
+                "another node's node.toml into this node's, and restart it"
+            )
+            self.alarm(Alarm(AlarmKind.ARCHIVE, peer, self.term, detail))
 
     def _can_store(self, peer: int, frame_bytes: int) -> bool:
         """Returns whether the disk has room for an append and everything queued before it."""

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import time
+from contextlib import suppress
 from dataclasses import replace
 from itertools import count, product
 from types import SimpleNamespace
@@ -26,9 +27,15 @@ from tallystick_node.archive.deletion import tidy
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.notes import RESTORED_RUNS
 from tallystick_node.archive.old_log import ArchivedLog, attach
+from tallystick_node.archive.signing import EpochSigner
 from tallystick_node.archive_jobs import idle, may_wait
 from tallystick_node.backups.storage import DirectoryStorage
-from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError, ConfigError
+from tallystick_node.errors import (
+    ArchiveNeededError,
+    ArchiveUnavailableError,
+    ConfigError,
+    DamagedSegmentError,
+)
 from tallystick_node.reading import shared_threads
 from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads
 from tallystick_node.reading.shared_threads import FairThreadPool
@@ -229,6 +236,57 @@ async def test_cold_history_pauses_between_epochs_and_never_ends_early(world, mo
     assert (await world.pages.page(newest, 0, end, 1)).records == before[4][0][:240]
     with pytest.raises(ArchiveUnavailableError, match=r"the archive.s epochs/.* is missing"):
         await world.listing(newest)
+
+
+async def test_cold_tile_that_spans_epochs_is_read_in_several_attempts(world, monkeypatch):
+    before, read, budget = world.store.tree_hashes(0, 0, 256), world.files.read_remote, [1_000]
+
+    def read_in_time(*given):
+        budget[0] -= 1
+        if budget[0] < 0:
+            raise ArchiveUnavailableError("too slow")
+        return read(*given)
+
+    world.move(5, 4)
+    monkeypatch.setattr(world.files, "read_remote", read_in_time)
+    world.store.old.epochs.tree_hashes(0, 0, 256)
+    allowed, found = (1_000 - budget[0]) * 3 // 4, []
+    for _ in range(3):
+        budget[0] = allowed
+        with suppress(ArchiveUnavailableError):
+            found.append(world.store.tree_hashes(0, 0, 256))
+    assert found == [before, before]
+
+
+async def test_cold_epochs_without_the_account_are_searched_once(world, monkeypatch):
+    alice, idle_account = world.queries()[0], HistoryQuery(bytes(range(16)), newest_first=False)
+    before = await world.listing(alice)
+    world.move(4, 3)
+    await world.restart()
+    for query in (idle_account, replace(alice, kinds=frozenset({Kind.VOUCHER}))):
+        assert (await world.listing(query))[0] == b""
+    assert (await world.listing(alice))[0] == before[0]
+    world.move(5, 3)
+    monkeypatch.setattr(world.files, "_storage", DirectoryStorage(world.directory / "none"))
+    assert (await world.listing(idle_account))[0] == b""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("world", [60], indirect=True)
+async def test_the_signer_continues_after_a_segment_is_repaired(world, monkeypatch):
+    monkeypatch.setattr(limits, "SNAPSHOT_EVERY_NS", DAY_NS // 2)
+    store, identity = world.store, SimpleNamespace(restorations=[1], genesis=world.book.genesis)
+    signer, first = EpochSigner(identity, store, world.files), store.segments.first_indexes()[5]
+    given = (store.last_index, len(world.summaries), lambda *_: None, lambda: None)
+    store.segments.paths()[5].unlink()
+    with pytest.raises(DamagedSegmentError):
+        signer.catch_up(*given)
+    assert store.segments.damage.pending() == [first]
+    assert 0 < len(signer.summaries) < len(world.summaries)
+    lost = store.indexes_to_repair(first)
+    assert store.restore_payloads({each: world.blocks[each - 1] for each in lost})
+    signer.catch_up(*given)
+    assert signer.summaries == world.summaries
 
 
 async def test_a_hanging_archive_takes_few_threads_and_delays_no_other_read(monkeypatch):

@@ -139,6 +139,7 @@ def a_waiting_node_goes_on_leading(patch: Patch) -> None:
 @planted(says="a voter has never signed", scene=scenes.one_voter_never_signs)
 def a_majority_of_signers_allows_deleting(patch: Patch) -> None:
     signers = node_archive.NodeArchive._signers
+    patch.setattr(notes.SignedEpoch, "is_unanimous", lambda *_: True)
     patch.setattr(
         node_archive.NodeArchive, "_signers", lambda x: {1, 2, 3} if len(signers(x)) > 1 else set()
     )

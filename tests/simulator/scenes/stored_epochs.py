@@ -459,13 +459,46 @@ async def one_voter_never_signs(simulation: Simulation) -> None:
     await archive.require_same_answers()
 
 
+async def no_note_is_unanimous(simulation: Simulation) -> None:
+    """Each voter has signed some epoch. A new node could not install yet, so nothing is deleted."""
+    archive = simulation.archive
+    archive.down_for = (3,)
+    await _begin(simulation)
+    archive.down_for = (2,)
+    await _age(simulation)
+    _require_no_base(simulation, "no note is unanimous")
+    archive.repair()
+    await archive.publish()
+    await _has_deleted(simulation)
+
+
+async def a_node_recovers_without_the_archive_section(simulation: Simulation) -> None:
+    """It raises an alarm itself, and catches up once it has the section."""
+    archive = await _begin(simulation)
+    await _age(simulation)
+    await _has_deleted(simulation)
+    _restart(*simulation.members)  # Raft has kept the entries in memory
+    node = (await simulation.followers())[0]
+    lose_disk(node)
+    archive.configure(node, has_archive=False)
+    await come_back(node)
+    await simulation.sleep(5.0)
+    read = node.running.metrics.registry.get_sample_value
+    if not read("tallystick_alarms_total", {"kind": "archive"}):
+        simulation.checks.fail(f"{node} does not say that it needs the archive")
+    archive.configure(node)
+    _restart(node)
+    await until_it_votes(node)
+    await archive.require_same_answers()
+
+
 @with_newcomers
 async def a_learner_has_not_signed(simulation: Simulation) -> None:
     """It could be promoted at any time, so nothing is deleted."""
     archive = simulation.archive
     await archive.start(but=(4,))
     await join(simulation, 4, votes=False)
-    for raft_id in (5, 6):  # the genesis of a simulation lists them, so the notes need them too
+    for raft_id in (4, 5, 6):  # the genesis of a simulation lists them, so the notes need them too
         archive.also_signed_by.append(simulation[raft_id].identity)
     await archive.pass_days(1)
     await _age(simulation)
