@@ -3,13 +3,19 @@
 import io
 import re
 import sys
+import time
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from tests.client.cli.test_cli import Run, cluster, market, run
 
+from tallystick.blocking_groups import BlockingPayments, BlockingProofs
 from tallystick.cli.command_table import entries, load
+from tallystick.errors import ConnectionFailed, CorrectionTooLate
+from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
+from tallystick_ledger.codes import Code
 
 __all__ = ["cluster", "market", "run"]
 
@@ -54,6 +60,23 @@ def test_an_amount_of_another_unit_is_refused_everywhere(run: Run) -> None:
         assert (refused.exit_code, refused.out) == (2, ""), line
         assert f"{holder}, not EUR." in refused.err, refused.err
     assert "Refunded 5.00 USD" in run("refund", str(paid), "5 USD").out
+
+
+@pytest.mark.usefixtures("market")
+def test_leaders_refusal_of_a_refund_is_final_if_the_payment_is_proved_old(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    paid = str(run(*PAY, "10 USD", "--json").json["receipt"]["sequence"])
+    refusal = as_outcome_unknown(
+        CorrectionTooLate(Code.CORRECTION_TOO_LATE, 0, 0, Mock(sequence=0, record_count=1)),
+        Mock(envelope_id=bytes(16)),
+    )
+    monkeypatch.setattr(BlockingPayments, "refund", Mock(side_effect=refusal))
+    old, recent = (Mock(timestamp_ns=time.time_ns() - x * 86_400 * 10**9) for x in (92, 1))
+    for proof, code in ((old, 3), (recent, 4), (ConnectionFailed("Nobody signed."), 4)):
+        monkeypatch.setattr(BlockingProofs, "receipt", Mock(side_effect=[proof]))
+        ran = run("refund", paid, "5 USD")
+        assert (ran.exit_code, "resolve()" in ran.err) == (code, code == 4), ran.err
 
 
 @pytest.mark.usefixtures("market")

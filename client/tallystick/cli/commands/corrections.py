@@ -1,7 +1,8 @@
 """The `refund`, `reprice` and `dispute` commands, which correct past payments."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -24,13 +25,14 @@ from tallystick.cli.support.options import (
     UniqueOption,
 )
 from tallystick.cli.support.output import Table, format_age, json_amounts, json_fields
-from tallystick.cli.support.posted_records import amount_posted, read_back
+from tallystick.cli.support.posted_records import amount_posted, read_back, try_read
 from tallystick.cli.support.price_options import USED_OPTION, read_served
-from tallystick.cli.support.session import Owns, Session
-from tallystick.errors import InvalidArgument
+from tallystick.cli.support.session import Session
+from tallystick.errors import CorrectionTooLate, InvalidArgument, OutcomeUnknown
+from tallystick.keys.keyfile import Signer
 from tallystick.prices import parse_usage
 from tallystick_ledger.ids import AccountId, CardId, NameId
-from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MAX_U64
 from tallystick_ledger.records import CorrectionReason, Reprice, ServedUsage
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import DisputeRow, DisputeStatus
@@ -63,7 +65,7 @@ def refund(
 ) -> None:
     """Refund all or part of a payment that you received."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
+    with _session(options, cited, of_payee=True) as opened:
         steps, account = _parse_amount(opened, cited, amount, of_payee=True)
         receipt = opened.client.payments.refund(
             cited, steps, _parse_reason(reason), reference=reference, unique=unique
@@ -126,7 +128,7 @@ def reprice(
             "--used requires AMOUNT, --card and --model.",
             advice="Alternatively, pass --usage, such as --usage input=2,output=38.",
         )
-    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
+    with _session(options, cited, of_payee=True) as opened:
         if used:
             steps, account = _parse_amount(opened, cited, amount or (), of_payee=True)
             ids = CardId(parse_id("card", card)), NameId(parse_id("model", model))
@@ -202,7 +204,7 @@ def open_(
     ] = 7.0,
 ) -> None:
     """Dispute all or part of a payment that you made. No funds move yet."""
-    with options.session(sends=True, owner=_party_matcher(cited, of_payee=False)) as opened:
+    with _session(options, cited, of_payee=False) as opened:
         steps, account = _parse_amount(opened, cited, amount, of_payee=False)
         receipt = opened.client.disputes.open(
             cited, steps, _parse_reason(reason), answer_within_s=days * _S_PER_DAY
@@ -216,7 +218,7 @@ def open_(
 @dispute_app.command(cls=AmountCommand)
 def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> None:
     """Accept a dispute as the payee, and refund all or part of the disputed amount."""
-    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
+    with _session(options, cited, of_payee=True) as opened:
         steps, account = _parse_amount(opened, cited, amount, of_payee=True)
         if steps == 0:
             raise InvalidArgument(
@@ -232,7 +234,7 @@ def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> Non
 @dispute_app.command()
 def reject(options: Options, cited: _Cited) -> None:
     """Reject a dispute as the payee, without a refund."""
-    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
+    with _session(options, cited, of_payee=True) as opened:
         receipt = opened.client.disputes.answer(cited, 0)
     options.posted(receipt, f"Rejected the dispute of record {cited}", cited=cited, amount="0")
 
@@ -293,10 +295,29 @@ def _dispute_status(row: DisputeRow, now_ns: int) -> str:
     return row.status.name.lower()
 
 
-def _party_matcher(cited: int, *, of_payee: bool) -> Owns:
-    return lambda opened, signer: (
-        cited_account(opened, cited, of_payee=of_payee, signer=signer) is not None
-    )
+@contextmanager
+def _session(options: Options, cited: int, *, of_payee: bool) -> Iterator[Session]:
+    """Opens a session for a party to a payment.
+
+    Only the leader knows that it has refused a correction as too old. A receipt of the payment from
+    two nodes proves that the refusal is final.
+    """
+
+    def account_of(opened: Session, signer: Signer | None = None) -> AccountId | None:
+        return cited_account(opened, cited, of_payee=of_payee, signer=signer)
+
+    def is_old() -> bool:
+        account = account_of(opened)
+        paid = opened.client.proofs.receipt(account, cited, quorum=2) if account else None
+        return paid is not None and paid.timestamp_ns + CORRECTION_WINDOW_NS < time.time_ns()
+
+    with options.session(sends=True, owner=lambda *x: account_of(*x) is not None) as opened:
+        try:
+            yield opened
+        except CorrectionTooLate as error:
+            if isinstance(error, OutcomeUnknown) and try_read(is_old, otherwise=False):
+                raise CorrectionTooLate(error.refusal, error.index, 0, error.receipt) from None
+            raise
 
 
 def _parse_amount(

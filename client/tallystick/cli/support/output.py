@@ -182,7 +182,7 @@ def describe(error: TallystickError) -> dict[str, Any]:
         described["envelope_id"] = error.envelope_id.hex()
     if isinstance(error, RecordRefused):
         described["envelope_id"] = error.receipt.envelope_id.hex()
-        # 0 means nothing was committed: the signer's key is no longer valid
+        # 0 means nothing was committed: the signer's key is invalid, or a correction is too old
         if error.receipt.sequence:
             described["sequence"] = error.receipt.sequence + error.index
     if isinstance(error, PaymentError):
