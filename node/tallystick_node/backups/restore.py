@@ -28,6 +28,7 @@ from typing import Final
 
 from tallystick_core import Applied, block_header
 
+from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History, file_name
 from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.proofs import checkpoints
@@ -35,7 +36,7 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import keep_old_citations
-from tallystick_node.archive.install import install, stage
+from tallystick_node.archive.install import Staged, install, stage
 from tallystick_node.archive.notes import RESTORED_RUNS
 from tallystick_node.archive.old_log import attach
 from tallystick_node.archive.replay import EpochReplay
@@ -111,7 +112,7 @@ def restore_node(
         raft_id: The node's Raft id.
         restorations: All of the ledger's restorations. The last one names this backup's end.
         on_written: Called with the sequence number that the node's log has reached.
-        from_snapshot: Whether to start at the newest signed snapshot in the node's archive, if any.
+        from_snapshot: Whether to start at the newest signed snapshot, if the node has an archive.
         on_downloaded: Called with the number of epoch files that are copied, and of all.
 
     Returns:
@@ -137,20 +138,10 @@ def restore_node(
     Store.create(path, identity)
     if kept.exists():
         kept.rename(files)
-    staged = None
-    if from_snapshot and config.archive is not None:
-        storage = open_location(config.archive.url, directory)
-        staged = stage(
-            storage, path, identity, config.archive.keep_days, on_downloaded, is_restore=True
-        )
+    staged = _stage(config, identity, backup, on_downloaded) if from_snapshot else None
     start = len(staged.epochs.summaries) if staged else 0
     if staged is None:
         shutil.rmtree(files, ignore_errors=True)
-    elif [*staged.epochs.summaries] != [*backup.epochs.summaries[:start]]:
-        raise BackupError(
-            f"the archive of node {raft_id} has an epoch {start} that the backup lacks. Set `url` "
-            f"in the [archive] section of its node.toml to {backup.storage}"
-        )
     with closing(Store.open(path, identity)) as store, backup.blocks(start) as blocks:
         if staged is not None:
             install(store, staged, RESTORED_RUNS)
@@ -162,6 +153,27 @@ def restore_node(
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
     return start
+
+
+def _stage(
+    config: NodeConfig, identity: NodeIdentity, backup: Backup, show: Callable[[int, int], None]
+) -> Staged | None:
+    """Copies the newest signed snapshot from the node's archive, or returns None without one."""
+    if (archive := config.archive) is None:
+        return None
+    storage = open_location(archive.url, config.directory)
+    path, why = config.directory / DATABASE_DIRECTORY, "it has no signed epoch of this backup"
+    try:
+        staged = stage(storage, path, identity, archive.keep_days, show, is_restore=True)
+        epochs = [*staged.epochs.summaries] if staged else []
+        if epochs and epochs == [*backup.epochs.summaries[: len(epochs)]]:
+            return staged
+    except ProofError as error:
+        why = str(error)
+    raise BackupError(
+        f"node {identity.raft_id} cannot start from its archive {storage}: {why}. Set `url` in the "
+        f"[archive] section of its node.toml to {backup.storage}, or pass --full"
+    )
 
 
 def make_store(
