@@ -28,6 +28,7 @@ from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle
 
 SCRUB_FILE: Final = "scrub.json"
+_RECENT_NS: Final = 600 * 10**9
 _SCRUB_PASS_S: Final = 30 * 86_400
 # After a pause, the scrub catches up on at most this much time.
 _SCRUB_BACKLOG_S: Final = 3_600
@@ -55,7 +56,9 @@ def extend_archive(
     within_s: float = math.inf,
     on_copied: Callable[[int, int], None] = lambda _, __: None,
 ) -> tuple[list[str], bool]:
-    """Copies new blocks like `back_up`, and builds epochs for up to `within_s` after each commit.
+    """Copies new blocks like `back_up`, and then builds epochs for up to `within_s`.
+
+    While it copies old log, it also builds after each commit, so that log files do not pile up.
 
     Returns:
         The errors of nodes that failed, and whether all epochs are built.
@@ -69,13 +72,18 @@ def extend_archive(
         except (NodeError, OSError) as error:
             failures.append(error)
 
+    def on_commit() -> None:
+        if writer.next_timestamp_ns < time.time_ns() - _RECENT_NS:
+            build()
+
     with closing(BackupWriter(backup, threads=processor_count())) as writer:
         if backup.contents.epoch is None:
             writer.amend(replace(backup.contents, epoch=LastEpoch()))
             writer.roll_back()
         complaints = back_up(
-            client, backup, writer, pace, quorum=quorum, on_copied=on_copied, on_commit=build
+            client, backup, writer, pace, quorum=quorum, on_copied=on_copied, on_commit=on_commit
         )
+        build()
     if failures:
         raise failures[0]
     return complaints, is_done
@@ -83,6 +91,11 @@ def extend_archive(
 
 def collect_signatures(client: Client, backup: Backup) -> int:
     """Stores the newest epoch note that a majority has signed, and returns its number or 0."""
+    with backup.lock():  # another writer may have stored later epochs and their note
+        return _collect_signatures(client, backup)
+
+
+def _collect_signatures(client: Client, backup: Backup) -> int:
     epochs, restorations = backup.epochs, backup.restorations
     if not epochs.summaries:
         return 0

@@ -11,7 +11,7 @@ nodes' machines or private keys.
 """
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -126,15 +126,19 @@ def _probe_nodes(client: Client, needed: int) -> tuple[list[str], int]:
         time.sleep(_MOMENT_S / 20)
 
 
+def fetch_page(client: Client, endpoint: str, sequence: int) -> Sequence[tuple[bytes, bytes]]:
+    """Returns at least one of a node's blocks, with its results, from a sequence number on."""
+    if page := client.proofs.blocks(sequence, endpoint=endpoint):
+        return page
+    raise BackupError("the node is missing part of the log that the backup needs")
+
+
 def _fetch_blocks(
     client: Client, writer: BackupWriter, endpoint: str, end: int
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yields log blocks from one node until the backup writer reaches `end` or is full."""
     while writer.tree_size < end and not writer.is_full:
-        page = client.proofs.blocks(writer.next_sequence, endpoint=endpoint)
-        if not page:
-            raise BackupError("the node is missing part of the log that the backup needs")
-        for each in page:
+        for each in fetch_page(client, endpoint, writer.next_sequence):
             yield each
             if writer.tree_size >= end or writer.is_full:
                 return

@@ -18,6 +18,7 @@ from tallystick_core import block_header
 
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
+from tallystick_admin.backup import fetch_page
 from tallystick_node.archive.builder import Built
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.replay import EpochReplay
@@ -130,7 +131,7 @@ def _rebuild(client: Client, backup: Backup, path: str, pace: Throttle, endpoint
     start = earlier.newest_snapshot()
     with closing(EpochReplay(backup.genesis, earlier, start, store, keep=True)) as replay:
         while len(replay.builder.summaries) < number:
-            for block in _page(client, endpoint, replay.builder.next_sequence):
+            for block, _ in fetch_page(client, endpoint, replay.builder.next_sequence):
                 if len(replay.builder.summaries) < number:
                     replay.apply(block)
                     time.sleep(pace.rest_s(len(block)))
@@ -152,13 +153,6 @@ def _from_any_node(client: Client, name: str, fetch: Callable[[str], None]) -> N
     raise BackupError(f"no node provided {name}: {'; '.join(complaints)}")
 
 
-def _page(client: Client, endpoint: str, sequence: int) -> list[bytes]:
-    page = client.proofs.blocks(sequence, endpoint=endpoint)
-    if not page:
-        raise BackupError("the node is missing part of the log that the backup needs")
-    return [block for block, _ in page]
-
-
 def _fetch(
     client: Client, backup: Backup, part: LogFileEntry, pace: Throttle, endpoint: str
 ) -> None:
@@ -166,7 +160,7 @@ def _fetch(
     with tempfile.TemporaryFile() as file:
         copy = LogFileAppender(file, replace(part, size_bytes=0))
         while copy.size_bytes < part.size_bytes:
-            for block in _page(client, endpoint, sequence):
+            for block, _ in fetch_page(client, endpoint, sequence):
                 header = block_header(block)
                 sequence = header.first_sequence + header.record_count
                 copy.write(block[: part.size_bytes - copy.size_bytes])

@@ -21,6 +21,7 @@ EPOCH_MAGIC: Final = b"TSE1"
 SNAPSHOT_HEADER: Final = struct.Struct("<4s32sQ")
 SNAPSHOT_MAGIC: Final = b"TSS1"
 _SUMMARY: Final = struct.Struct("<7Q32s")
+SUMMARY_BYTES: Final = _SUMMARY.size
 
 
 class EpochRows(IntEnum):

@@ -10,9 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate, islice
-from typing import TYPE_CHECKING, Final, NamedTuple, Self, cast
-
-from tallystick_core import HistorySearch
+from typing import Final, NamedTuple, Self
 
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
 from tallystick_ledger.proofs.merkle_tiles import LEVEL_BITS, LEVEL_WIDTH
@@ -20,6 +18,7 @@ from tallystick_node.archive.boundaries import (
     EPOCH_HEADER,
     EPOCH_MAGIC,
     NO_NAME,
+    SUMMARY_BYTES,
     EpochRows,
     SnapshotRows,
     Summary,
@@ -30,11 +29,7 @@ from tallystick_node.archive.boundaries import (
 from tallystick_node.archive.table_file import DamagedFileError, ReadRange, TableFile
 from tallystick_node.backups.merkle_leaves import leaf_hashes
 from tallystick_node.storage.derived_rows import _find
-from tallystick_node.storage.history import SortedRun, search_run
 from tallystick_node.storage.row_encoding import KEY_BYTES, index_key, index_of_key
-
-if TYPE_CHECKING:
-    from tallystick_node.storage.indexes import Cursor
 
 _OPEN_FILES: Final = 64
 
@@ -85,7 +80,8 @@ class Epochs:
             newest_first.append(header.summary)
             if header.snapshot != NO_NAME:
                 file = TableFile(read, snapshot_path(each, header.snapshot), header.snapshot)
-                earlier = [Summary.decode(row) for _, row in file.rows(SnapshotRows.SUMMARIES)]
+                rows = (row for _, row in file.rows(SnapshotRows.SUMMARIES))
+                earlier = [Summary.decode(row) for row in rows if len(row) == SUMMARY_BYTES]
                 if [x.name for x in (Summary(), *earlier)][each - 1 :] != [header.previous]:
                     raise DamagedFileError(file.path, "not a snapshot of its epoch")
                 newest_first += reversed(earlier)
@@ -207,19 +203,6 @@ class Epochs:
             return None
         end, sequence = self._block_of_leaf(leaf_count - 1)
         return self._block_at(sequence)[2] if end == leaf_count else None
-
-    def search(self, search: HistorySearch, *, account: bytes, newest_first: bool) -> None:
-        """Runs a history search over the epochs in its range, narrowing it as it advances."""
-        until = search.high
-        while not search.is_full and (low := max(search.low, 1)) < (
-            high := min(search.high, self.end.next_sequence)
-        ):
-            number = self.number_of_sequence(high - 1 if newest_first else low)
-            first, end = (self.summary(each).next_sequence for each in (number - 1, number))
-            run = SortedRun(0, first, end, is_complete=True)
-            cursor = cast("Cursor", self.file(number).cursor(EpochRows.HISTORY, run.prefix))
-            search_run(cursor, run, search, account=account, newest_first=newest_first)
-            search.narrow(*((0, first) if newest_first else (end, until)))
 
     def _number_of(self, total: str, value: int) -> int:
         """Returns the first epoch whose summary's field `total` exceeds `value`."""

@@ -105,11 +105,12 @@ class SignedEpoch:
         """Parses the output of `encode`, raising `ProofError` if it is malformed."""
         try:
             content = json.loads(data)
-            note, runs = Note.parse(content["note"]), tuple((x, y) for x, y in content["runs"])
+            note = Note.parse(str(content["note"]))
+            runs = tuple((x, y) for x, y in content["runs"])
             if _parse(note).runs_hash != _hash(runs):
                 raise ProofError("its Raft terms do not match the signed hash")
             unanimous = content.get("unanimous")
-            return cls(note, runs, None if unanimous is None else Note.parse(unanimous))
+            return cls(note, runs, None if unanimous is None else Note.parse(str(unanimous)))
         except (ValueError, LookupError, TypeError, RecursionError, struct.error) as error:
             raise ProofError(f"invalid epoch note: {error}") from error
 

@@ -88,8 +88,8 @@ class EpochReplay:
         return merkle_tiles.root(self._tree_hashes, size)
 
     def close(self) -> None:
-        self.builder.close()
-        self._recent.close()
+        with self._recent:
+            self.builder.close()
 
     def index_of_sequence(self, sequence: int) -> int:
         at = bisect_right(self._first_sequences, sequence)

@@ -32,6 +32,8 @@ _CONTENT: Final = struct.Struct("<I32s")  # uncompressed bytes, their hash
 _PLACE: Final = struct.Struct("<QI")  # offset in the data, stored bytes
 # Room for 300 GB of rows.
 _MAX_TABLE_BYTES: Final = 64 * 1024 * 1024
+# A chunk ends with one row, and the largest rows are a block and its results.
+_MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
 _READ_AHEAD_BYTES: Final = 4 * 1024 * 1024
 _CACHED_CHUNKS: Final = 64
 
@@ -180,7 +182,7 @@ class TableFile:
         if magic != _MAGIC or not _LENGTH.size + count * _CONTENT.size <= size <= _MAX_TABLE_BYTES:
             raise DamagedFileError(self.path, "corrupt: it is not a table file")
         found = self._read(_START.size, size + count * _PLACE.size)
-        if hashlib.sha256(found[:size]).digest() != self.name:
+        if len(found) < size or hashlib.sha256(found[:size]).digest() != self.name:
             raise DamagedFileError(self.path, "corrupt: its table does not match its name")
         return found[:size], found[size:]
 
@@ -197,7 +199,7 @@ class TableFile:
             offset, stored = _PLACE.unpack_from(places, number * _PLACE.size)
             size, digest = self._content(number)
             raw = b""
-            if 0 < stored <= 2 * size + 64 and offset < 1 << 48:
+            if size <= _MAX_CHUNK_BYTES and 0 < stored <= 2 * size + 64 and offset < 1 << 48:
                 if not start <= offset <= start + len(ahead) - stored:
                     end = sum(_PLACE.unpack_from(places, numbers[-1] * _PLACE.size))
                     wanted = max(stored, min(end - offset, _READ_AHEAD_BYTES))

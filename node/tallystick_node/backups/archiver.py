@@ -8,7 +8,7 @@ at any point therefore loses nothing, and the next run resumes at the newest sna
 import math
 import time
 from collections.abc import Generator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 
 from tallystick_core import BlockError
@@ -67,8 +67,9 @@ class Archiver:
     def close(self) -> None:
         """Discards the open epoch, which the next call builds again."""
         for each in (self._steps, self._replay):
-            if each is not None:
-                each.close()
+            with suppress(OSError):  # on a full disk, closing a temporary file fails too
+                if each is not None:
+                    each.close()
         self._steps = self._replay = None
 
     def _resume(self) -> EpochReplay:

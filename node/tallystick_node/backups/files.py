@@ -186,7 +186,7 @@ class Manifest:
                 LastEpoch(**content["epoch"]) if content["format"] == 3 else None,
                 tuple(map(int, content.get("retired", ()))),
             )
-        except (ValueError, KeyError, TypeError) as error:
+        except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
             raise BackupError(f"{CONTENTS_FILE} is corrupt: {error}") from error
 
 

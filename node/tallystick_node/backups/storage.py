@@ -152,10 +152,13 @@ class DirectoryStorage:
     def replace(self, name: str, file: IO[bytes]) -> None:
         unfinished = f"{name}.new"
         file.seek(0)
-        with self.edit(unfinished, is_new=True) as copy:
-            shutil.copyfileobj(file, copy)
-            self.save(unfinished, copy)
-        (self.path / unfinished).rename(self.path / name)
+        try:
+            with self.edit(unfinished, is_new=True) as copy:
+                shutil.copyfileobj(file, copy)
+                self.save(unfinished, copy)
+            (self.path / unfinished).rename(self.path / name)
+        finally:  # on a full disk, new log needs the space
+            (self.path / unfinished).unlink(missing_ok=True)
         sync_directory((self.path / name).parent)
 
     put_file = replace

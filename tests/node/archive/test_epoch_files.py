@@ -1,11 +1,11 @@
 """Epochs answer as a node's store does, depend only on the log, and detect any changed byte."""
 
 import hashlib
+import io
+import struct
 from contextlib import suppress
-from itertools import product
 
 import pytest
-from tallystick_core import HistorySearch
 from tests.node.archive_tools import days_of_log, write_archive
 from tests.node.store_tools import append, new_store, reopen
 
@@ -14,15 +14,19 @@ from tallystick_node import limits
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.applying.replay import rebuild_state
-from tallystick_node.archive.boundaries import DAY_NS, SnapshotRows
+from tallystick_node.archive.boundaries import (
+    DAY_NS,
+    EPOCH_HEADER,
+    SnapshotRows,
+    epoch_path,
+    snapshot_path,
+)
 from tallystick_node.archive.builder import EpochBuilder
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.table_file import DamagedFileError, TableFile, TableWriter
 from tallystick_node.backups.storage import DirectoryStorage
 from tallystick_node.storage import LogEntry
 from tallystick_node.storage.row_encoding import index_of_key
-
-ANY_TAG = b"\xff" * 32
 
 
 @pytest.fixture
@@ -35,14 +39,6 @@ def small(monkeypatch):
 @pytest.fixture(scope="module")
 def log():
     return days_of_log(6)
-
-
-def history_of(index, account, low, high, limit, *, newest_first):
-    order = {"newest_first": newest_first}
-    tags = {"always": ANY_TAG, "if_listed": ANY_TAG, "listed": b""}
-    search = HistorySearch(account, low, high, limit=limit, **order, **tags)
-    index.search(search, account=account, **order)
-    return search.sequences, search.tags
 
 
 @pytest.mark.usefixtures("small")
@@ -75,10 +71,6 @@ async def test_epochs_answer_like_a_store(log, tmp_path):
     for size in range(end.tree_size + 1):
         assert epochs.tree_time_ns(size) == store.tree_time_ns(size)
     assert epochs.tree_hashes(0, 5, 400) == store.tree_hashes(0, 5, 400)
-    ranges = ((0, end.next_sequence), (130, 420))
-    for person, within, limit, back in product((book.alice, book.bob), ranges, (150, 999), (0, 1)):
-        asked, order = (person.account, *within, limit), {"newest_first": bool(back)}
-        assert history_of(epochs, *asked, **order) == history_of(history, *asked, **order)
     for outside in (lambda: epochs.payload(end.blocks + 1), lambda: epochs.index_of_sequence(0)):
         with pytest.raises(ValueError, match="outside"):
             outside()
@@ -161,3 +153,31 @@ def test_any_changed_or_missing_byte_is_detected():
             assert read(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]) == intact
             unnoticed += 1
     assert unnoticed < 9  # bits that do not affect decompression
+
+
+def test_hostile_files_with_matching_names_are_typed_errors(tmp_path):
+    def store(content, path_of):
+        name = hashlib.sha256(content[12 : 12 + struct.unpack_from("<I", content, 4)[0]]).digest()
+        storage.put_file(path_of(1, name), io.BytesIO(content))
+        return name
+
+    def content_of(writer, header):
+        with writer.finish(header)[1] as file:
+            return file.read()
+
+    def load(snapshot):
+        links = (b"1" * 32, store(snapshot, snapshot_path), bytes(32), bytes(56))
+        header = EPOCH_HEADER.pack(b"TSE1", bytes(32), 1, *links)
+        Epochs.load(read, 1, store(content_of(TableWriter(keep=True), header), epoch_path))
+
+    def read(path, offset, size):
+        assert size < 1 << 28
+        return storage.read_range(path, offset, size)
+
+    storage, writer = DirectoryStorage(tmp_path), TableWriter(keep=True)
+    writer.add(SnapshotRows.SUMMARIES, b"", b"too short")
+    short_row = content_of(writer, b"")
+    huge = struct.pack("<4sIIIBHI32sQI", b"TSA1", 43, 1, 0, 7, 0, 2**32 - 1, b"", 0, 2**32 - 1)
+    for snapshot in (short_row, huge, b"TSA1" + struct.pack("<II", 4, 0)):
+        with pytest.raises(DamagedFileError):
+            load(snapshot)

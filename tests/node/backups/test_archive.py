@@ -1,6 +1,8 @@
 """Backup format 3: writing, interruptions, signatures, audits from an epoch, scrub and repair."""
 
+import errno
 import gzip
+import io
 import itertools
 import json
 import math
@@ -18,7 +20,7 @@ from typer.testing import CliRunner
 
 from tallystick.cli import app
 from tallystick.errors import TallystickError
-from tallystick_admin.archiving import Scrubber, archive_once, extend_archive
+from tallystick_admin.archiving import Scrubber, archive_once, collect_signatures, extend_archive
 from tallystick_admin.backup import back_up
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.backup_follow import Follower
@@ -177,6 +179,61 @@ def test_log_that_does_not_give_the_signed_root_is_never_dropped(ledger, tmp_pat
     with pytest.raises(BackupError, match="the audit failed"):
         archive_once(ledger, backup := Backup.create(tmp_path, ledger.genesis))
     assert (backup.contents.parts[0].first_sequence, backup.contents.tree.size) == (1, 22)
+
+
+class FullDisk(io.BytesIO):
+    def write(self, *_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+
+def test_writer_continues_after_its_temporary_directory_was_full(ledger, tmp_path, monkeypatch):
+    with closing(Archiver(backup := Backup.create(tmp_path, ledger.genesis))) as archiver:
+        with monkeypatch.context() as patch:
+            patch.setattr("tempfile.TemporaryFile", lambda: io.BufferedRandom(FullDisk()))
+            with pytest.raises(OSError, match="No space"):
+                extend_archive(ledger, backup, archiver, FAST)
+        assert extend_archive(ledger, backup, archiver, FAST) == ([], True)
+    assert backup.epochs.end == ledger.built[4].summary
+
+
+def test_epoch_that_does_not_fit_leaves_the_disk_to_new_log(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.fsync", FullDisk().write)
+    with pytest.raises(OSError, match="No space"):
+        DirectoryStorage(tmp_path).put_file("epochs/large.epoch", io.BytesIO(b"rows"))
+    assert not [*tmp_path.glob("epochs/*")]
+
+
+@pytest.mark.parametrize(("age_s", "builds"), [(30, 1), (86_400, 7)])
+def test_building_does_not_delay_recent_log(ledger, tmp_path, monkeypatch, age_s, builds):
+    now_ns = ledger.built[0].summary.next_timestamp_ns + age_s * 10**9
+    monkeypatch.setattr(time, "time_ns", lambda: now_ns)
+    extend_archive(ledger, Backup.create(tmp_path, ledger.genesis), archiver := Mock(), FAST)
+    assert archiver.catch_up.call_count == builds
+
+
+def test_overtaken_writer_keeps_the_newer_note(ledger, path):
+    slow, ledger.size = Backup(path), 30
+    archive_once(ledger, Backup(path))
+    assert collect_signatures(ledger, slow) == 7
+    assert SignedEpoch.decode((path / SIGNED_FILE).read_bytes()).number == 7
+
+
+@pytest.mark.parametrize("note", [[], ["a"], {}, 5])
+def test_malformed_note_of_a_node_or_the_storage_is_ignored(ledger, path, note):
+    wrong, honest = json.dumps({"note": note, "runs": []}).encode(), ledger.epoch_signature
+    (path / SIGNED_FILE).write_bytes(wrong)
+    assert "signed.json cannot be trusted" in run("restore", path)
+    ledger.epoch_signature = lambda x, endpoint: (
+        (wrong, 5) if endpoint == "1" else honest(x, endpoint=endpoint)
+    )
+    assert collect_signatures(ledger, Backup(path)) == 5
+
+
+def test_malformed_manifest_is_a_typed_error(path):
+    content = json.loads((path / CONTENTS_FILE).read_text())
+    for text in ("[" * 100_000, json.dumps(content | {"retired": [math.inf]})):
+        (path / CONTENTS_FILE).write_text(text)
+        assert "backup.json is corrupt" in run("restore", path)
 
 
 def test_reader_follows_a_writer_that_reuses_slots(ledger, path):
