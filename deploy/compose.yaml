@@ -28,6 +28,7 @@ x-database: &database
 x-node: &node
   <<: *tallystick
   command: [python, -m, tallystick_node, /data/node]
+  env_file: [{path: node.env, required: false}] # for read access to the archive
   environment:
     TALLYSTICK_LISTEN_METRICS: 0.0.0.0:7601
     TALLYSTICK_WORK__NODES_PER_MACHINE: "3"
@@ -102,6 +103,16 @@ services:
     ports: ["127.0.0.1:8090:8090"]
     restart: unless-stopped
     volumes: [{<<: *data, source: ./data/audit}]
+
+  # Backs the ledger up continuously, and writes the archive. It has an AUDIT key, too.
+  backup:
+    <<: *tallystick
+    profiles: [backup]
+    command: [tallystick, backup, "${ARCHIVE_URL:-archive}", --follow, --key, auditor.key]
+    env_file: [{path: admin.env, required: false}]
+    environment: {TALLYSTICK_ENDPOINTS: "node-1:7401,node-2:7401,node-3:7401"}
+    restart: unless-stopped
+    volumes: [{<<: *data, source: ./data/backup}]
 
   proxy:
     image: caddy:2

@@ -94,6 +94,20 @@ groups:
         annotations:
           summary: No backup has been reported for 26 hours.
           runbook: docs/operations/monitoring.md#backup-old
+      - alert: TallystickArchiveBehind
+        expr: tallystick_archive_signed_age_seconds > 2 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: No epoch has been signed for two days, so the nodes' disks are filling.
+          runbook: docs/operations/monitoring.md#archive-behind
+      - alert: TallystickArchiveFailing
+        expr: increase(tallystick_archive_failures_total[5m]) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A node keeps finding the archive unreachable or damaged.
+          runbook: docs/operations/monitoring.md#archive-failing
   - name: tallystick-gateways
     rules:
       - alert: TallystickGatewayDown

@@ -211,6 +211,38 @@ tests:
             exp_annotations:
               summary: No backup has been reported for 26 hours.
               runbook: docs/operations/monitoring.md#backup-old
+  - name: TallystickArchiveBehind
+    interval: 30s
+    input_series:
+      - series: 'tallystick_archive_signed_age_seconds{job="tallystick-node", instance="a"}'
+        values: 172800+30x40
+      - series: 'tallystick_archive_signed_age_seconds{job="tallystick-node", instance="b"}'
+        values: 90000+30x40
+    alert_rule_test:
+      - {alertname: TallystickArchiveBehind, eval_time: 14m}
+      - alertname: TallystickArchiveBehind
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a}
+            exp_annotations:
+              summary: No epoch has been signed for two days, so the nodes' disks are filling.
+              runbook: docs/operations/monitoring.md#archive-behind
+  - name: TallystickArchiveFailing
+    interval: 30s
+    input_series:
+      - series: 'tallystick_archive_failures_total{job="tallystick-node", instance="a"}'
+        values: 0+1x40
+      - series: 'tallystick_archive_failures_total{job="tallystick-node", instance="b"}'
+        values: 0 1x39
+    alert_rule_test:
+      - {alertname: TallystickArchiveFailing, eval_time: 14m}
+      - alertname: TallystickArchiveFailing
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-node, instance: a}
+            exp_annotations:
+              summary: A node keeps finding the archive unreachable or damaged.
+              runbook: docs/operations/monitoring.md#archive-failing
   - name: TallystickGatewayDown
     interval: 30s
     input_series:

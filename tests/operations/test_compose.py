@@ -134,6 +134,10 @@ async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
         command = ("tallystick", "account", "show", book["accounts"]["acme.usd"]["id"], *options)
         assert "49999995950" in run(*network.on(ROUTER), *command, env=network.environment)
 
+        log = tmp_path / "backup.log"
+        await until_async(lambda: "Complete up to record" in log.read_text(), "the backup")
+        await asyncio.to_thread(compose.run, "admin", "restore", "backup/archive")
+
         jobs = ["tallystick-gateway", *["tallystick-node"] * 3]
         until(lambda: scraped(network) == jobs, "Prometheus to scrape every service")
         assert "TallystickQuorumLost" in network.get("http://127.0.0.1:9090/api/v1/rules")

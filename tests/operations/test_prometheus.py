@@ -24,6 +24,7 @@ import pytest
 from tests.client.whole_command import tallystick
 from tests.cluster.nodes import Nodes, nodes_in, until
 
+from tallystick_cluster.manage import stop_nodes
 from tallystick import AsyncClient
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import demo_model
@@ -90,8 +91,8 @@ def _prometheus(directory: Path, nodes: list[str], gateway: str) -> Iterator[Pro
 
 
 @pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[Nodes]:
-    """Three running nodes, each on a small file system of its own."""
+def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:
+    """Three running nodes with an archive, each on a small file system of its own."""
     with ExitStack() as mounts, nodes_in(tmp_path) as made:
         for home in map(made.directory, made.raft_ids):
             before = home.rename(home.with_suffix(".before"))
@@ -101,6 +102,13 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
             )
             mounts.callback(subprocess.run, ["umount", home], check=True)
             shutil.copytree(before, home, dirs_exist_ok=True)
+        made.start()
+        made.ready()
+        home = made.layout.directory
+        tallystick("key", "add", "auditor", "--scope", "audit", "-p", home)
+        tallystick("backup", tmp_path / "backup", "-k", "auditor", "-p", home)
+        monkeypatch.setenv("TALLYSTICK_ARCHIVE__URL", str(tmp_path / "backup"))
+        stop_nodes(made.layout)
         made.start()
         made.ready()
         yield made
@@ -203,8 +211,6 @@ async def test_the_dashboard_has_data_and_alerts_fire_only_for_faults(
 ) -> None:
     home, (gateway,) = nodes.layout.directory, free_addresses(1)
     back_up = ("backup", tmp_path / "backup", "-k", "auditor", "-p", home)
-    await asyncio.to_thread(tallystick, "key", "add", "auditor", "--scope", "audit", "-p", home)
-    await asyncio.to_thread(tallystick, *back_up)
     with ExitStack() as stack:
         async with _load(home, gateway):
             targets = [each.metrics for each in nodes.layout.nodes]
