@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 
 from tallystick_core import Applied, Kernel
+from tallystick_node.archive.old_log import attach
 
 from tallystick.results import OUTCOME
 from tallystick_cluster.layout import ClusterLayout
@@ -50,8 +51,10 @@ def open_store(layout: ClusterLayout, raft_id: int) -> Store:
         StartRefusedError: The store fails the node's startup checks.
     """
     directory = layout.node_directory(raft_id)
-    identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
-    return Store.open(directory / DATABASE_DIRECTORY, identity)
+    config = NodeConfig.load(directory)
+    store = Store.open(directory / DATABASE_DIRECTORY, NodeIdentity.load(directory, config.raft_id))
+    attach(store, config)
+    return store
 
 
 @contextmanager

@@ -6,6 +6,7 @@
 |---|---|
 | `run` | the schedule: bursts of records, renewals and reviews, between jumps of the clock |
 | `ledger`, `hub` | the processes |
+| `archive`, `snapshots` | the archive and its kills, and the replacement of all nodes from it |
 | `traffic`, `operators` | every record kind |
 | `renewals` | what expires: its warning, and its renewal |
 | `past` | stores first responses, and compares later ones |
@@ -28,14 +29,18 @@ MIN_BURSTS = 4
 
 
 def run(directory: Path, seed: int, bursts: int) -> int:
-    """Runs the test in a process with its clock, and returns the exit code."""
+    return run_with_clock(directory, "tests.ageing.run", seed, bursts)
+
+
+def run_with_clock(directory: Path, module: str, *arguments: object) -> int:
+    """Runs a module in a process with the test's clock, and returns the exit code."""
     (directory / "clock").write_bytes(bytes(16))
     environment = {x: y for x, y in os.environ.items() if not x.startswith("TALLYSTICK_")} | {
         "AGEING_CLOCK": str(directory / "clock"),
         "PYTHONPATH": f"{HERE / 'site'}{os.pathsep}{HERE.parents[1]}",
         "GRPC_ENABLE_FORK_SUPPORT": "false",  # as the SDK, which is imported later, would set it
     }
-    command = [sys.executable, "-u", "-m", "tests.ageing.run", str(seed), str(bursts)]
+    command = [sys.executable, "-u", "-m", module, *map(str, arguments)]
     with subprocess.Popen(command, cwd=directory, env=environment) as process:
         try:
             return process.wait()
@@ -50,7 +55,7 @@ def main() -> int:
         "--bursts",
         type=int,
         default=7,
-        choices=range(MIN_BURSTS, 37),
+        choices=range(MIN_BURSTS, 34),
         metavar="COUNT",
         help="Number of months with traffic.",
     )

@@ -1,5 +1,7 @@
 """Compares what a run has done with the product's own tables, so that nothing new is forgotten."""
 
+from collections import Counter
+
 from tests.ageing.ledger import RPCS, Ledger
 from tests.ageing.pages import PAGES
 from tests.ageing.replay import Replay
@@ -23,7 +25,7 @@ _REPORT_WORDS = {"list", "show", "status", "report", "bill", "reconcile", "marke
 _OTHER_REPORTS = {"key show", "quote show", "genesis show", "bridge status"}
 
 
-def gaps(ledger: Ledger, replay: Replay) -> list[str]:
+def gaps(ledger: Ledger, replay: Replay, segment_counts: Counter[str]) -> list[str]:
     pruned = {table.name for table, rows in replay.deleted.items() if rows}
     wanted = (RPCS.keys() - _WRITE_RPCS) | (_reports() - _OTHER_REPORTS) | {x.path for x in PAGES}
     missing = {
@@ -31,14 +33,14 @@ def gaps(ledger: Ledger, replay: Replay) -> list[str]:
         "never pruned": {each.name for each in Table} - pruned - {*_PERMANENT.split()},
         "not permanent": pruned & {*_PERMANENT.split()},
         "never read": {*wanted, "an envelope of a pruned key"} - ledger.used,
-        "too few segments": {x for x, n in segment_counts(ledger).items() if n < _MIN_SEGMENTS},
+        "too few segments": {x for x, n in segment_counts.items() if n < _MIN_SEGMENTS},
     }
     return [f"{what}: {', '.join(sorted(names))}" for what, names in missing.items() if names]
 
 
-def segment_counts(ledger: Ledger) -> dict[str, int]:
+def count_segments(ledger: Ledger) -> Counter[str]:
     nodes = (ledger.layout.node_directory(each.raft_id) for each in ledger.layout.nodes)
-    return {x.name: len([*x.rglob(f"{SEGMENTS_DIRECTORY}/*.segment")]) for x in nodes}
+    return Counter({x.name: len([*x.rglob(f"{SEGMENTS_DIRECTORY}/*.segment")]) for x in nodes})
 
 
 def _reports() -> set[str]:

@@ -26,9 +26,8 @@ def burst(ledger: Ledger) -> None:
     client.keys.revoke(deputy.public_key, signer=successor)
 
 
-def change_nodes(ledger: Ledger) -> None:
-    """Replaces a node with one that copies the sealed log, and approves a CA for a moment."""
-    ledger.command(f"cluster replace --node {ledger.rng.choice(ledger.layout.nodes).raft_id}")
+def change_authority(ledger: Ledger) -> None:
+    """Approves a CA for a moment."""
     certificate_hash = ledger.rng.randbytes(32)
     for operation in (AuthorityOperation.ADD, AuthorityOperation.END):
         ledger.client.send(Authority(operation, certificate_hash))

@@ -9,8 +9,9 @@ import random
 import re
 import sys
 import time
+from collections import Counter
 from contextlib import ExitStack
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from tests.ageing import clock, coverage, operators
 from tests.ageing.hub import LOG, Hub
@@ -21,6 +22,7 @@ from tests.ageing.reads import LogReads, StateReads
 from tests.ageing.renewals import Renewals
 from tests.ageing.replay import Replay
 from tests.ageing.reports import Reports
+from tests.ageing.snapshots import Snapshots
 from tests.ageing.traffic import Traffic
 
 from tallystick_admin.pki import NODE_LIFETIME
@@ -38,13 +40,14 @@ class Run:
         self.rng = rng = random.Random(seed)
         clock.jump(-_START_DAYS_AGO * clock.DAY_S - time.time() % clock.DAY_S)
         # The second burst corrects charges of the first.
-        offsets = [0, 1, *sorted(rng.sample(range(2, _MONTHS), burst_count - 3)), _MONTHS]
+        offsets = [0, 1, *sorted(rng.sample(range(2, _MONTHS - 4), burst_count - 3)), _MONTHS]
         self.months = [clock.Month.current() + each for each in offsets]
         # Reads have their own generator, because their number depends on timing.
         self.past = past = Past(random.Random(seed))
         self.ledger = ledger = Ledger(stack, rng)
         self.traffic = Traffic(ledger, burst_count)
         operators.set_up(ledger)
+        self.snapshots, self.segment_counts = Snapshots(ledger, self.traffic), Counter()
         self.hub = hub = Hub(ledger)
         self.replay = Replay(ledger)
         self.log = LogReads(ledger, self.replay, past)
@@ -56,11 +59,16 @@ class Run:
     def age(self) -> None:
         self.hub.start()
         for number, month in enumerate(self.months, 1):
+            if month == self.months[-1]:
+                self._replace_founders(month.last)
             self._jump_to(month.last)
             if number == 2:
-                operators.change_nodes(self.ledger)
+                operators.change_authority(self.ledger)
                 self.renewals.drain_float()
             self._burst()
+            if month != self.months[-1]:
+                self.segment_counts |= coverage.count_segments(self.ledger)
+            self.snapshots.archive_burst()
             if number in range(3, len(self.months) + 1, _REVIEW_EVERY):
                 self.past.review()
             self.state.check()
@@ -73,8 +81,19 @@ class Run:
         self.reports.check_present()
         self.pages.check_present()
         self.past.review_oldest()
+        self.snapshots.audit()
         self.state.check()
         self.ledger.check_nodes()
+
+    def _replace_founders(self, day) -> None:
+        """Makes a call 89 days before `day`, and refunds it on that day on new nodes."""
+        self._jump_to(day - timedelta(89))
+        self.snapshots.make_funded_call()
+        for days_left in (60, 3, 2, 1, 0):
+            self._jump_to(day - timedelta(days_left))
+            self.snapshots.archive.pass_days([0])
+        self.snapshots.replace_founders()
+        self.snapshots.refund()
 
     def _jump_to(self, day) -> None:
         moment = datetime(day.year, day.month, day.day, self.rng.randrange(3, 20), tzinfo=UTC)
@@ -91,7 +110,7 @@ class Run:
 
     def conclude(self) -> None:
         with self.past.checking("coverage"):
-            gaps = coverage.gaps(self.ledger, self.replay)
+            gaps = coverage.gaps(self.ledger, self.replay, self.segment_counts)
             assert not gaps, "; ".join(gaps)
         for log in (LOG, *self.ledger.directory.glob("node-*/node.log")):
             with self.past.checking(str(log)):
@@ -99,7 +118,8 @@ class Run:
                 assert not found, found[0]
         print(
             f"{sum(map(len, self.replay.deleted.values())):,} rows pruned, "
-            f"{min(coverage.segment_counts(self.ledger).values())} segments on each node, "
+            f"{self.snapshots.archive.first_local_sequence() - 1:,} records only in the archive, "
+            f"{len(self.snapshots.archive.killed)} kills, "
             f"{self.renewals.count} renewals, {self.past.compared_count:,} responses compared"
         )
 

@@ -78,6 +78,14 @@ class Traffic:
         for name in ("buyer", "sponsor"):
             self._ledger.rotate(name)
 
+    def charge_with_grant(self, lifetime_s: int) -> int:
+        """Returns a new charge of which a grant has paid a quarter."""
+        terms = {"ends_in_s": lifetime_s, "ratio": Decimal("0.25"), "signer": self._keys["sponsor"]}
+        self._client.grants.make("sponsor.USD", "buyer", 5 * USD, **terms)
+        hold, usage = self._reserve(terms=CardTerms(self.card, self._model)), self._usage(4_000)
+        options = {"usage": usage, "final": True, "signer": self._keys["seller.meter"]}
+        return self._client.holds.capture(hold, 4_000 * self._price, **options).sequence
+
     def _amount(self) -> int:
         return self._rng.randrange(1_000, USD)
 

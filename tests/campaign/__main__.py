@@ -20,7 +20,8 @@ All of this traffic is valid, so a rejection also counts as a fault.
 
     python -m tests.campaign --operations 30
 
-runs operator actions instead of kills (operations.py).
+runs operator actions instead of kills (operations.py). With `--archive`, the nodes delete old log
+meanwhile (archive_operations.py).
 """
 
 import argparse
@@ -32,6 +33,7 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
+from tests.ageing.__main__ import run_with_clock
 from tests.campaign.changes import run_changes
 from tests.campaign.operations import run_operations
 from tests.campaign.operator_actions import ACTIONS
@@ -53,12 +55,17 @@ def main() -> int:
     )
     parser.add_argument("--operations", type=int, help="run this many operator actions instead")
     parser.add_argument("--only", nargs="+", choices=ACTIONS, default=ACTIONS, help="which actions")
+    parser.add_argument("--archive", action="store_true", help="with --operations: delete old log")
     parser.add_argument("--dir", type=Path, help="where; a new directory here by default")
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     directory = arguments.dir or Path(tempfile.mkdtemp(prefix="tallystick-kill-", dir=Path.cwd()))
     if arguments.operations:
         count, seed = arguments.operations, arguments.seed
+        if arguments.archive:
+            directory.mkdir(exist_ok=True)
+            module = "tests.campaign.archive_operations"
+            return run_with_clock(directory.resolve(), module, count, seed, *arguments.only)
         result = run_operations(directory, count=count, seed=seed, deck=arguments.only)
         sys.stdout.write(json.dumps(asdict(result), indent=2) + os.linesep)
         return 1 if result.faults else 0

@@ -64,7 +64,12 @@ class Result:
 
 
 def run_operations(
-    directory: Path, *, count: int, seed: int = 1, deck: Sequence[str] = ACTIONS
+    directory: Path,
+    *,
+    count: int,
+    seed: int = 1,
+    deck: Sequence[str] = ACTIONS,
+    operator: Operator | None = None,
 ) -> Result:
     """Creates a cluster in `directory`, and runs `count` actions from `deck` on it.
 
@@ -72,7 +77,7 @@ def run_operations(
         Exception: An action or a check failed.
     """
     generator, witness = random.Random(seed), AcknowledgementLog()
-    operator = Operator(directory, generator)
+    operator = operator or Operator(directory, generator)
     try:
         operator.start()
         with _network():
@@ -102,6 +107,7 @@ async def _operate(
         for number, drawn in enumerate(actions):
             action, began_s = operator.possible(drawn), time.monotonic()
             async with asyncio.timeout(STEP_TIMEOUT_S):
+                await asyncio.to_thread(operator.prepare)
                 if action == "restore":
                     await asyncio.to_thread(operator.restore)
                 async with under_load(

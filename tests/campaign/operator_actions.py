@@ -64,6 +64,9 @@ class Operator:
         for node in self._nodes():
             self._save_keys(node)
 
+    def prepare(self) -> None:
+        """Runs before each action, while there are no payments."""
+
     def possible(self, action: str) -> str:
         """Returns `action`, or the action that has to come before it."""
         count = len(self.layout.nodes)
@@ -149,11 +152,14 @@ class Operator:
         """Makes a new backup, builds all nodes from it and the saved keys, and replays one."""
         shutil.rmtree(self._scratch, ignore_errors=True)
         backup, layout = self._scratch / "backup", self.layout
-        self._run("backup", backup, "-k", "auditor")
+        self._make_backup(backup)
         shutil.copy(self.home / "genesis.bin", self._scratch)
         self._restore(backup, [self._scratch / node.name for node in self._nodes()])
         (holding,) = read_holdings(ClusterLayout(self._scratch, layout.origin, layout.nodes[:1]))
         return holding
+
+    def _make_backup(self, backup: Path) -> None:
+        self._run("backup", backup, "-k", "auditor")
 
     def _restore(self, backup: Path, nodes: list[Path]) -> None:
         for node in nodes:

@@ -58,6 +58,10 @@ def test_compose_rotates_logs_and_passes_secrets_only_where_needed(
     (tmp_path / "node.env").write_text("AWS_REGION=c\n")
     options = ("--profile", "*", "config", "--format", "json")
     services = json.loads(run(program("docker-compose"), *options, cwd=tmp_path))["services"]
-    for variable, wanted in (("MODEL_KEY", {"admin", "gateway"}), ("AWS_ACCESS_KEY_ID", {"admin", "backup"}), ("AWS_REGION", {"node-1", "node-2", "node-3"}),):
+    for variable, wanted in (
+        ("MODEL_KEY", {"admin", "gateway"}),
+        ("AWS_ACCESS_KEY_ID", {"admin", "backup"}),
+        ("AWS_REGION", {"node-1", "node-2", "node-3"}),
+    ):
         assert {x for x in services if variable in services[x].get("environment", ())} == wanted
     assert all(each["logging"]["options"]["max-size"] for each in services.values())

@@ -24,9 +24,9 @@ import pytest
 from tests.client.whole_command import tallystick
 from tests.cluster.nodes import Nodes, nodes_in, until
 
-from tallystick_cluster.manage import stop_nodes
 from tallystick import AsyncClient
 from tallystick_cluster.layout import free_addresses
+from tallystick_cluster.manage import stop_nodes
 from tallystick_gateway import demo_model
 from tallystick_loadtests.gateway import first_token_s, running_gateway, set_up
 from tallystick_node.clients.health import LAST_BACKUP_FILE

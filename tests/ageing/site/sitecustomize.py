@@ -1,14 +1,16 @@
-"""On PYTHONPATH, gives a process the ageing test's clock and small segments."""
+"""On PYTHONPATH, gives a process the ageing test's clock, small segments and kill points."""
 
 import asyncio
 import mmap
 import os
 import sys
 import time
+from datetime import timedelta
 from pathlib import Path
 from types import ModuleType
 
 import grpc._channel  # noqa: F401 - keeps the real clock, which its C core uses for deadlines
+import kill_points
 
 from tallystick_node import limits as node_limits
 
@@ -41,12 +43,18 @@ def override(limits, **values):
 
 
 override(node_limits, SEGMENT_ENTRIES=64, SEGMENT_CHUNK_BYTES=8_192, HISTORY_CHUNK_RECORDS=64)
-if "tallystick_node" not in sys.orig_argv:
+if "tallystick_node" in sys.orig_argv:
+    kill_points.add(kill_points.DELETING + kill_points.INSTALLING)
+elif "--follow" in sys.orig_argv:
+    kill_points.add(kill_points.WRITING)
+else:
+    from tallystick_admin import pki
     from tallystick_console import limits as console_limits
     from tallystick_gateway import limits as gateway_limits
     from tallystick_gateway.runtime import supervisor
 
     asyncio.sleep = sleep
+    override(pki, CLOCK_ALLOWANCE=timedelta(days=2_000))  # TLS uses the real clock
     override(console_limits, AUDIT_EVERY_S=3.0, FOLLOW_EVERY_S=20.0)
     # The test's results must not depend on the machine's load.
     override(gateway_limits, RESERVE_DEADLINE_S=30.0, RECEIPT_WAIT_S=30.0, MAX_LAG_S=30.0)
