@@ -3,6 +3,8 @@
 import asyncio
 import inspect
 import pydoc
+import signal
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -14,6 +16,7 @@ from tests.client.fake_node import FakeCluster
 
 from tallystick import AsyncClient, Client, errors
 from tallystick.base import blocking_calls
+from tallystick.base.blocking_calls import _iterate_blocking
 from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
@@ -183,3 +186,21 @@ async def test_mocks_enforce_client_method_signatures() -> None:
 def _transfer(market: Market) -> Transfer:
 
     return Transfer(market.payer_account, market.payee_account, 1)
+
+
+def test_ctrl_c_during_an_iteration_stays_a_keyboard_interrupt() -> None:
+    ended = threading.Event()
+
+    async def items():
+        try:
+            await asyncio.sleep(0.05)
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            await asyncio.Event().wait()
+            yield
+        finally:
+            await asyncio.sleep(0.05)
+            ended.set()
+
+    with pytest.raises(KeyboardInterrupt):
+        next(_iterate_blocking(items()))
+    assert ended.wait(30)

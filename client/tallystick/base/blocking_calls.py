@@ -155,7 +155,13 @@ def _iterate_blocking(items: AsyncGenerator[_T, None]) -> Generator[_T, None, No
                 return
             yield item
     finally:
-        run(items.aclose())
+        run(_close(items))
+
+
+async def _close(items: AsyncGenerator[_T, None]) -> None:
+    # After Ctrl-C, it is still running until its cancellation ends it.
+    if not getattr(items, "ag_running", False):
+        await items.aclose()
 
 
 async def as_coroutine(awaitable: Awaitable[_T]) -> _T:
