@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 
 from tallystick_core import Applied, Kernel
-from tallystick_node.archive.old_log import attach
 
 from tallystick.results import OUTCOME
 from tallystick_cluster.layout import ClusterLayout
@@ -20,6 +19,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.limits import RESULT_BYTES
+from tallystick_node.archive.old_log import attach
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store

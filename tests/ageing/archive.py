@@ -6,13 +6,13 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 import httpx
 from tests.ageing import clock
 from tests.ageing.site import kill_points
+from tests.campaign.operator_actions import CommandError, run
 
 from tallystick import Client, SigningKey
 from tallystick.errors import RecordRefused
@@ -74,18 +74,16 @@ class Archive:
         self._restart_killed_nodes()
         manage.wait_ready(self.layout, clock.TIMEOUT_S)
 
-    def repeat_through(
-        self, step: str, command: Callable[[], object], error=AssertionError
-    ) -> None:
-        """Runs a command that starts a node, which is killed at `step`, and then runs it again."""
+    def repeat_through(self, step: str, *words: object) -> None:
+        """Runs a `cluster` command that starts a node, which is killed at `step`, and then runs it again."""
         self._ask_for([step])
-        with suppress(error):
-            command()
+        with suppress(CommandError):
+            run("cluster", *words, "--dir", self.home)
             raise RuntimeError(f"no kill {step}")
         self._ask_for(())
         assert self.killed[-1] == step
         self._restart_count += 1
-        command()
+        run("cluster", *words, "--dir", self.home)
 
     def metrics(self) -> list[dict[str, float]]:
         """Returns each node's archive metrics without their prefix, or none if it is down."""

@@ -1,6 +1,5 @@
 """Deletes old log, and replaces all founding nodes with ones that start from a snapshot."""
 
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -33,8 +32,7 @@ class Snapshots:
         ledger, archive = self._ledger, self.archive
         self.archive_burst()
         for node, step in zip(ledger.layout.nodes, INSTALLING, strict=True):
-            replace = partial(ledger.command, f"cluster replace --node {node.raft_id}")
-            archive.repeat_through(step, replace)
+            archive.repeat_through(step, "replace", "--node", node.raft_id)
         assert {*archive.killed} == {*WRITING, *DELETING, *INSTALLING}, archive.killed
         for each in archive.metrics():
             assert self._first_charge < each["first_local_sequence"] <= self._funded_charge

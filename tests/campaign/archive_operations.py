@@ -8,7 +8,6 @@ import logging
 import random
 import shutil
 import sys
-from functools import partial
 from itertools import cycle
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from tests.ageing import clock
 from tests.ageing.archive import Archive
 from tests.ageing.site.kill_points import DELETING, INSTALLING, WRITING
 from tests.campaign.operations import run_operations
-from tests.campaign.operator_actions import CommandError, Operator
+from tests.campaign.operator_actions import Operator
 
 from tallystick_admin.pki import NODE_LIFETIME
 from tallystick_cluster.interrupts import interrupt_on_signals
@@ -47,8 +46,7 @@ class ArchiveOperator(Operator):
         self._days = 0
 
     def join(self) -> None:
-        add = partial(self._cluster, "add")
-        self.archive.repeat_through(next(self._install_steps), add, CommandError)
+        self.archive.repeat_through(next(self._install_steps), "add")
         self._save_keys(self._nodes()[-1])
 
     def _make_backup(self, backup: Path) -> None:
