@@ -44,6 +44,7 @@ class Archive:
         """Restarts the nodes with an `[archive]` section. The backup must exist."""
         os.environ["TALLYSTICK_ARCHIVE__URL"] = str(self.directory)
         os.environ["TALLYSTICK_ARCHIVE__POLL_S"] = "0.5"
+        os.environ["TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK"] = "true"  # a jump looks like a wrong one
         manage.stop_nodes(self.layout)
         manage.start_all(self.layout, clock.TIMEOUT_S)
 
@@ -75,7 +76,7 @@ class Archive:
         manage.wait_ready(self.layout, clock.TIMEOUT_S)
 
     def repeat_through(self, step: str, *words: object) -> None:
-        """Runs a `cluster` command that starts a node, which is killed at `step`, and then runs it again."""
+        """Runs a `cluster` command, whose new node is killed at `step`, and then repeats it."""
         self._ask_for([step])
         with suppress(CommandError):
             run("cluster", *words, "--dir", self.home)
@@ -119,13 +120,17 @@ class Archive:
         return len(voters & {each.raft_id for each in self.layout.nodes})
 
     def _wait(self, condition, what: str) -> None:
-        def attempt() -> bool:
+        """Restarts killed processes until `condition` holds. Each restart renews the timeout."""
+
+        def attempt() -> str:
+            count = self._restart_count
             self._restart_killed_nodes()
             if self._writer is None or self._writer.poll() is not None:
                 self._start_writer()
-            return condition()
+            return "restarted" if self._restart_count > count else condition() and "done"
 
-        clock.wait_for(attempt, what)
+        while clock.wait_for(attempt, what) != "done":
+            pass
 
     def _start_writer(self) -> None:
         log = self.directory.with_suffix(".log")
