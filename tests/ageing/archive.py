@@ -6,7 +6,8 @@ import re
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import httpx
@@ -61,30 +62,21 @@ class Archive:
 
         A process is killed at each step in `kills` that occurs, and restarted.
         """
-        self._ask_for(kills)
-        try:
+        with self._following(kills):
             self._wait(self._is_signed, "signed epochs")
             before = self.metrics()
             self._wait(lambda: _has_finished(before, self.metrics()), "deletion")
-        finally:
-            self._ask_for(())
-            if self._writer is not None:
-                self._writer.terminate()
-                self._writer.wait()
-                self._writer = None
         self._restart_killed_nodes()
         manage.wait_ready(self.layout, clock.TIMEOUT_S)
 
     def repeat_through(self, step: str, *words: object) -> None:
         """Runs a `cluster` command, whose new node is killed at `step`, and then repeats it."""
-        self._ask_for([step])
-        with suppress(CommandError):
+        with self._following([step]):
+            with suppress(CommandError):
+                run("cluster", *words, "--dir", self.home)
+            self._count_restart("the new node")
+            assert self.killed[-1] == step
             run("cluster", *words, "--dir", self.home)
-            raise RuntimeError(f"no kill {step}")
-        self._ask_for(())
-        assert self.killed[-1] == step
-        self._restart_count += 1
-        run("cluster", *words, "--dir", self.home)
 
     def metrics(self) -> list[dict[str, float]]:
         """Returns each node's archive metrics without their prefix, or none if it is down."""
@@ -101,6 +93,19 @@ class Archive:
     def first_local_sequence(self) -> int:
         """Returns the first record that any node still has on its disk."""
         return int(min(each["first_local_sequence"] for each in self.metrics()))
+
+    @contextmanager
+    def _following(self, kills) -> Iterator[None]:
+        self._ask_for(kills)
+        self._start_writer()
+        try:
+            yield
+        finally:
+            self._ask_for(())
+            self._writer.terminate()
+            self._writer.wait()
+        if self._writer.returncode == -signal.SIGKILL:
+            self._count_restart("the writer")
 
     def _is_signed(self) -> bool:
         """Returns whether all nodes have signed the last epoch of the writer's latest report."""
@@ -125,7 +130,8 @@ class Archive:
         def attempt() -> str:
             count = self._restart_count
             self._restart_killed_nodes()
-            if self._writer is None or self._writer.poll() is not None:
+            if self._writer.poll() is not None:
+                self._count_restart(self.directory.with_suffix(".log").read_text())
                 self._start_writer()
             return "restarted" if self._restart_count > count else condition() and "done"
 
@@ -134,9 +140,6 @@ class Archive:
 
     def _start_writer(self) -> None:
         log = self.directory.with_suffix(".log")
-        if self._writer is not None:
-            assert self._writer.returncode == -signal.SIGKILL, log.read_text()
-            self._count_restart(log.read_text())
         command = [sys.executable, "-c", "from tallystick.cli import main; main()", "backup"]
         command += [self.directory, "--follow", "--every", "0.3", "-k", self._key, "-p", self.home]
         with log.open("w") as output:
