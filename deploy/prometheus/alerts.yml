@@ -94,6 +94,15 @@ groups:
         annotations:
           summary: No backup has been reported for 26 hours.
           runbook: docs/operations/monitoring.md#backup-old
+      - alert: TallystickArchiveWriterDown
+        expr: >-
+          time() - max by (job) (tallystick_last_backup_timestamp_seconds) > 600
+          and on (job) tallystick_archive_rounds_total
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive has not been brought up to date for ten minutes.
+          runbook: docs/operations/monitoring.md#archive-behind
       - alert: TallystickArchiveBehind
         expr: tallystick_archive_signed_age_seconds > 2 * 86400
         for: 15m

@@ -211,6 +211,24 @@ tests:
             exp_annotations:
               summary: No backup has been reported for 26 hours.
               runbook: docs/operations/monitoring.md#backup-old
+  - name: TallystickArchiveWriterDown
+    interval: 30s
+    input_series:
+      - series: 'tallystick_last_backup_timestamp_seconds{job="tallystick-node", instance="a"}'
+        values: 0x40
+      - series: 'tallystick_archive_rounds_total{job="tallystick-node", instance="a"}'
+        values: 0+1x40
+      - series: 'tallystick_last_backup_timestamp_seconds{job="tallystick-node-2", instance="b"}'
+        values: 0x40
+    alert_rule_test:
+      - {alertname: TallystickArchiveWriterDown, eval_time: 14m}
+      - alertname: TallystickArchiveWriterDown
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node}
+            exp_annotations:
+              summary: The archive has not been brought up to date for ten minutes.
+              runbook: docs/operations/monitoring.md#archive-behind
   - name: TallystickArchiveBehind
     interval: 30s
     input_series:

@@ -200,7 +200,7 @@ def _check_faults(prometheus: Prometheus, nodes: Nodes, back_up: tuple[object, .
     for home in map(nodes.directory, nodes.raft_ids):
         (home / LAST_BACKUP_FILE).write_text(str(int(time.time()) - 27 * 3_600))
     nodes.start()
-    firing_are(("BackupOld", ""))
+    firing_are(("BackupOld", ""), ("ArchiveWriterDown", ""))
     tallystick(*back_up)
     firing_are()
     assert "GatewayDown" in dict(prometheus.firing())
