@@ -119,8 +119,11 @@ class Hub:
         for line in ("gateway run", audit):
             self._ledger.serve(self._servers, line, LOG)
 
-    def stop_and_delete_caches(self) -> None:
+    def stop(self) -> None:
         self._servers.close()
+
+    def stop_and_delete_caches(self) -> None:
+        self.stop()
         shutil.rmtree("audit")
         (DIRECTORY / CONSOLE_CACHE).unlink()
         for path in DIRECTORY.glob(f"{CONSOLE_CACHE}*"):

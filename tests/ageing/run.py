@@ -92,7 +92,9 @@ class Run:
         for days_left in (60, 3, 2, 1, 0):
             self._jump_to(day - timedelta(days_left))
             self.snapshots.archive.pass_days([0])
+        self.hub.stop()  # it looks for new nodes only every ten minutes
         self.snapshots.replace_founders()
+        self.hub.start()
         self.snapshots.refund()
 
     def _jump_to(self, day) -> None:

@@ -33,6 +33,7 @@ class Snapshots:
         self.archive_burst()
         for node, step in zip(ledger.layout.nodes, INSTALLING, strict=True):
             archive.repeat_through(step, "replace", "--node", node.raft_id)
+            ledger.client.proofs.members()  # as it would every ten minutes
         assert {*archive.killed} == {*WRITING, *DELETING, *INSTALLING}, archive.killed
         for each in archive.metrics():
             assert self._first_charge < each["first_local_sequence"] <= self._funded_charge
