@@ -6,7 +6,7 @@ and a node computes only their names, which it signs.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import IO, Final
 
@@ -99,8 +99,11 @@ class EpochBuilder:
         self._snapshot_ns, self._log_bytes = end.next_timestamp_ns, 0
         self._start_epoch()
 
-    def cut_before(self, block: bytes) -> Built | None:
-        """Finishes and returns the open epoch if it ends before `block`."""
+    def cut_before(self, block: bytes, rest: Callable[[], None] = lambda: None) -> Built | None:
+        """Finishes and returns the open epoch if it ends before `block`.
+
+        That can take seconds, so `rest` is called between rows.
+        """
         if self.blocks == self._first_block or not starts_epoch(self._next_timestamp_ns, block):
             return None
         number, root = len(self.summaries) + 1, self.kernel.status().tree_root
@@ -108,12 +111,15 @@ class EpochBuilder:
             self._log_bytes >= limits.SNAPSHOT_LOG_FACTOR * self._snapshot_bytes
             or self._next_timestamp_ns - self._snapshot_ns >= limits.SNAPSHOT_EVERY_NS
         )
-        snapshot_name, snapshot = self._write_snapshot(number) if has_snapshot else (NO_NAME, None)
+        snapshot_name, snapshot = (
+            self._write_snapshot(number, rest) if has_snapshot else (NO_NAME, None)
+        )
         if (chunk := self._history.take()) is not None:
             for key, page, _ in self._history.pack(chunk):
                 self._table.add(EpochRows.HISTORY, key, page)
+                rest()
         totals = (self.next_sequence, self._next_timestamp_ns, self._tree_size, self.blocks)
-        summary = Summary(*totals, *self._write_ids(), int(has_snapshot))
+        summary = Summary(*totals, *self._write_ids(rest), int(has_snapshot))
         previous = self.summaries[-1].name if self.summaries else NO_NAME
         links = (previous, snapshot_name, root, summary.encode()[:-HASH_BYTES])
         name, file = self._table.finish(
@@ -193,7 +199,7 @@ class EpochBuilder:
                 place = index_key(step.index) + index_key(step.size)
                 self._carried[SnapshotRows.STEPS][index_key(step.sequence)] = place
 
-    def _write_ids(self) -> tuple[int, int]:
+    def _write_ids(self, rest: Callable[[], None]) -> tuple[int, int]:
         """Adds the epoch's id index, and returns the earliest and the latest time of an id."""
         earliest_ms, latest_ms = Summary().min_id_ms, 0
         for bucket in sorted(self._ids):
@@ -202,12 +208,16 @@ class EpochBuilder:
             for at in range(0, len(rows), _IDS_A_ROW):
                 group = rows[at : at + _IDS_A_ROW]
                 self._table.add(EpochRows.IDS, group[-1], b"".join(group))
+                rest()
         return earliest_ms, latest_ms
 
-    def _write_snapshot(self, number: int) -> tuple[bytes, IO[bytes] | None]:
+    def _write_snapshot(
+        self, number: int, rest: Callable[[], None]
+    ) -> tuple[bytes, IO[bytes] | None]:
         table, size = TableWriter(keep=self._keep), self._tree_size
         for at, piece in enumerate(_cut(self.kernel.checkpoint(0), limits.EPOCH_CHUNK_BYTES)):
             table.add(SnapshotRows.STATE, index_key(at), piece)
+            rest()
         firsts = {
             0: (size - 1) // LEVEL_WIDTH * LEVEL_WIDTH,
             1: size // LEVEL_WIDTH**2 * LEVEL_WIDTH,

@@ -107,7 +107,7 @@ class EpochSigner:
             if self._next_index > applied_index or not entries:
                 return
             for entry in entries:
-                self._unverified = self._add(builder, entry)
+                self._unverified = self._add(builder, entry, rest)
                 if self._unverified is not None:
                     break
                 rest()
@@ -123,7 +123,9 @@ class EpochSigner:
         self._next_index, self._lowest_cited = index + 1, MAX_U64
         return builder
 
-    def _add(self, builder: EpochBuilder, entry: LogEntry) -> tuple[Built, VerifiedEpoch] | None:
+    def _add(
+        self, builder: EpochBuilder, entry: LogEntry, rest: Rest
+    ) -> tuple[Built, VerifiedEpoch] | None:
         """Adds an entry, and returns the epoch that ends before it, if any."""
         ended = None
         if not self.runs or entry.term > self.runs[-1][1]:
@@ -139,7 +141,7 @@ class EpochSigner:
         if block := entry.payload:
             citations = load_citations(self._store, block, self._store.cited_row)
             self._builder = None  # unusable if the following fails
-            if (built := builder.cut_before(block)) is not None:
+            if (built := builder.cut_before(block, rest)) is not None:
                 epoch = VerifiedEpoch(
                     built.summary, built.root, entry.index - 1, self._lowest_cited
                 )
