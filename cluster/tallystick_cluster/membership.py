@@ -12,10 +12,12 @@ import json
 import shutil
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+import tomlkit
 
 from tallystick import Client
 from tallystick.profile import FILE_NAME
@@ -268,8 +270,17 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
     prepare_node(
         layout, pki.read_ca(layout.directory / AUTHORITY_DIRECTORY), raft_id, time.time_ns()
     )
-    write_text(directory / CONFIG_FILE, node_toml(larger, address))
+    write_text(directory / CONFIG_FILE, node_toml(larger, address) + _archive_section(layout))
     return larger, address
+
+
+def _archive_section(layout: ClusterLayout) -> str:
+    """Returns the other nodes' `[archive]` section, without which a new node may lack old log."""
+    for node in layout.nodes:
+        with suppress(OSError, ValueError, KeyError):  # a lost node has no settings
+            text = (layout.node_directory(node.raft_id) / CONFIG_FILE).read_text(encoding="utf-8")
+            return "\n" + tomlkit.dumps({"archive": tomlkit.parse(text).unwrap()["archive"]})
+    return ""
 
 
 def _invitation_details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:

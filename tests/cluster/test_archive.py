@@ -23,6 +23,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.repair import PeerChannels
 from tallystick_node.archive.notes import SIGNED_FILE
 from tallystick_node.backups.files import CONTENTS_FILE, Backup
+from tallystick_node.config import CONFIG_FILE
 from tallystick_node.peers.identity import NodeIdentity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -104,14 +105,15 @@ def test_a_node_stops_while_its_first_start_waits_for_the_archive(tmp_path: Path
         assert not nodes.events(1, "serving")
 
 
-def test_old_log_leaves_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_log_leaves_the_nodes(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
-    monkeypatch.setenv("TALLYSTICK_ARCHIVE__URL", str(archive))
-    monkeypatch.setenv("TALLYSTICK_ARCHIVE__POLL_S", "0.2")
     with ExitStack() as stack:
         behind_ns = stack.enter_context(earlier_clock(160 * DAY_S))
         nodes = stack.enter_context(nodes_in(tmp_path))
         backup = Backup.create(archive, Genesis.decode(nodes.layout.genesis))
+        for raft_id in nodes.raft_ids:
+            with (nodes.directory(raft_id) / CONFIG_FILE).open("a") as file:
+                file.write(f'\n[archive]\nurl = "{archive}"\npoll_s = 0.2\n')
         nodes.start()
         nodes.ready()
         shop = Shop(nodes)
