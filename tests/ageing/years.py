@@ -99,7 +99,7 @@ class _Load:
         return int(receipt[1])
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with closing(writer), suppress(asyncio.IncompleteReadError, ConnectionError):
+        with closing(writer), suppress(EOFError, ConnectionError, asyncio.CancelledError):
             while True:
                 content = {"data": [{"id": "m"}]}
                 if body := (await _read_message(reader))[1]:
