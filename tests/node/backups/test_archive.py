@@ -323,9 +323,9 @@ def test_forged_snapshot_is_refused(ledger, path, tmp_path, monkeypatch):
     """The forger controls the storage, and rewrites all names to match an invented row."""
     write, forged = EpochBuilder._write_snapshot, tmp_path / "forged"
 
-    def forge(builder, number):
+    def forge(builder, *arguments):
         builder.write_superseded_card(b"c" * 16, b"prices that nobody published")
-        return write(builder, number)
+        return write(builder, *arguments)
 
     with monkeypatch.context() as patch:
         patch.setattr(EpochBuilder, "_write_snapshot", forge)
