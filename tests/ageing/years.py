@@ -257,6 +257,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="years-") as temporary:
         folder = (options.keep or Path(temporary, "run")).resolve()
         folder.mkdir(parents=True)
+        os.environ["AGEING_SMALL_BUFFERS"] = "1"
         return run_with_clock(folder, "tests.ageing.years", *sys.argv[1:]) or run_with_clock(
             folder, "tests.ageing.years_copies", young, old
         )

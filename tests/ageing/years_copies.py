@@ -35,9 +35,9 @@ _SETTINGS = {
 }
 # The label, the divisor, and whether the figure must not depend on the age.
 _ROWS = {
-    "store": ("Node's disk: log, indexes and snapshots, MB", 1e6, True),
+    "disk": ("Node's disk, MB", 1e6, True),
+    "store": ("Of that, log, indexes and snapshots, MB", 1e6, True),
     "epochs": ("Of that, copies of epochs, MB", 1e6, False),
-    "disk": ("With the write buffer of the audit log (up to 4 MB), MB", 1e6, False),
     "memory": ("Node's memory, running, MB", 1e6, True),
     "restarted_memory": ("Node's memory after a restart, MB", 1e6, True),
     "writer_memory": ("Memory of `backup --follow`, MB", 1e6, True),

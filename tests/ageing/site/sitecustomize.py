@@ -45,6 +45,10 @@ def override(limits, **values):
 override(node_limits, SEGMENT_ENTRIES=64, SEGMENT_CHUNK_BYTES=8_192, HISTORY_CHUNK_RECORDS=64)
 if "tallystick_node" in sys.orig_argv:
     kill_points.add(kill_points.DELETING + kill_points.INSTALLING)
+    if "AGEING_SMALL_BUFFERS" in os.environ:
+        import small_buffers
+
+        small_buffers.apply()
 elif "--follow" in sys.orig_argv:
     kill_points.add(kill_points.WRITING)
 else:
