@@ -2,6 +2,7 @@
 
 import csv
 import re
+import time
 from decimal import Decimal
 
 import httpx
@@ -13,6 +14,7 @@ from tests.real import identity_provider as idp
 from tests.real.llama import wait_for
 
 from tallystick_cluster.layout import free_addresses
+from tallystick_gateway.limits import REFUSAL_CACHE_S
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 OIDC = """
@@ -45,7 +47,10 @@ class Shop:
     def call(self, key, model="smol"):
         body = {"model": model, "max_tokens": 8, "messages": [{"role": "user", "content": "Hi"}]}
         url, headers = f"{self.origin}/v1/chat/completions", {"x-api-key": key}
-        return httpx.post(url, json=body, headers=headers, trust_env=False, timeout=120)
+        response = httpx.post(url, json=body, headers=headers, trust_env=False, timeout=120)
+        if response.status_code == 402:  # the gateway repeats it for this long, even after a top-up
+            time.sleep(REFUSAL_CACHE_S)
+        return response
 
     def cost(self, key):
         response = self.call(key)
