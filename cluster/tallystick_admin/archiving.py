@@ -34,18 +34,6 @@ _SCRUB_PASS_S: Final = 30 * 86_400
 _SCRUB_BACKLOG_S: Final = 3_600
 
 
-def archive_once(client: Client, backup: Backup) -> None:
-    """Brings an archive up to date and collects the nodes' signatures, as one round of `--follow`.
-
-    Converts the backup to format 3. Nodes sign a new epoch once they have read it back, so its
-    signatures come in a later round.
-    """
-    with closing(Archiver(backup)) as archiver:
-        extend_archive(client, backup, archiver, Throttle(math.inf))
-    collect_signatures(client, backup)
-    client.proofs.report_backup()
-
-
 def extend_archive(
     client: Client,
     backup: Backup,

@@ -10,9 +10,9 @@ import pytest
 from tests.cluster.nodes import Nodes, nodes_in, until
 from tests.cluster.test_backups import Shop, client_of
 from tests.earlier_clock import earlier_clock
+from tests.node.archive_tools import archive_once
 
 from tallystick import Client, ConnectionFailed, Signer, errors
-from tallystick_admin.archiving import archive_once
 from tallystick_cluster.manage import LOG_FILE, stop_nodes
 from tallystick_cluster.membership import add_node
 from tallystick_ledger.genesis import Genesis

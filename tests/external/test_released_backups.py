@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from tests.campaign.operator_actions import run
 from tests.external import data
+from tests.node.archive_tools import archive_once
 
 from tallystick import Client
-from tallystick_admin.archiving import archive_once
 from tallystick_node import limits
 from tallystick_node.backups.files import Backup
 

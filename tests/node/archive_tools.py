@@ -1,18 +1,25 @@
 """Builds archives from blocks, and generates a log of several days, without a node."""
 
+import math
 from collections.abc import Iterable
+from contextlib import closing
 
 from tests.differential.book import Book
 from tests.differential.builders import raw
 from tests.differential.cases.prices import names_of, published_card
 from tests.differential.engines import KernelEngine
 
+from tallystick import Client
+from tallystick_admin.archiving import collect_signatures, extend_archive
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.genesis import Genesis
-from tallystick_node.archive.boundaries import DAY_NS
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.archive.builder import EpochBuilder
 from tallystick_node.archive.epochs import Epochs
+from tallystick_node.backups.archiver import Archiver
+from tallystick_node.backups.files import Backup
 from tallystick_node.backups.storage import Storage
+from tallystick_node.throttle import Throttle
 
 
 def write_archive(genesis: Genesis, blocks: Iterable[bytes], storage: Storage) -> Epochs:
@@ -59,3 +66,15 @@ def days_of_log(days: int, envelopes: int = 100) -> tuple[Book, list[bytes]]:
         book.send(bob.key, raw.refund(first, 1))
         book.now_ns += DAY_NS
     return book, blocks
+
+
+def archive_once(client: Client, backup: Backup) -> None:
+    """Brings an archive up to date and collects the nodes' signatures, as one round of `--follow`.
+
+    Converts the backup to format 3. Nodes sign a new epoch once they have read it back, so its
+    signatures come in a later round.
+    """
+    with closing(Archiver(backup)) as archiver:
+        extend_archive(client, backup, archiver, Throttle(math.inf))
+    collect_signatures(client, backup)
+    client.proofs.report_backup()

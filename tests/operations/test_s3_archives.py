@@ -15,7 +15,7 @@ from tests.earlier_clock import earlier_clock
 from tests.operations.test_s3_backups import server, url  # noqa: F401 - fixtures
 
 from tallystick_admin.backup_locations import open_storage
-from tallystick_node.archive.boundaries import DAY_NS
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.backups.files import Backup
 from tallystick_node.backups.s3_storage import PART_BYTES

@@ -23,7 +23,8 @@ from tests.simulator.node import DATABASE_DIRECTORY, SimNode
 from tallystick import Receipt, errors
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs import checkpoints
-from tallystick_node.archive.boundaries import DAY_NS, epoch_path
+from tallystick_ledger.time_zones import DAY_NS
+from tallystick_node.archive.boundaries import epoch_path
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch, sign_epoch
 from tallystick_node.backups.storage import StorageError

@@ -43,9 +43,9 @@ from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.admin.audit import AuditResult
 from tallystick_node.admin.key_backup import key_backup_path, restore_missing_files
-from tallystick_node.archive.boundaries import DAY_NS
 from tallystick_node.backups.check import Trusted, audit_backup
 from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign

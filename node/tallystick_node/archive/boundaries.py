@@ -11,9 +11,9 @@ from typing import Final, Self
 
 from tallystick_core import block_header
 
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
 
-DAY_NS: Final = 86_400 * 10**9
 NO_NAME: Final = bytes(32)
 # Magic, ledger id, number, the previous epoch's name, the snapshot's name, tree root, totals.
 EPOCH_HEADER: Final = struct.Struct("<4s32sQ32s32s32s56s")

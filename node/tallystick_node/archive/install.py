@@ -20,13 +20,14 @@ from tallystick_ledger.governance.restore import hash_of
 from tallystick_node.archive.boundaries import SnapshotRows
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles, Rest
-from tallystick_node.archive.notes import Runs, SignedEpoch, read_signed
+from tallystick_node.archive.notes import SignedEpoch, read_signed
 from tallystick_node.archive.old_log import ArchivedLog, first_local_epoch
 from tallystick_node.backups.storage import Storage
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import Store
 from tallystick_node.storage.membership_changes import MembershipChange
 from tallystick_node.storage.row_encoding import KEY_BYTES, index_of_key
+from tallystick_node.storage.segments import Runs
 
 _log = structlog.get_logger(__name__)
 

@@ -34,8 +34,7 @@ from tallystick_ledger.proofs.signed_notes import Note, to_base64
 from tallystick_node.archive.boundaries import Summary
 from tallystick_node.backups.storage import Storage
 from tallystick_node.peers.identity import NodeIdentity
-
-Runs = tuple[tuple[int, int], ...]
+from tallystick_node.storage.segments import Runs
 
 SIGNED_FILE: Final = "signed.json"
 # A restore writes each block as one entry of term 1.

@@ -9,16 +9,11 @@ from typing import TYPE_CHECKING, Final, cast
 
 from tallystick_core import HistorySearch
 
-from tallystick_node.archive.boundaries import (
-    DAY_NS,
-    EpochRows,
-    SnapshotRows,
-    Summary,
-    epoch_path,
-)
+from tallystick_ledger.time_zones import DAY_NS
+from tallystick_node.archive.boundaries import EpochRows, SnapshotRows, Summary, epoch_path
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles
-from tallystick_node.archive.notes import Runs, block_of_index, index_of_block
+from tallystick_node.archive.notes import block_of_index, index_of_block
 from tallystick_node.archive_jobs import is_page_due
 from tallystick_node.backups.storage import open_location
 from tallystick_node.config import CONFIG_FILE, NodeConfig
@@ -29,6 +24,7 @@ from tallystick_node.storage import LogEntry, Store
 from tallystick_node.storage.archive_rows import Base
 from tallystick_node.storage.history import SortedRun, search_run
 from tallystick_node.storage.old_log import BaseRows, SearchPausedError, ShouldPause
+from tallystick_node.storage.segments import Runs
 
 if TYPE_CHECKING:
     from tallystick_node.storage.indexes import Cursor

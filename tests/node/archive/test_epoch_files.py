@@ -10,17 +10,12 @@ from tests.node.archive_tools import days_of_log, write_archive
 from tests.node.store_tools import append, new_store, reopen
 
 from tallystick_ledger.proofs import merkle
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.applying.replay import rebuild_state
-from tallystick_node.archive.boundaries import (
-    DAY_NS,
-    EPOCH_HEADER,
-    SnapshotRows,
-    epoch_path,
-    snapshot_path,
-)
+from tallystick_node.archive.boundaries import EPOCH_HEADER, SnapshotRows, epoch_path, snapshot_path
 from tallystick_node.archive.builder import EpochBuilder
 from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.table_file import DamagedFileError, TableFile, TableWriter

@@ -17,12 +17,13 @@ from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs import merkle_tiles
 from tallystick_ledger.records import Kind
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node import limits
 from tallystick_node.applying.applied_rows import AppliedBlock, read_block
 from tallystick_node.applying.replay import rebuild_state
 from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.archive import install, table_file
-from tallystick_node.archive.boundaries import DAY_NS, SnapshotRows
+from tallystick_node.archive.boundaries import SnapshotRows
 from tallystick_node.archive.deletion import tidy
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive.notes import RESTORED_RUNS

@@ -14,13 +14,14 @@ from unittest.mock import Mock
 
 import pytest
 from tests.ledger.governance import test_members_file as members
+from tests.node.archive_tools import archive_once
 from tests.node.backups.fake_ledger import FakeLedger, short_epochs  # noqa: F401 - a fixture
 from tests.node.backups.test_backups import decided
 from typer.testing import CliRunner
 
 from tallystick.cli import app
 from tallystick.errors import TallystickError
-from tallystick_admin.archiving import Scrubber, archive_once, collect_signatures, extend_archive
+from tallystick_admin.archiving import Scrubber, collect_signatures, extend_archive
 from tallystick_admin.backup import back_up
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.backup_follow import Follower

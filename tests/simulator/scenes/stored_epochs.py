@@ -28,7 +28,7 @@ from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance import restore
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.records import CorrectionReason, Refund, Transfer
-from tallystick_node.archive.boundaries import DAY_NS
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.archive.install import install, stage
 from tallystick_node.archive.notes import SIGNED_FILE, sign_epoch
 from tallystick_node.archive_jobs import may_wait
