@@ -11,7 +11,13 @@ import venv
 from dataclasses import dataclass
 from pathlib import Path
 
-RELEASES = {"0.1.0": "958846b", "0.2.0": "ba0f914e", "0.3.0": "84b1a3f7", "0.4.0": "8918299f"}
+RELEASES = {
+    "0.1.0": "958846b",
+    "0.2.0": "ba0f914e",
+    "0.3.0": "84b1a3f7",
+    "0.4.0": "8918299f",
+    "0.5.0": "0825e9d0",
+}
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.
 BUILDS = ROOT / ".build" / "released"
