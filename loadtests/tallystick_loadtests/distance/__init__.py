@@ -1,0 +1,1 @@
+"""Simulates the distance between real processes on one machine, without root."""

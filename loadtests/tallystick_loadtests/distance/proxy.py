@@ -1,0 +1,64 @@
+"""A TCP proxy on loopback that adds a round trip, in a process of its own.
+
+Each byte is delayed by half the round trip, and a new connection by a whole round trip more, for
+TCP's handshake. The proxy does not model loss, jitter, bandwidth or slow start. If the target is
+down, the proxy accepts a connection and closes it after one round trip.
+"""
+
+import json
+import math
+import subprocess
+import sys
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import IO, Self, cast
+
+from tallystick_cluster.layout import free_addresses
+from tallystick_loadtests.distance import forwarding
+from tallystick_loadtests.errors import SetupFailedError
+
+
+class DelayingProxy:
+    """The proxy's process, which runs for the duration of a `with` block."""
+
+    def __enter__(self) -> Self:
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", forwarding.__name__],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            bufsize=0,
+            start_new_session=True,  # Ctrl-C must not disconnect servers that are still stopping
+        )
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._process.kill()
+        self._process.communicate()
+
+    def forward(
+        self,
+        target: str,
+        rtt_ms: float,
+        *,
+        listen: str | None = None,
+        rtt_ms_by_caller: Mapping[str, float] | None = None,
+    ) -> str:
+        """Forwards `listen`, by default a free address, to `target`. Returns that address.
+
+        Another call with the same `listen` changes the round trip, also of open connections. For
+        `rtt_ms_by_caller`, see `Route`.
+
+        Raises:
+            SetupFailedError: A round trip is invalid, or the proxy cannot listen.
+        """
+        listen = listen or free_addresses(1)[0]
+        route = forwarding.Route(listen, target, rtt_ms, dict(rtt_ms_by_caller or {}))
+        for each in (rtt_ms, *route.rtt_ms_by_caller.values()):
+            if not 0 <= each < math.inf:
+                raise SetupFailedError(f"invalid round trip: {each}; expected 0 ms or more")
+        cast("IO[bytes]", self._process.stdin).write(f"{json.dumps(asdict(route))}\n".encode())
+        reply = cast("IO[bytes]", self._process.stdout).readline().decode()
+        if reply != "\n":
+            reason = reply.strip() or "its process has exited"
+            raise SetupFailedError(f"the delaying proxy cannot listen on {listen}: {reason}")
+        return listen
