@@ -1,9 +1,13 @@
 """Batches ReadIndex requests for linearizable reads.
 
-A ReadIndex request costs the leader one round of heartbeats, however many reads share it. At most
-one request is in flight. Reads that arrive meanwhile share the *next* request, never the one in
-flight, whose index may predate them. A request can be lost with a message or a leader, so after a
-timeout or leader change it is retried for all waiting reads, with a new context.
+A ReadIndex request costs the leader one round of heartbeats, however many reads share it. Reads
+that arrive during a round share the *next* request, never one in flight, whose index may predate
+them. The next round starts when the latest is answered, after `READ_INDEX_RETRY_S`, or after a
+leader change, because a request can be lost.
+
+Rounds are numbered, and a response completes the reads of its own round and of all earlier rounds:
+each of those reads began before the request was sent. A retry therefore cancels nothing, and a
+response is valid however late it arrives.
 
 Source: Raft thesis, section 6.4. There are no lease reads, because a paused process cannot know
 that its lease has expired.
@@ -33,7 +37,7 @@ class ReadBatcher:
         self._ask = ask
         self._contexts = itertools.count(1)
         self._next: list[asyncio.Future[int]] = []
-        self._asked: list[asyncio.Future[int]] = []
+        self._rounds: dict[int, list[asyncio.Future[int]]] = {}
         self._context = b""
         self._retry: asyncio.TimerHandle | None = None
 
@@ -59,15 +63,13 @@ class ReadBatcher:
             ) from error
 
     def complete_round(self, context: bytes, index: int) -> None:
-        """Completes the reads of the round with this context and starts the next round."""
-        if context != self._context:
-            return
-        for future in self._asked:
-            if not future.done():
-                future.set_result(index)
-        self._asked = []
-        self._end_round()
-        if self._next:
+        """Completes the reads that began before the request with this context was sent."""
+        answered = int.from_bytes(context, "little")
+        for number in [each for each in self._rounds if each <= answered]:
+            for future in self._rounds.pop(number):
+                if not future.done():
+                    future.set_result(index)
+        if context == self._context or not self._rounds:
             self._start_round()
 
     def leader_changed(self) -> None:
@@ -77,19 +79,26 @@ class ReadBatcher:
 
     def close(self) -> None:
         """Fails all waiting reads with NoQuorumError."""
-        for future in (*self._asked, *self._next):
+        for future in itertools.chain(self._next, *self._rounds.values()):
             if not future.done():
                 future.set_exception(NoQuorumError("the node is shutting down"))
-        self._asked, self._next = [], []
+        self._rounds.clear()
+        self._next.clear()
         self._end_round()
 
     def _start_round(self) -> None:
         self._end_round()
-        self._asked = [future for future in (*self._asked, *self._next) if not future.done()]
+        number = next(self._contexts)
+        self._rounds[number] = self._next
         self._next = []
-        if not self._asked:
+        self._rounds = {
+            each: reads
+            for each, reads in self._rounds.items()
+            if not all(read.done() for read in reads)
+        }
+        if not self._rounds:
             return
-        self._context = next(self._contexts).to_bytes(_CONTEXT_BYTES, "little")
+        self._context = number.to_bytes(_CONTEXT_BYTES, "little")
         self._retry = asyncio.get_running_loop().call_later(READ_INDEX_RETRY_S, self._start_round)
         # If there is no leader, or it is not ready, the timer retries.
         with contextlib.suppress(RaftRefused):

@@ -62,10 +62,11 @@ def reads_share_a_question_under_way(patch: pytest.MonkeyPatch) -> None:
     read_index = ReadBatcher.read_index
 
     async def share(batcher: ReadBatcher) -> int:
-        if not batcher._asked:
+        if not batcher._rounds:
             return await read_index(batcher)
-        batcher._asked.append(asyncio.get_running_loop().create_future())
-        return await batcher._asked[-1]
+        read = asyncio.get_running_loop().create_future()
+        batcher._rounds[max(batcher._rounds)].append(read)
+        return await read
 
     patch.setattr(ReadBatcher, "read_index", share)
 
