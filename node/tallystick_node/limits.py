@@ -72,7 +72,7 @@ MAX_SIZE_PER_MESSAGE: Final = 1 * _MIB
 MAX_EMPTY_APPEND_BYTES: Final = 256
 # Fail a read that no quorum confirms in this time, which covers a leader change.
 READ_INDEX_TIMEOUT_S: Final = 3.0
-# Retry a ReadIndex request after this long, in case it was lost.
+# Send another ReadIndex request after this long. The response to the earlier request still counts.
 READ_INDEX_RETRY_S: Final = 0.2
 # A leader with pending entries and no commit for this long steps down.
 STALLED_LEADER_S: Final = 10.0
@@ -279,6 +279,8 @@ OLD_HASH_RANGES_KEPT: Final = 1_024
 # A half-full block is proposed without waiting. Under bulk load, three can be uncommitted.
 BULK_BLOCK_BYTES: Final = 512 * _KIB
 BULK_ENTRIES_IN_FLIGHT: Final = 3
+# The size of all uncommitted blocks: three full blocks, and room for small blocks beside them.
+MAX_UNCOMMITTED_BLOCK_BYTES: Final = BULK_ENTRIES_IN_FLIGHT * _MIB + 256 * _KIB
 # After a group with more messages than this, the next group waits for more messages
 # (writing/group_commit.py), for a multiple of the commit latency within these bounds.
 GROUP_WAIT_ABOVE: Final = 3
@@ -428,8 +430,11 @@ REQUEST_TIMEOUT_S: Final = 20.0
 STREAM_IDLE_S: Final = 300.0
 # The delay before rejecting a blocked connection's call, which throttles its retries.
 BARRED_DELAY_S: Final = 1.0
-# Messages per stream that may await a response. Beyond this, the stream is not read.
+# Messages of the maximum size per stream that may await a response, and the small messages that
+# count as much (clients/stream_window.py). Beyond this, the stream is not read. The small messages
+# allow a client that does not batch about 800 payments a second at 300 ms.
 STREAM_WINDOW: Final = 8
+STREAM_WINDOW_SMALL_MESSAGES: Final = 256
 # Rows per read. The largest responses, GetCards (3.1 MiB) and GetHolds with terms (2.7 MiB), fit
 # within a client's 4 MiB limit.
 MAX_READ_IDS: Final = 8_192

@@ -12,7 +12,7 @@ The limits mirror those of the gRPC port (grpc_server.py):
 
 1. A host gets at most half of the free connection slots, and messages count against the
    connection's share of the pipeline.
-2. Reading pauses while `STREAM_WINDOW` messages await a response.
+2. Reading pauses while the messages that await a response fill the window (stream_window.py).
 3. A connection is closed if a message arrives too slowly, the client does not read its responses,
    it has sent too many invalid signatures, it is idle for `STREAM_IDLE_S`, or it reaches the
    maximum connection age.
@@ -26,6 +26,7 @@ from typing import Final
 
 import structlog
 
+from tallystick_node.clients.stream_window import StreamWindow
 from tallystick_node.fair_queue import SharedCapacity
 from tallystick_node.limits import (
     HANDSHAKE_TIMEOUT_MS,
@@ -34,7 +35,6 @@ from tallystick_node.limits import (
     REQUEST_TIMEOUT_S,
     STOP_GRACE_S,
     STREAM_IDLE_S,
-    STREAM_WINDOW,
 )
 from tallystick_node.listener import Listener
 from tallystick_node.peers.certificates import TlsContexts
@@ -146,7 +146,8 @@ class _ClientConnection:
         self._unanswered: deque[Submission | SubmitResponse] = deque()
         self._waiting: deque[bytes] = deque()
         self._is_refusing = False
-        self._window = STREAM_WINDOW
+        self._is_closing = False
+        self._window = StreamWindow(MAX_LINK_MESSAGE_BYTES, pipeline.connections, name)
         self._taken = 0
 
     async def wait_closed(self) -> None:
@@ -169,7 +170,7 @@ class _ClientConnection:
 
     def close_gracefully(self) -> None:
         """Stops accepting requests and closes once pending responses have been sent."""
-        self._window = 0
+        self._is_closing = True
         self._flush_and_resume()
 
     def end(self) -> None:
@@ -191,11 +192,15 @@ class _ClientConnection:
 
         Also stops after a rejected message, to yield to other connections.
         """
-        while self._waiting and len(self._unanswered) < self._window and not self._is_refusing:
+        while (
+            self._waiting and self._window.has_room and not (self._is_refusing or self._is_closing)
+        ):
             if self._pipeline.is_blocked(self._name):
                 self.end()
                 return
-            taken = self._pipeline.enqueue(self._waiting.popleft(), self._name, fast_path=True)
+            message = self._waiting.popleft()
+            self._window.add(len(message))
+            taken = self._pipeline.enqueue(message, self._name, fast_path=True)
             self._unanswered.append(taken)
             if isinstance(taken, Submission):
                 taken.on_executed = self._send_early
@@ -203,7 +208,7 @@ class _ClientConnection:
             else:
                 self._is_refusing = True
                 asyncio.get_running_loop().call_soon(self._refuse)
-        if self._waiting or len(self._unanswered) >= self._window:
+        if self._waiting or self._is_closing or not self._window.has_room:
             self.link.pause()
         else:
             self.link.resume()
@@ -215,7 +220,7 @@ class _ClientConnection:
     def _flush_and_resume(self, _: object = None) -> None:
         """Sends finished responses, then resumes reading or closes the connection."""
         self._send_responses()
-        is_over = not (self._window or self._unanswered)
+        is_over = self._is_closing and not self._unanswered
         if is_over or self.link.waiting_bytes > MAX_UNTAKEN_BYTES:
             self.end()
         else:
@@ -240,4 +245,5 @@ class _ClientConnection:
                     break
                 first = first.reply.result()
             self._unanswered.popleft()
+            self._window.remove_oldest()
             self.link.send(encode_submit_response(first))

@@ -12,9 +12,9 @@ codes inside the response. gRPC status codes describe only the call itself:
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import grpc
 from grpc import aio
@@ -26,7 +26,8 @@ from tallystick_node.clients.authentication import Caller, Handler, RawContext, 
 from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.grpc_server import write
 from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
-from tallystick_node.limits import STREAM_IDLE_S, STREAM_WINDOW
+from tallystick_node.clients.stream_window import StreamWindow
+from tallystick_node.limits import MAX_BLOCK_BODY_BYTES, STREAM_IDLE_S
 from tallystick_node.reading.reads import FoundEnvelope
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests, StatusSource
@@ -73,10 +74,11 @@ class LedgerService(ReadService):
         if self.links.port:
             await context.send_initial_metadata(self.links.metadata)
         connection = context.peer()
-        window: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None] = asyncio.Queue(
-            STREAM_WINDOW
-        )
-        writer = asyncio.create_task(self._write_responses(window, context))
+        window = StreamWindow(MAX_BLOCK_BODY_BYTES, self.pipeline.connections, connection)
+        responses: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None] = asyncio.Queue()
+        progress = asyncio.Event()
+        writer = asyncio.create_task(self._write_responses(responses, window, progress, context))
+        writer.add_done_callback(lambda _: progress.set())
         no_message: WireError | None = None
         try:
             try:
@@ -84,13 +86,16 @@ class LedgerService(ReadService):
                     if self.pipeline.is_blocked(connection):
                         break
                     answer = asyncio.create_task(self.pipeline.submit(message, connection))
-                    if window.full() or writer.done():
-                        await self._await_while_writing(writer, window.put(answer))
-                    else:
-                        window.put_nowait(answer)
+                    responses.put_nowait(answer)
+                    window.add(len(message))
+                    while not (window.has_room or writer.done()):
+                        progress.clear()
+                        await progress.wait()
+                    if writer.done():
+                        await writer  # raises the reason
             except WireError as error:
                 message, no_message = None, error
-            await self._await_while_writing(writer, window.put(None))
+            responses.put_nowait(None)
             await writer
         finally:
             writer.cancel()
@@ -115,23 +120,15 @@ class LedgerService(ReadService):
 
     @staticmethod
     async def _write_responses(
-        window: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None], context: SubmitContext
+        responses: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None],
+        window: StreamWindow,
+        progress: asyncio.Event,
+        context: SubmitContext,
     ) -> None:
-        while (task := await window.get()) is not None:
-            await write(context, await task)
-
-    @staticmethod
-    async def _await_while_writing(
-        writer: asyncio.Task[None], step: Coroutine[Any, Any, None]
-    ) -> None:
-        """Awaits `step`, but cancels it if the `writer` task finishes first."""
-        task = asyncio.ensure_future(step)
-        await asyncio.wait((task, writer), return_when=asyncio.FIRST_COMPLETED)
-        if writer.done() and not task.done():
-            task.cancel()
-            await writer
-            return
-        await task
+        while (response := await responses.get()) is not None:
+            await write(context, await response)
+            window.remove_oldest()
+            progress.set()
 
     # -- reads -----------------------------------------------------------------------------------
 

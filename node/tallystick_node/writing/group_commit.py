@@ -9,6 +9,10 @@ than ``GROUP_WAIT_ABOVE`` messages, the next one waits until either:
 - ``GROUP_WAIT_COMMITS`` times the commit latency has passed since the last commit. The wait adapts
   because a fixed one that suits a fast machine halves the throughput of a slow one.
 
+If even the fastest commits are slow, the nodes are far apart, and waiting for a commit would add a
+round trip to each payment. The next group then waits only for its share of the commit latency
+(`tallystick_proto.transport.pacing`), and several blocks are uncommitted at once.
+
 Verification is deferred too, because a batch costs a tenth as much as separate checks.
 """
 
@@ -22,6 +26,7 @@ from tallystick_node.limits import (
     GROUP_WAIT_S,
     UNCOMMITTED_WAIT_S,
 )
+from tallystick_proto.transport.pacing import Pacer
 
 # Each commit has a weight of 1/8 in the moving average of the commit latency.
 SMOOTHING: Final = 8
@@ -33,7 +38,11 @@ class Timer(Protocol):
 
 
 class GroupCommit:
-    """Delays the next block under load, so that more messages share one commit."""
+    """Delays the next block under load, so that more messages share one commit.
+
+    Attributes:
+        pacer: Takes the latency of each commit, and says how many small blocks may be uncommitted.
+    """
 
     def __init__(
         self,
@@ -47,6 +56,7 @@ class GroupCommit:
         self._last_group = 0
         self._may_leave = False
         self._commit_s = 0.0
+        self.pacer = Pacer()
 
     @property
     def is_collecting(self) -> bool:
@@ -61,14 +71,16 @@ class GroupCommit:
     def on_proposed(self, messages: int) -> None:
         self._last_group = messages
         self._may_leave = False
-        if messages > GROUP_WAIT_ABOVE:
+        if self.pacer.depth > 1:
+            self._wait(self.pacer.interval_s)
+        elif messages > GROUP_WAIT_ABOVE:
             self._wait(UNCOMMITTED_WAIT_S)
 
     def on_committed(self, took_s: float) -> None:
         """Records that all proposals have committed, the last after `took_s` seconds."""
         self._may_leave = True
         self._commit_s += (took_s - self._commit_s) / SMOOTHING
-        if self._last_group > GROUP_WAIT_ABOVE:
+        if self._last_group > GROUP_WAIT_ABOVE and self.pacer.depth == 1:
             wait_s = GROUP_WAIT_COMMITS * self._commit_s
             self._wait(min(max(wait_s, GROUP_WAIT_S), GROUP_WAIT_LONGEST_S))
 

@@ -10,10 +10,10 @@ envelopes. The last stage is in responder.py.
 
 Group commit keeps each small message from costing its own fsync:
 
-- Bulk load: once half a block is ready, up to ``BULK_ENTRIES_IN_FLIGHT`` blocks may be uncommitted.
-- Small messages: at most one block is uncommitted. After a larger group, the next one waits,
-  unverified, for more messages (group_commit.py). A single request never waits. On a direct
-  connection it takes the fast path, and is verified and proposed as it is read.
+- Small messages: one block is uncommitted between nearby nodes, and several between distant nodes.
+  The next group waits, unverified, for more messages (group_commit.py). A single request never
+  waits. On a direct connection it takes the fast path, and is verified and proposed as it is read.
+- Bulk load: half a block is proposed without waiting, within ``MAX_UNCOMMITTED_BLOCK_BYTES``.
 
 Invariants:
 
@@ -51,6 +51,7 @@ from tallystick_node.limits import (
     CORRECTION_BYTES,
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
+    MAX_UNCOMMITTED_BLOCK_BYTES,
     NEW_CONNECTION_BATCH_BYTES,
     SMALL_VERIFY_BYTES,
     UNVERIFIED_BYTES,
@@ -134,7 +135,7 @@ class Pipeline:
         self._waiting: FairQueue[Submission] = FairQueue()
         self._ready: FairQueue[Submission] = FairQueue()
         self._proposed: dict[int, ProposedBlock] = {}
-        self._uncommitted = 0
+        self._uncommitted: dict[int, int] = {}  # each block's weight in bytes, by log index
         self._group_commit = GroupCommit(self._loop.call_later, self._on_wait_ended)
         self._leading = False
         self._wake = asyncio.Event()
@@ -391,14 +392,17 @@ class Pipeline:
     def _propose_blocks(self) -> None:
         """Proposes blocks from the verified messages, up to the limit on uncommitted entries."""
         while self._ready and self._leading and self.proposer.may_propose:
-            if self._ready.size_bytes >= BULK_BLOCK_BYTES:
-                most = BULK_ENTRIES_IN_FLIGHT
-            elif self._group_commit.is_collecting:
+            if not self._is_next_block_due() or not self._propose(self._next_group()):
                 return
-            else:
-                most = 1
-            if self._uncommitted >= most or not self._propose(self._next_group()):
-                return
+
+    def _is_next_block_due(self) -> bool:
+        size_bytes = min(self._ready.size_bytes, MAX_BLOCK_BODY_BYTES)
+        if sum(self._uncommitted.values()) + size_bytes > MAX_UNCOMMITTED_BLOCK_BYTES:
+            return False
+        depth = self._group_commit.pacer.depth
+        if size_bytes >= BULK_BLOCK_BYTES:
+            return len(self._uncommitted) < depth - 1 + BULK_ENTRIES_IN_FLIGHT
+        return len(self._uncommitted) < depth and not self._group_commit.is_collecting
 
     def _on_wait_ended(self) -> None:
         """Resumes verifying messages or proposing blocks when the group-commit wait ends."""
@@ -442,11 +446,12 @@ class Pipeline:
             return True
         started_s = self._loop.time()
         tip = self.proposer.tip
-        envelopes = records = 0
+        envelopes = records = weight_bytes = 0
         timestamp_ns = max(self.clock_ns(), tip.min_next_timestamp_ns)
         for submission in group:
             envelopes += submission.ordered_envelopes
             records += submission.ordered_records
+            weight_bytes += submission.weight_bytes
             # If the clock has stepped back, followers would find an admitted id in the future.
             timestamp_ns = max(timestamp_ns, submission.admitted_ns)
         version = tip.rules_version + self._is_next_version(group[0].upgrades_to)
@@ -472,7 +477,7 @@ class Pipeline:
                 self._ready.push_back(submission.payer, submission, submission.weight_bytes)
             self._group_commit.on_proposal_dropped()
             return False
-        self._uncommitted += 1
+        self._uncommitted[index] = weight_bytes
         self._group_commit.on_proposed(len(group))
         self._proposed[index] = ProposedBlock(term, group, self._loop.time())
         self.metrics.order.observe(self._loop.time() - started_s)
@@ -486,8 +491,10 @@ class Pipeline:
             proposed = self._proposed.get(entry.index)
             if proposed is None:
                 continue
-            self._uncommitted -= 1
-            took_s = self._loop.time() - proposed.proposed_s
+            del self._uncommitted[entry.index]
+            now_s = self._loop.time()
+            took_s = now_s - proposed.proposed_s
+            self._group_commit.pacer.record(took_s, now_s)
             self.metrics.replicate.observe(took_s)
             if not self._uncommitted:
                 self._group_commit.on_committed(took_s)
@@ -522,5 +529,5 @@ class Pipeline:
             for submission in proposed.submissions:
                 self._responder.fail_unavailable(submission)
         self._proposed.clear()
-        self._uncommitted = 0
+        self._uncommitted.clear()
         self._group_commit.reset()
