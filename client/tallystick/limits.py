@@ -10,12 +10,19 @@ MAX_MESSAGE_BYTES: Final = 1 << 20
 MAX_SENT_GRPC_MESSAGE_BYTES: Final = 4 << 20
 MAX_GRPC_MESSAGE_BYTES: Final = 16 << 20
 
-# Messages in flight to one node. Three keep it busy, and more only queue up (measured: 1, 3 and 8
-# give 0.65, 1.1 and 1.1 M transfers per second).
+# The longest round trip that the defaults support: between two nodes, and between a client and its
+# nearest node. A client can thus be twice as far from another node.
+SUPPORTED_ROUND_TRIP_S: Final = 0.3
+
+# Messages in flight to a nearby node. Three keep it busy, and more only queue up (measured: 1, 3
+# and 8 give 0.65, 1.1 and 1.1 M transfers per second). A distant ledger gets more small messages
+# (transport/send_window.py), within the bytes of three full messages and a little more.
 MESSAGES_IN_FLIGHT: Final = 3
 STREAM_WINDOW: Final = 3
+MAX_IN_FLIGHT_BYTES: Final = MESSAGES_IN_FLIGHT * MAX_MESSAGE_BYTES + (256 << 10)
 # Small messages waiting to retry after OVERLOADED do not count as in flight, up to this number and
-# size. Larger ones do, which applies backpressure to bulk senders.
+# size. Larger ones do, which applies backpressure to bulk senders. Rejected envelopes that await
+# confirmation do not count either, within the same total size.
 MAX_PARKED_MESSAGES: Final = 1_024
 MAX_PARKED_BYTES: Final = 32 << 10
 # A persistent stream (transport/persistent_stream.py) is used for a message sent within the idle
@@ -46,9 +53,14 @@ CLOSE_TIMEOUT_S: Final = 25.0
 CLOSED_TIMEOUT_S: Final = 1.0  # extra time to report captures that failed
 # The timeout for one attempt, after which the client tries another node.
 DEFAULT_ATTEMPT_TIMEOUT_S: Final = 5.0
+# After that timeout, a read's response is still accepted for this long.
+LATE_RESPONSE_S: Final = 10.0
 # The default timeout for reads.
 DEFAULT_READ_DEADLINE_S: Final = 15.0
-CONNECT_TIMEOUT_S: Final = 2.0
+# A connection takes up to four round trips, and the farthest node may be 600 ms away.
+CONNECT_TIMEOUT_S: Final = 3.0
+# How long a client connects only to its first choice, before it tries the other nodes as well.
+CONNECT_HEAD_START_S: Final = 0.05
 # Idle connections are pinged, and closed if there is no reply. Nodes disconnect clients that ping
 # more often than every 10 s.
 KEEPALIVE_MS: Final = 12_000
@@ -80,7 +92,7 @@ UNVERIFIED_FETCH_EVERY_S: Final = 10.0
 UNVERIFIED_FETCH_TIMEOUT_S: Final = 5.0
 # The size limit for one such response. Nodes send about 64 KiB of proofs at a time.
 MAX_UNVERIFIED_BYTES: Final = 1 << 20
-# The connect timeout for confirmation by a second node. It is short because commands wait for it.
+# How long a client waits for a connection that it can do without, unless all nodes are distant.
 QUICK_CONNECT_S: Final = 0.5
 # The maximum number of nodes that leader hints can add. A ledger has at most 9.
 MAX_ENDPOINTS: Final = 32
@@ -123,8 +135,9 @@ MAX_AHEAD_NS: Final = 400 * 86_400 * 1_000_000_000
 # all nodes, but at most once per interval.
 CLOCKS_DIFFER_NS: Final = 2_000_000_000
 ASK_TIME_EVERY_S: Final = 30.0
-# The number of rejected envelopes in one message that are confirmed with other nodes concurrently.
-ENVELOPES_JUDGED_AT_ONCE: Final = 16
+# The number of rejected envelopes that are confirmed with other nodes concurrently. A node serves
+# 100 calls per connection.
+ENVELOPES_JUDGED_AT_ONCE: Final = 64
 
 # Cross-ledger payments. The maximum count and size of one relayer's offers from one ledger.
 MAX_ROUTE_OFFERS: Final = 256

@@ -33,7 +33,8 @@ from tests.client.fake_node import (
 )
 
 from tallystick.results import OUTCOME
-from tallystick.transport.nodes import Node, NodePool, NotConnected
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import Node, NotConnected
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.genesis import Genesis

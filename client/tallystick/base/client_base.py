@@ -13,7 +13,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
 from tallystick.texts.id_resolution import NamedIds
-from tallystick.transport.nodes import NodePool
+from tallystick.transport.node_pool import NodePool
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History

@@ -28,7 +28,8 @@ from tallystick.texts.id_resolution import NamedIds, Party
 from tallystick.transport import fork_safety, gevent_threads
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.bulk_submit_stream import SubmitStream
-from tallystick.transport.nodes import Answer, NodePool, ReadMethod
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import Answer, ReadMethod
 from tallystick.transport.retry import TimeLeft
 from tallystick.transport.submitter import Submitter
 from tallystick_ledger.encoding.envelope import HEADER

@@ -23,7 +23,7 @@ that responds is enough to defeat a history that was cut short or forged with fo
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -39,7 +39,8 @@ from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.texts.members_files import authorities, keep, read_kept, successors
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.grpc_channels import proxy_variable
-from tallystick.transport.nodes import GET_MEMBERS, Node, NodePool, NotConnected
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import GET_MEMBERS, Node, NotConnected
 from tallystick.transport.unverified_members import get_members_unverified
 from tallystick_ledger import records
 from tallystick_ledger.errors import LedgerError, ProofError
@@ -130,8 +131,9 @@ class MembershipTracker:
             return
         is_due = self._path is not None and now_s - self._looked_s >= limits.MEMBERS_EVERY_S
         if self._known is not None and (is_due or self._pool.has_news):
+            is_quick = self._looked_s == -math.inf and not self._pool.has_news
             self._looked_s, self._pool.has_news = now_s, False
-            finisher.start(self.refresh(), "Refreshing the membership")
+            finisher.start(self.refresh(is_quick=is_quick), "Refreshing the membership")
 
     def start_ca_search(self, finisher: BackgroundTasks) -> None:
         """Starts a background search for a new CA after a failed handshake, if one is due."""
@@ -172,8 +174,11 @@ class MembershipTracker:
                 )
         return None
 
-    async def refresh(self) -> History:
+    async def refresh(self, *, is_quick: bool = False) -> History:
         """Fetches membership changes from the nodes and returns the updated history.
+
+        `is_quick` skips new addresses that are slow to connect. Every command waits for its
+        client's first refresh, which must therefore not wait for an unreachable node.
 
         Raises:
             ConfigurationError: The client was not given the genesis.
@@ -181,17 +186,23 @@ class MembershipTracker:
         before, addresses = self._current_update, self._pool.addresses
         by_chance = addresses[int(self._environment.jitter() * len(addresses))]
         asked = {self._pool.target.address, by_chance}
-        heard = await self._query_all(asked, limits.QUICK_CONNECT_S)
-        heard = heard or await self._query_all(addresses, limits.CONNECT_TIMEOUT_S)
+        heard = await self._query_all(asked, alternatives=addresses)
+        heard = heard or await self._query_all(addresses, alternatives=addresses)
+        heard = heard or await self._query_all(addresses, alternatives=())
         newest = max(heard, key=_history_length, default=before)
         if newest.file.steps and not self._has_known(newest):
-            await self._verify_addresses(newest)
+            quick_s = max(limits.QUICK_CONNECT_S, self._pool.nearby_connect_s)
+            await self._verify_addresses(newest, quick_s if is_quick else limits.CONNECT_TIMEOUT_S)
         return self.history
 
     async def _query_all(
-        self, addresses: Collection[str], within_s: float
+        self, addresses: Collection[str], alternatives: Sequence[str]
     ) -> list[_MembershipUpdate]:
-        asked = (self._fetch_history(self._pool.node(each), within_s) for each in addresses)
+        """Queries the nodes, except those that connect much slower than one of `alternatives`."""
+        asked = (
+            self._fetch_history(self._pool.node(each), limits.CONNECT_TIMEOUT_S, alternatives)
+            for each in addresses
+        )
         answers = await asyncio.gather(*asked)
         return [each for each in answers if each is not None]
 
@@ -205,14 +216,16 @@ class MembershipTracker:
             and all(each[0] in said.get(raft_id, ()) for raft_id, each in known.items())
         )
 
-    async def _verify_addresses(self, news: _MembershipUpdate) -> None:
+    async def _verify_addresses(self, news: _MembershipUpdate, within_s: float) -> None:
         """Verifies the node addresses in a membership update by connecting to them, then applies
         and saves the update.
         """
         places = [
             (raft_id, each) for raft_id, few in _voter_addresses(news).items() for each in few
         ]
-        heard = await asyncio.gather(*(self._fetch_from_member(*place) for place in places))
+        heard = await asyncio.gather(
+            *(self._fetch_from_member(*place, within_s) for place in places)
+        )
         met = {place: each for place, each in zip(places, heard, strict=True) if each}
         newest = max((news, *met.values()), key=_history_length)
         if not newest.history.continues(self.history):
@@ -246,7 +259,9 @@ class MembershipTracker:
         if self.file.steps:
             self._pool.update_cas(lambda tls: authorities(tls, self.file, self.history))
 
-    async def _fetch_from_member(self, raft_id: int, address: str) -> _MembershipUpdate | None:
+    async def _fetch_from_member(
+        self, raft_id: int, address: str, within_s: float
+    ) -> _MembershipUpdate | None:
         """Fetches the membership from a node, verifying its TLS identity, or returns None."""
         try:
             node = self._pool.node_with_tls_name(address, f"node-{raft_id}")
@@ -255,16 +270,18 @@ class MembershipTracker:
         is_urgent = len(_voter_addresses(self._current_update)) < self.history.newest.majority
         try:
             return await self._fetch_history(
-                node, limits.CONNECT_TIMEOUT_S if is_urgent else limits.QUICK_CONNECT_S
+                node, limits.CONNECT_TIMEOUT_S if is_urgent else within_s
             )
         finally:
             await node.close()
 
-    async def _fetch_history(self, node: Node, within_s: float) -> _MembershipUpdate | None:
+    async def _fetch_history(
+        self, node: Node, within_s: float, alternatives: Sequence[str] = ()
+    ) -> _MembershipUpdate | None:
         """Fetches and verifies one node's membership history, or returns None."""
         known = self._current_update
         with suppress(TallystickError, LedgerError, NotConnected, grpc.aio.AioRpcError):
-            await node.connect(within_s)
+            await self._pool.connect(node, within_s, alternatives)
             return await _fetch_extension(partial(_get_members, node), known)
         return None
 

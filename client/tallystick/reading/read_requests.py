@@ -37,6 +37,7 @@ from tallystick.reading.node_status import NodeStatus, decode_status
 from tallystick.reading.pagination import Paged
 from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Receipt, outcome_of
+from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import (
     GET_ACCOUNTS,
     GET_CHANNELS,
@@ -49,10 +50,10 @@ from tallystick.transport.nodes import (
     WATCH,
     Answer,
     Node,
-    NodePool,
     NotConnected,
     ReadMethod,
 )
+from tallystick.transport.read_attempts import ReadAttempts
 from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import connection_error, rpc_error
 from tallystick_ledger.codes import Code
@@ -255,7 +256,7 @@ class Reader:
         while True:
             node = self._pool.target
             try:
-                await node.connect(limits.CONNECT_TIMEOUT_S)
+                await self._pool.connect(node, limits.CONNECT_TIMEOUT_S)
                 async for answer in self._stream_from_node(node, request, key):
                     failing_since_s, backoff = None, Backoff(self._environment.jitter)
                     if records := decode_records(answer, with_conts=request.with_conts):
@@ -345,7 +346,7 @@ class Reader:
         try:
             await node.connect(min(timeout_s, limits.CONNECT_TIMEOUT_S), patient=patient)
             token = self._read_token(method.path, sent, key, now_ns)
-            return await node.ask(method, sent, token, timeout_s)
+            return await asyncio.shield(node.start_read(method, sent, token, timeout_s))
         except NotConnected as error:
             raise ConnectionFailed(f"{error}.", advice=error.advice) from error
         except grpc.aio.AioRpcError as error:
@@ -431,15 +432,20 @@ class Reader:
         backoff = Backoff(self._environment.jitter)
         # Even with a short deadline, leave time to retry on another node or connection.
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
+        attempts: ReadAttempts[Answer] = ReadAttempts()
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
             left_s, started_ns = give_up_at - loop.time(), self._environment.now_ns()
             try:
                 connect_s = min(max(left_s, 0.0), limits.CONNECT_TIMEOUT_S)
-                await node.connect(connect_s, patient=address is not None)
-                timeout_s = min(max(left_s, 0.001), attempt_s)
+                if address is None:
+                    await self._pool.connect(node, connect_s)
+                else:
+                    await node.connect(connect_s, patient=True)
+                timeout_s = min(max(left_s, 0.001), attempt_s + limits.LATE_RESPONSE_S)
                 token = self._read_token(method.path, request, key)
-                return await node.ask(method, request, token, timeout_s), node
+                call = node.start_read(method, request, token, timeout_s)
+                return await attempts.add(node, call, attempt_s)
             except NotConnected as error:
                 failure: TallystickError = connection_error(str(error), error.advice)
             except grpc.aio.AioRpcError as error:
@@ -454,7 +460,8 @@ class Reader:
             delay_s = backoff.next_delay_s()
             if loop.time() + delay_s >= give_up_at:
                 raise failure
-            await asyncio.sleep(delay_s)
+            if late_response := await attempts.wait(delay_s):
+                return late_response
 
 
 def id_batches(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:

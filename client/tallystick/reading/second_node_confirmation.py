@@ -53,7 +53,8 @@ from tallystick.reading.read_requests import (
     lookup_outcome,
 )
 from tallystick.results import Receipt
-from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NodePool, ReadMethod
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NotConnected, ReadMethod
 from tallystick.transport.submit_outcomes import Verdict, comparison_key, is_done
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.cited_payments import CITING_KINDS
@@ -127,8 +128,20 @@ class Confirmer:
 
     async def refresh_time(self) -> None:
         """Advances `time_ns` to the log time that a majority of the nodes have reached."""
-        said = await asyncio.gather(*map(self._log_time, self._pool.witnesses))
-        self.time_ns = max(self.time_ns, sorted(said, reverse=True)[len(said) // 2])
+        asked = [asyncio.create_task(self._log_time(each)) for each in self._pool.witnesses]
+        majority = len(asked) // 2 + 1
+        times_ns = []
+        try:
+            for answered in asyncio.as_completed(asked):
+                times_ns.append(await answered)
+                latest_ns = sorted(times_ns)[-majority:]
+                if len(latest_ns) == majority:
+                    self.time_ns = max(self.time_ns, latest_ns[0])
+                    if latest_ns[0] and latest_ns[-1] - latest_ns[0] <= limits.CLOCKS_DIFFER_NS:
+                        return  # a majority agrees, so do not wait for an unreachable node
+        finally:
+            for task in asked:
+                task.cancel()
 
     async def agreed_result(
         self,
@@ -299,7 +312,7 @@ class Confirmer:
         """
         denied: AccessDenied | None = None
         has_answer = False
-        for address in sorted(addresses, key=lambda each: each != self._helpful):
+        async for address in self._nearest_first(addresses):
             try:
                 info = await self._look_up(address, question)
                 self._helpful, has_answer = address, True
@@ -319,6 +332,23 @@ class Confirmer:
             yield info
         if denied is not None and not has_answer:
             raise denied
+
+    async def _nearest_first(self, addresses: Sequence[str]) -> AsyncIterator[str]:
+        """Yields the addresses, but a node that is slow to connect only after the others."""
+        left = sorted(addresses, key=lambda each: each != self._helpful)
+        slow = []
+        while left:
+            address = left.pop(0)
+            try:
+                if left:
+                    node = self._pool.node(address)
+                    await self._pool.connect(node, limits.CONNECT_TIMEOUT_S, left)
+            except NotConnected:
+                slow.append(address)
+            else:
+                yield address
+        for address in slow:
+            yield address
 
     async def _look_up(self, address: str, question: _OutcomeQuery) -> EnvelopeInfo:
         ask = partial(

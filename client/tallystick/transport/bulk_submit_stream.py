@@ -1,7 +1,7 @@
 """Streams for bulk submission of signed envelopes.
 
 A `SubmitStream` avoids one call per message. Responses arrive in order, so they need no tags.
-`send` waits while `STREAM_WINDOW` messages are in flight.
+`send` waits while the window is full (`send_window.py`).
 
 Each gRPC stream is one attempt in the sense of `submit_retry_loop.py`. It ends when its node dies
 or returns a retryable code (OVERLOADED, NOT_LEADER, UNAVAILABLE). A new stream then resends all
@@ -28,8 +28,10 @@ from tallystick.environment import Environment
 from tallystick.errors import ConnectionFailed, InvalidArgument, Refused
 from tallystick.errors.refusals import refused
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
-from tallystick.transport.nodes import Node, NodePool
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import Node
 from tallystick.transport.retry import Backoff
+from tallystick.transport.send_window import SendWindow
 from tallystick.transport.submit_outcomes import (
     ELSEWHERE,
     FULL,
@@ -107,7 +109,10 @@ class SubmitStream(Delivery[MessageOutcome]):
         super().__init__(pool, surroundings, attempt_timeout_s)
         self._lookup = lookup
         self._judged: dict[asyncio.Task[None], PendingEnvelope[MessageOutcome]] = {}
-        self._slots = asyncio.Semaphore(limits.STREAM_WINDOW)
+        self._window = SendWindow(limits.STREAM_WINDOW)
+        self._window_changed = asyncio.Event()
+        self._send_order = asyncio.Lock()  # keeps a small message from overtaking a large one
+        self._sent_s: dict[asyncio.Future[MessageOutcome], float] = {}
         self._unanswered: list[PendingEnvelope[MessageOutcome]] = []  # oldest first
         self._changed = asyncio.Event()
         self._backoff = Backoff(surroundings.jitter)
@@ -153,18 +158,26 @@ class SubmitStream(Delivery[MessageOutcome]):
         if len(message) > limits.MAX_MESSAGE_BYTES:
             raise InvalidArgument(f"Message too large: {len(message)} bytes. The limit is 1 MiB.")
         first = Stored.from_bytes(message[: envelope_bytes(message, 0)])
-        await self._slots.acquire()
+        async with self._send_order:
+            while not self._window.has_room(len(message)):
+                self._window_changed.clear()
+                await self._window_changed.wait()
         if self._runner is None or self._runner.done():
-            self._slots.release()
             raise InvalidArgument("The stream is not open.", advice="Use it in `async with`.")
         future: asyncio.Future[MessageOutcome] = asyncio.get_running_loop().create_future()
-        future.add_done_callback(lambda _: self._slots.release())
+        future.add_done_callback(self._on_finished)
+        self._window.add(future, len(message))
         stored = replace(first, envelope=message)
         sent = PendingEnvelope(stored, future, self.give_up_at(first), is_lone=self._pool.is_lone)
         self._unanswered.append(sent)
         self._alarm.schedule(sent.give_up_at)
         self._changed.set()
         return future
+
+    def _on_finished(self, future: "asyncio.Future[MessageOutcome]") -> None:
+        self._sent_s.pop(future, None)
+        self._window.remove(future)
+        self._window_changed.set()
 
     async def drain(self) -> None:
         """Waits until every message sent so far has an outcome."""
@@ -220,6 +233,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                 self._unanswered[:] = [each for each in self._unanswered if each is not sent]
             else:
                 sent.under_way = True
+                self._sent_s[sent.future] = asyncio.get_running_loop().time()
                 await call.write(sent.stored.envelope)
 
     def _handle_response(self, response: wire.SubmitResponse, source: str) -> Step | None:
@@ -234,10 +248,14 @@ class SubmitStream(Delivery[MessageOutcome]):
         if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
             del self._unanswered[0]
             self._backoff.reset()  # this node works
+            if sent.future in self._sent_s:
+                self._window.on_response(response, self._sent_s[sent.future])
             outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)
             if outcome.ok or sent.is_lone or self._lookup is None:
                 sent.succeed(outcome)
             else:
+                self._window.park(sent.future, len(outcome.message))
+                self._window_changed.set()
                 confirmation = self._confirm_rejections(sent, outcome, source, self._lookup)
                 task = asyncio.get_running_loop().create_task(confirmation)
                 self._judged[task] = sent
@@ -265,17 +283,25 @@ class SubmitStream(Delivery[MessageOutcome]):
         """Confirms a message's rejections with a second node before reporting the message's
         outcome.
         """
-        try:
-            for envelope, verdict in zip(split(outcome.message), outcome, strict=False):
-                if is_done(verdict) or (isinstance(verdict, Refused) and is_broken(envelope)):
-                    continue
-                second = await lookup(Stored.from_bytes(envelope), verdict, source)
-                if comparison_key(second) != comparison_key(verdict):
+        unconfirmed = f"{source} rejected part of it, and no other node confirmed that"
+        sent.doubt = True
+
+        async def confirm(envelope: bytes, verdict: Receipt | Refused) -> None:
+            async with self._lookup_slots:
+                if sent.future.done() or (isinstance(verdict, Refused) and is_broken(envelope)):
                     return
+                second = await lookup(Stored.from_bytes(envelope), verdict, source)
+            if comparison_key(second) != comparison_key(verdict):
+                sent.give_up(unconfirmed)
+
+        try:
+            verdicts = zip(split(outcome.message), outcome, strict=False)
+            await asyncio.gather(
+                *(confirm(each, verdict) for each, verdict in verdicts if not is_done(verdict))
+            )
             sent.succeed(outcome)
         finally:
-            sent.doubt = True
-            sent.give_up(f"{source} rejected part of it, and no other node confirmed that")
+            sent.give_up(unconfirmed)
 
 
 def status_codes(response: wire.SubmitResponse) -> set[int]:

@@ -20,29 +20,20 @@ import grpc.aio
 
 from tallystick import limits
 from tallystick.transport import fork_safety
+from tallystick_proto.transport.grpc_options import (
+    TUNING_OPTIONS,
+    connect_options,
+    keepalive_options,
+)
 
-# Measured for 1 MiB messages on one stream: 978 MiB/s with gRPC's defaults, 1,935 with these.
 _OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     ("grpc.max_send_message_length", limits.MAX_SENT_GRPC_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", limits.MAX_GRPC_MESSAGE_BYTES),
-    ("grpc.http2.max_frame_size", 1 << 20),
-    ("grpc.http2.lookahead_bytes", 16 << 20),
-    ("grpc.http2.write_buffer_size", 1 << 20),
-    ("grpc.http2.bdp_probe", 0),
     # Only the SDK decides about retries, with the stored bytes.
     ("grpc.enable_retries", 0),
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.initial_reconnect_backoff_ms", 50),
-    ("grpc.min_reconnect_backoff_ms", 50),
-    ("grpc.max_reconnect_backoff_ms", 500),
-    # A restarted node may have a new address. By default gRPC re-resolves only after 30 s.
-    ("grpc.dns_min_time_between_resolutions_ms", 1_000),
-    ("grpc.keepalive_time_ms", limits.KEEPALIVE_MS),
-    ("grpc.keepalive_timeout_ms", limits.KEEPALIVE_TIMEOUT_MS),
-    # This sets the real ping timeout, one minute by default, regardless of the keepalive timeout.
-    ("grpc.http2.ping_timeout_ms", limits.KEEPALIVE_TIMEOUT_MS),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.max_pings_without_data", 0),
+    *TUNING_OPTIONS,
+    *connect_options(round(limits.CONNECT_TIMEOUT_S * 1000)),
+    *keepalive_options(limits.KEEPALIVE_MS, limits.KEEPALIVE_TIMEOUT_MS),
 )
 
 # In gRPC's order of precedence. The first that is set wins, and an empty value means no proxy.

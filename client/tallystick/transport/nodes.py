@@ -1,21 +1,4 @@
-"""Connections to the ledger's nodes, and tracking of the current leader.
-
-A pool has one address per node, and opens channels on first use. Every operation starts at the
-*target*, the presumed leader: writes must go there, and linearizable reads are fastest there. The
-target changes only on evidence about the current one:
-
-    evidence                        next target
-    NOT_LEADER with a hint          the hinted node (added if it was not configured)
-    NOT_LEADER without, UNAVAILABLE the next in the list (round robin)
-    no connection, RPC failed       the next in the list
-
-A hint may be useless to this client, for example behind NAT. If it fails, the round robin resumes
-after the node that gave it, so every endpoint gets its turn. An address may also be a load
-balancer's, so it gets a new connection for its next turn if its node could not help. The exception
-is an address that confirms rejections: reconnecting would steer all of those to the same node.
-
-When a node dies, several operations fail together. Each reports *which* node it used, so only the
-first report moves the target.
+"""The connections to one node, and the read RPCs that it serves.
 
 A connection can die silently. If a call times out and nothing else has arrived on its connection,
 `Node` replaces it. Idle connections to other nodes are dropped too, because the same cause probably
@@ -27,7 +10,7 @@ returns, so only later failures leave an outcome unknown.
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar, cast
@@ -37,8 +20,6 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.errors import ConfigurationError
-from tallystick.transport import fork_safety
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
@@ -126,6 +107,7 @@ class Node:
 
     Attributes:
         has_connected: Whether the address has ever accepted a connection.
+        handshake_s: How long its fastest connection took to open, or 0 if none was measured.
     """
 
     def __init__(
@@ -151,6 +133,9 @@ class Node:
         self._lost = lost
         self._on_unknown_ca = on_unknown_ca
         self.has_connected = False
+        self.handshake_s = 0.0
+        self._dialed_s: float | None = None  # when the connection attempt in progress began
+        self._reads: set[asyncio.Task[object]] = set()
         self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
         self._line = PersistentStream(self.submit_stream, self._on_direct_port)
@@ -158,7 +143,8 @@ class Node:
         self._link_name = ""  # the node name that the direct connection verified, if any
         self._linking: asyncio.Task[None] | None = None
         self._no_links_until_s = -math.inf
-        self._waiting = 0  # calls in progress
+        self._calls = 0  # in progress
+        self._waiting = 0  # the calls in progress that use the current channel
         self._silent_since_s = math.inf  # since when calls have waited without any response
         self._patience_s = limits.SILENCE_S
 
@@ -261,6 +247,24 @@ class Node:
             call(request, timeout=timeout_s, metadata=_read_metadata(token))
         )
 
+    def start_read(
+        self, method: ReadMethod[Answer], request: bytes, token: bytes | None, timeout_s: float
+    ) -> asyncio.Task[Answer]:
+        """Runs `ask` in a task, which the caller may stop waiting for.
+
+        The farthest node loses every race between nodes. If those calls were cancelled, its
+        connection would seem dead.
+        """
+        task = asyncio.create_task(self.ask(method, request, token, timeout_s))
+        self._reads.add(task)
+        task.add_done_callback(self._on_read_done)
+        return task
+
+    def _on_read_done(self, task: asyncio.Task[object]) -> None:
+        self._reads.discard(task)
+        if not task.cancelled():
+            task.exception()  # otherwise asyncio logs an error that nobody waited for
+
     def follow(
         self, method: ReadMethod[Answer], request: bytes, token: bytes | None
     ) -> "grpc.aio.UnaryStreamCall[bytes, Answer]":
@@ -275,11 +279,12 @@ class Node:
         """Whether no call is waiting for a response, not counting streams and history
         subscriptions.
         """
-        return not self._waiting
+        return not self._calls
 
     async def _await_response(self, call: Awaitable[Answer]) -> Answer:
         """Awaits a call, and replaces the connection if the node stays silent."""
         self._call_began()
+        channel = self._channel
         is_silent = True
         try:
             answer = await call
@@ -291,10 +296,13 @@ class Node:
             is_silent = False
             return answer
         finally:
-            self._call_ended(is_silent=is_silent)
+            if channel is self._channel:
+                self._call_ended(is_silent=is_silent)
+            self._calls -= 1
 
     def _call_began(self) -> None:
         self._loop = loop = asyncio.get_running_loop()
+        self._calls += 1
         self._waiting += 1
         self._silent_since_s = min(self._silent_since_s, loop.time())
 
@@ -303,7 +311,13 @@ class Node:
         if not is_silent:
             self._patience_s = limits.SILENCE_S
             self._silent_since_s = self._loop.time() if self._waiting else math.inf
-        elif self._loop.time() - self._silent_since_s >= self._patience_s:
+        else:
+            self.replace_if_silent()
+
+    def replace_if_silent(self) -> None:
+        """Replaces the connection if calls have waited too long without any response."""
+        since_s = self._silent_since_s
+        if since_s < math.inf and self._loop.time() - since_s >= self._patience_s:
             self.replace()
 
     def replace(self) -> None:
@@ -319,7 +333,19 @@ class Node:
         self._line = PersistentStream(self.submit_stream, self._on_direct_port)
         self._channel = dial(self.address, tls, self._name)
         self._was_unhelpful = False
+        self._waiting = 0
         self._silent_since_s = math.inf
+        self._dialed_s = None
+
+    @property
+    def is_connecting(self) -> bool:
+        """Whether the channel has neither connected nor failed yet."""
+        return self._channel.get_state() in _UNDECIDED_STATES
+
+    @property
+    def connecting_s(self) -> float:
+        """How long the connection attempt in progress has taken so far."""
+        return 0.0 if self._dialed_s is None else asyncio.get_running_loop().time() - self._dialed_s
 
     async def connect(self, timeout_s: float, *, patient: bool = False) -> None:
         """Waits until the channel is ready, or raises `NotConnected`.
@@ -337,6 +363,8 @@ class Node:
         if state is grpc.ChannelConnectivity.READY:
             self.has_connected = True
             return
+        if state is grpc.ChannelConnectivity.IDLE or self._dialed_s is None:
+            self._dialed_s = asyncio.get_running_loop().time()
         try:
             async with asyncio.timeout(timeout_s):
                 while state is not grpc.ChannelConnectivity.READY:
@@ -349,23 +377,29 @@ class Node:
         except TimeoutError:
             raise await self._diagnose("did not accept a connection in time") from None
         self.has_connected = True
+        if 0 < self.connecting_s < (self.handshake_s or limits.CONNECT_TIMEOUT_S):
+            self.handshake_s = self.connecting_s
 
     async def _diagnose(self, otherwise: str) -> NotConnected:
         """Returns the error for a failed connection, naming any problem with the certificate."""
         failure = None if self._tls is None else await tls_failure(self._channel)
         if failure is None:
-            return self._not_connected_error(otherwise)
+            return self.not_connected_error(otherwise)
         if failure is TlsFailure.UNKNOWN_CA:
             self._on_unknown_ca()
         return NotConnected(f"{self.address} {failure.problem}", failure.advice)
 
-    def _not_connected_error(self, what: str) -> NotConnected:
+    def not_connected_error(self, what: str) -> NotConnected:
         return NotConnected(f"{self.address} {what}", proxy_advice(self.address))
 
     async def close(self) -> None:
         """Closes the channel. Calls in progress fail with CANCELLED."""
         self.drop_connections()
         await self._channel.close()
+        self._silent_since_s = math.inf
+        for task in self._reads:
+            task.cancel()
+        await asyncio.gather(*self._reads, return_exceptions=True)
 
 
 def _is_silence(error: BaseException) -> bool:
@@ -373,195 +407,9 @@ def _is_silence(error: BaseException) -> bool:
     return isinstance(error, grpc.aio.AioRpcError) and error.code() is is_late
 
 
+_UNDECIDED_STATES: Final = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING)
 # States after a failed connection attempt. gRPC keeps retrying in the background.
 _FAILED_STATES: Final = (
     grpc.ChannelConnectivity.TRANSIENT_FAILURE,
     grpc.ChannelConnectivity.SHUTDOWN,
 )
-
-
-class NodePool:
-    """The ledger's nodes, their connections, and the presumed leader.
-
-    Attributes:
-        configured: The endpoints that the client was given.
-        witnesses: The addresses that were configured or passed to `update_members`. Only these can
-        confirm a
-            response, because a malicious node could invent others.
-        is_lone: Whether there is only one such node, so that nothing can be confirmed.
-        has_news: Whether a leader hint named an unknown node, which may have just joined.
-        on_unknown_ca: See `Node`. Set it before the first connection.
-    """
-
-    def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
-        """Validates the endpoints without connecting. `tls` is the CA certificates as PEM, or None
-        to disable TLS.
-
-        Raises:
-            ConfigurationError: `endpoints` is empty, or one is not `host:port`.
-        """
-        if isinstance(endpoints, str):
-            endpoints = endpoints.split(",")
-        self._addresses = list(dict.fromkeys(each.strip() for each in endpoints))
-        if not self._addresses:
-            raise ConfigurationError(
-                "No endpoints are configured.", advice="Specify at least one host:port."
-            )
-        for address in self._addresses:
-            require_address(address)
-        self._tls = tls
-        self._nodes: dict[str, Node] = {}
-        self._names: dict[str, str] = {}  # the TLS names expected at learned addresses
-        self._former: frozenset[str] = frozenset()  # former endpoints, used only as a fallback
-        self.configured = frozenset(self._addresses)
-        self._unreachable: set[str] = set()  # from hints, and never connected
-        self._referrer = ""  # the address whose hint led to the target
-        self.witnesses = tuple(self._addresses)
-        self.is_lone = len(self.witnesses) == 1
-        self._target = 0
-        self.has_news = False
-        self.on_unknown_ca: Callable[[], None] = lambda: None
-        self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
-
-    @property
-    def tls(self) -> bytes | None:
-        """The trusted CA certificates as PEM, or None without TLS."""
-        return self._tls
-
-    @property
-    def addresses(self) -> tuple[str, ...]:
-        """The addresses of the nodes, excluding former members and unreachable hints."""
-        excluded = self._former | self._unreachable
-        return tuple(each for each in self._addresses if each not in excluded)
-
-    @property
-    def target(self) -> Node:
-        """The presumed leader, which receives the next request."""
-        return self.node(self._addresses[self._target])
-
-    def node(self, address: str) -> Node:
-        """Returns the pooled node for an address, creating it on first use."""
-        node = self._nodes.get(address)
-        if node is None:
-            self.loop = asyncio.get_running_loop()
-            fork_safety.register(self)
-            name = self._names.get(address, "")
-            node = Node(address, self._tls, self._connection_lost, name, self.on_unknown_ca)
-            self._nodes[address] = node
-        return node
-
-    def node_with_tls_name(self, address: str, name: str) -> Node:
-        """Returns a connection outside the pool to a node whose TLS certificate must have the name
-        `name`.
-
-        Raises:
-            ConfigurationError: The address is invalid.
-        """
-        require_address(address)
-        fork_safety.register(self)
-        return Node(address, self._tls, name=name)
-
-    def update_members(self, places: Mapping[str, str]) -> None:
-        """Updates the pool with the current members' addresses and TLS names.
-
-        Args:
-            places: Maps the addresses of a majority of the voters to their certificate names.
-        """
-        target = self._addresses[self._target]
-        own = [each for each in self._addresses if each not in places]
-        self._former = frozenset(own)
-        self._unreachable.difference_update(places)
-        self._names |= {each: name for each, name in places.items() if each not in self._addresses}
-        self._addresses = [*places, *own][: limits.MAX_ENDPOINTS]
-        is_there = target in self._nodes and target in self._addresses
-        self._target = self._addresses.index(target) if is_there else 0
-        self.witnesses = tuple(places)
-        self.is_lone = len(places) == 1
-
-    def update_cas(self, tls: Callable[[bytes], bytes]) -> None:
-        """Updates the trusted CA certificates by calling `tls`, and reconnects if they have
-        changed.
-        """
-        found = None if self._tls is None else tls(self._tls)
-        if found == self._tls:
-            return
-        self._tls = found
-        for node in self._nodes.values():
-            node.open(found)
-
-    def drop_connections(self) -> None:
-        """Drops all connections. New ones are opened on demand."""
-        for node in self._nodes.values():
-            with suppress(RuntimeError):  # its event loop is closed
-                node.drop_connections()
-        self._nodes = {}
-
-    def on_unresponsive(self, node: Node) -> None:
-        """Replaces the connection to a node that has stopped responding."""
-        if self._nodes.get(node.address) is node:
-            node.replace()
-
-    def _connection_lost(self, lost: Node) -> None:
-        """Drops the other idle connections after one is lost, because they may be dead too."""
-        for node in list(self._nodes.values()):
-            if node is not lost and node.is_idle:
-                del self._nodes[node.address]
-                node.drop_connections()
-
-    def on_failure(self, node: Node) -> None:
-        """Switches to the next node if `node` is the presumed leader."""
-        addresses, address = self._addresses, node.address
-        if addresses[self._target] != address:
-            return
-        is_hint = address not in self.configured and address not in self.witnesses
-        if is_hint and not node.has_connected:
-            self._unreachable.add(address)
-        after = addresses.index(self._referrer if self._referrer in addresses else address) + 1
-        others = (each for each in addresses[after:] + addresses[:after] if each != address)
-        chosen = next((each for each in others if each not in self._unreachable), address)
-        self._target, self._referrer = addresses.index(chosen), ""
-        if chosen in self._nodes and (self.is_lone or chosen not in self.witnesses):
-            self._nodes[chosen].try_another()
-
-    def follow_leader_hint(self, node: Node, hint: wire.LeaderHint | None) -> bool:
-        """Follows a NOT_LEADER response's hint, and returns whether it was usable."""
-        if self._nodes.get(node.address) is node:
-            node.follow_leader_hint()
-        if hint is None or not _is_address(hint.address) or hint.address == node.address:
-            self.on_failure(node)
-            return False
-        if hint.address not in self._addresses:
-            if len(self._addresses) >= limits.MAX_ENDPOINTS:
-                self.on_failure(node)
-                return False
-            self._addresses.append(hint.address)
-            self.has_news = True
-        if self._addresses[self._target] == node.address:
-            self._target = self._addresses.index(hint.address)
-            self._referrer = self._referrer or node.address
-            self._unreachable.discard(hint.address)
-        return True
-
-    async def close(self) -> None:
-        nodes, self._nodes = list(self._nodes.values()), {}
-        for node in nodes:
-            await node.close()
-
-
-def require_address(address: str) -> None:
-    scheme, is_url, place = address.partition("://")
-    if is_url and scheme.lower() in {"http", "https"}:
-        raise ConfigurationError(
-            f"Invalid endpoint: {address!r} is a URL.",
-            advice=f"Write it as host:port: {place.partition('/')[0]}.",
-        )
-    if not _is_address(address):
-        raise ConfigurationError(
-            f"Invalid endpoint: {address!r}.",
-            advice="Write it as host:port, such as 127.0.0.1:7401.",
-        )
-
-
-def _is_address(address: str) -> bool:
-    host, separator, port = address.rpartition(":")
-    return bool(separator and host) and port.isascii() and port.isdigit() and 0 < int(port) < 65536

@@ -157,7 +157,7 @@ class PendingEnvelope(Generic[Outcome]):
             self.refuse(error)
         else:
             self.suspected = self.refusal = error.refusal
-            step.node_failed = True
+            step.needs_second_node = True
 
     def give_up(self, reason: str) -> None:
         """Stops retrying, and fails the envelope's future with the error that best describes what
@@ -189,7 +189,8 @@ class Step:
 
     `node_failed` means to switch to another node. `retry_after_s` is the delay that the node
     requested, and `answered_at_ns` is Unix time. `in_doubt` holds envelopes to look up on other
-    nodes, each with this node's result or None.
+    nodes, each with this node's result or None. `needs_second_node` means to try another node with
+    this batch only, because of a rejection that is not confirmed.
     """
 
     node_failed: bool = False
@@ -198,6 +199,7 @@ class Step:
     retry_after_s: float = 0.0
     in_doubt: list[tuple[PendingEnvelope[Receipt], Verdict | None]] = field(default_factory=list)
     answered_at_ns: int = 0
+    needs_second_node: bool = False
 
 
 def apply_response(

@@ -21,7 +21,8 @@ from tallystick.building.envelopes import Sendable
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
 from tallystick.transport.deadline_timer import DeadlineTimer as Alarm
-from tallystick.transport.nodes import Node, NodePool, NotConnected
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import Node, NotConnected
 from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import (
     Outcome,
@@ -45,6 +46,7 @@ class Delivery(ABC, Generic[Outcome]):
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
         self._alarm = Alarm(self._expire_overdue)
+        self._lookup_slots = asyncio.Semaphore(limits.ENVELOPES_JUDGED_AT_ONCE)
 
     def give_up_at(self, stored: Sendable, deadline_s: float | None = None) -> float:
         """Returns an envelope's deadline, in event loop time."""
@@ -89,10 +91,13 @@ class Delivery(ABC, Generic[Outcome]):
 
     async def _retry_loop(self, batch: list[PendingEnvelope[Outcome]], backoff: Backoff) -> None:
         hints_in_a_row = 0
-        while _drop_finished(batch):
+        while drop_finished(batch):
             node = self._pool.target
+            was_hinted = self._pool.is_target_hinted
             step = await self._try_attempt(node, batch)
-            if not _drop_finished(batch):
+            if step.needs_second_node and not (step.node_failed or step.not_leader):
+                node, step = await self._try_second_node(node, batch, step)
+            if not drop_finished(batch):
                 return
             redirected = False
             if step.not_leader:
@@ -102,15 +107,36 @@ class Delivery(ABC, Generic[Outcome]):
             hints_in_a_row = hints_in_a_row + 1 if redirected else 0
             if redirected and not hints_in_a_row % (limits.MAX_HINTS_IN_A_ROW + 1):
                 self._pool.on_failure(self._pool.target)  # the hints may form a cycle
+            if was_hinted and step.node_failed and node.is_connecting:
+                continue  # the wait for the connection has replaced the backoff
             if not redirected or hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
+
+    async def _try_second_node(
+        self, first: Node, batch: list[PendingEnvelope[Outcome]], rejection: Step
+    ) -> tuple[Node, Step]:
+        """Sends a batch that `first` has rejected to the next node that responds.
+
+        Other batches keep going to `first`, unless that node does not name it as the leader.
+        """
+        for address in self._pool.addresses_after(first.address):
+            if not drop_finished(batch):
+                break
+            node = self._pool.node(address)
+            step = await self._try_attempt(node, batch)
+            if step.not_leader and step.leader and step.leader.address == first.address:
+                break
+            if not step.node_failed:
+                self._pool.switch(first, node)
+                return node, step
+        return first, rejection
 
     async def _try_attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> Step:
         """Makes one attempt, converting connection errors to a `Step`."""
         try:
-            await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
+            await self._pool.connect(node, min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
             # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
-            return await self._attempt(node, batch) if _drop_finished(batch) else Step()
+            return await self._attempt(node, batch) if drop_finished(batch) else Step()
         except NotConnected as error:
             for waiting in batch:
                 waiting.cause, waiting.advice = str(error), error.advice
@@ -119,7 +145,7 @@ class Delivery(ABC, Generic[Outcome]):
             return record_rpc_failure(batch, rpc_error(error, node.address))
 
 
-def _drop_finished(batch: list[PendingEnvelope[Outcome]]) -> bool:
+def drop_finished(batch: list[PendingEnvelope[Outcome]]) -> bool:
     """Removes finished envelopes from the batch, and returns whether any remain."""
     batch[:] = [waiting for waiting in batch if not waiting.future.done()]
     return bool(batch)

@@ -1,12 +1,13 @@
 """Batches concurrent submissions into messages and delivers them.
 
-Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are in flight, up to 1
-MiB of envelopes is signed and sent together. There is no batching timer: a single envelope is sent
-in the next event loop iteration, and those that arrive while the window is full go together when it
-opens. Batches therefore grow with load. Signing starts while the queue fills (`EarlySigning`).
+Envelopes wait in one queue. While the window has room (`send_window.py`), up to 1 MiB of envelopes
+is signed and sent together. A single envelope is sent in the next event loop iteration, and those
+that arrive while the window is full go together when it opens. Batches therefore grow with load. A
+distant ledger has a wider window, and its messages are spread evenly over the round trip. Signing
+starts while the queue fills (`EarlySigning`).
 
 A task delivers each message (`submit_retry_loop.py`). Other nodes must confirm a rejection before
-it is final (`reading/second_node_confirmation.py`).
+it is final (`reading/second_node_confirmation.py`), and no other envelope waits for them.
 """
 
 import asyncio
@@ -20,8 +21,10 @@ from tallystick.building.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
-from tallystick.transport.nodes import Node, NodePool
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import Node
 from tallystick.transport.retry import Backoff
+from tallystick.transport.send_window import SendWindow
 from tallystick.transport.submit_outcomes import (
     Lookup,
     PendingEnvelope,
@@ -30,7 +33,7 @@ from tallystick.transport.submit_outcomes import (
     apply_response,
     connection_error,
 )
-from tallystick.transport.submit_retry_loop import Delivery
+from tallystick.transport.submit_retry_loop import Delivery, drop_finished
 from tallystick_ledger.codes import Code
 
 
@@ -56,7 +59,8 @@ class Submitter(Delivery[Receipt]):
         self._room = asyncio.Event()
         self._room.set()
         self._deliveries: dict[asyncio.Future[Any], list[PendingEnvelope[Receipt]]] = {}
-        self._parked: set[asyncio.Future[Any]] = set()  # deliveries outside the window
+        self._window = SendWindow(limits.MESSAGES_IN_FLIGHT)
+        self._sent_s = 0.0  # when the latest delivery started, in event loop time
         self._pump_is_due = False
         self._closed = False
 
@@ -140,63 +144,67 @@ class Submitter(Delivery[Receipt]):
 
     @property
     def _is_window_full(self) -> bool:
-        return len(self._deliveries) - len(self._parked) >= limits.MESSAGES_IN_FLIGHT
+        return not self._window.has_room(min(self._queued_bytes, limits.MAX_MESSAGE_BYTES))
 
-    def _park_if_overloaded(self, batch: list[PendingEnvelope[Receipt]]) -> None:
-        """Stops counting a small batch against the limit on in-flight messages while it backs off
-        after OVERLOADED.
+    def _park(self, batch: list[PendingEnvelope[Receipt]]) -> None:
+        """Takes the current task's delivery out of the window."""
+        self._window.park(asyncio.current_task(), _size_bytes(batch))
+        self._schedule_pump()
+
+    def _is_overloaded(self, batch: list[PendingEnvelope[Receipt]]) -> bool:
+        """Whether a batch is small and backs off after OVERLOADED.
 
         The cause may be one signer's quota, which must not delay other signers' envelopes.
         """
-        left = [each for each in batch if not each.future.done()]
-        task = asyncio.current_task()
-        if (
-            left
-            and task in self._deliveries
-            and len(self._parked) < limits.MAX_PARKED_MESSAGES
-            and all(each.refusal is Code.OVERLOADED and not each.full_answers for each in left)
-            and sum(each.stored.size_bytes for each in left) <= limits.MAX_PARKED_BYTES
-        ):
-            self._parked.add(task)
-            self._schedule_pump()
+        return (
+            self._window.parked_count < limits.MAX_PARKED_MESSAGES
+            and all(each.refusal is Code.OVERLOADED and not each.full_answers for each in batch)
+            and _size_bytes(batch) <= limits.MAX_PARKED_BYTES
+        )
 
     def _schedule_pump(self) -> None:
         if self._pump_is_due or not self._queue:
             return
         if self._is_window_full:
             return
-        # Runs after this iteration's callbacks, so that callers woken together share a message.
-        self._queue[0].future.get_loop().call_soon(
-            self._dispatch_batches
-        )  # the loop may not be running
+        loop = self._queue[0].future.get_loop()  # the loop may not be running
+        wait_s = self._sent_s + self._window.interval_s - loop.time()
+        if wait_s > 0:
+            loop.call_later(wait_s, self._dispatch_batch)
+        else:  # after this iteration's callbacks, so that callers woken together share a message
+            loop.call_soon(self._dispatch_batch)
         self._pump_is_due = True
 
-    def _dispatch_batches(self) -> None:
+    def _dispatch_batch(self) -> None:
         self._pump_is_due = False
-        while self._queue and not self._is_window_full:
-            batch = self._next_batch()
-            try:
-                self._signing.finish()
-                batch = _sign_batch(batch)
-                if batch:
-                    self._start(batch)
-            except BaseException as error:
-                # Nothing awaits this callback, so after a bug the callers would hang forever.
-                for waiting in batch:
-                    waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
-                self._schedule_pump()
-                raise
+        if self._is_window_full:
+            return
+        batch = self._next_batch()
+        try:
+            self._signing.finish()
+            batch = _sign_batch(batch)
+            if batch:
+                self._start(batch)
+        except BaseException as error:
+            # Nothing awaits this callback, so after a bug the callers would hang forever.
+            for waiting in batch:
+                waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
+            raise
+        finally:
+            self._schedule_pump()
 
     def _start(self, batch: list[PendingEnvelope[Receipt]]) -> None:
         # a direct connection can be closed outside a running loop
         loop = batch[0].future.get_loop()
         task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter)))
         self._deliveries[task] = batch
+        self._window.add(task, _size_bytes(batch))
+        self._sent_s = loop.time()
         task.add_done_callback(self._on_delivered)
 
     def _on_delivered(self, delivery: asyncio.Future[Any]) -> None:
         self._deliveries.pop(delivery, None)
-        self._parked.discard(delivery)
+        self._window.remove(delivery)
         if not self._closed:
             self._schedule_pump()
 
@@ -218,35 +226,56 @@ class Submitter(Delivery[Receipt]):
         return batch
 
     async def _attempt(self, node: Node, batch: list[PendingEnvelope[Receipt]]) -> Step:
+        sent_s = asyncio.get_running_loop().time()
         response = await node.submit(_send(batch), timeout=self._attempt_timeout_s)
+        self._window.on_response(response, sent_s)
         step = apply_response(batch, response, self._environment.now_ns())
+        if not drop_finished(batch):
+            return step
+        in_doubt = {waiting for waiting, _ in step.in_doubt}
         for waiting in batch:
-            waiting.under_way = False
-        for waiting, _ in step.in_doubt:
-            waiting.under_way = True
-        for start in range(0, len(step.in_doubt), limits.ENVELOPES_JUDGED_AT_ONCE):
-            part = step.in_doubt[start : start + limits.ENVELOPES_JUDGED_AT_ONCE]
+            waiting.under_way = waiting in in_doubt
+        if in_doubt.issuperset(batch):
+            self._park(batch)
             await asyncio.gather(
-                *(self._confirm_outcome(*each, node.address, step) for each in part)
+                *(self._confirm_outcome(*each, node.address, step) for each in step.in_doubt)
             )
-        self._park_if_overloaded(batch)
+            return step
+        if in_doubt:
+            self._deliver_separately([waiting for waiting, _ in step.in_doubt])
+            batch[:] = [waiting for waiting in batch if waiting not in in_doubt]
+        if step.needs_second_node or self._is_overloaded(batch):
+            self._park(batch)
         return step
+
+    def _deliver_separately(self, in_doubt: list[PendingEnvelope[Receipt]]) -> None:
+        """Resends envelopes in their own message, so that their confirmation does not delay the
+        retry of the other envelopes.
+        """
+        for waiting in in_doubt:
+            waiting.doubt = True
+        self._start(in_doubt)
 
     async def _confirm_outcome(
         self, waiting: PendingEnvelope[Receipt], verdict: Verdict | None, source: str, step: Step
     ) -> None:
         """Queries other nodes to determine the outcome of an envelope that is in doubt."""
-        if waiting.future.done():
-            return
-        found = await self._lookup(waiting.stored, verdict, source)
+        async with self._lookup_slots:
+            if waiting.future.done():
+                return
+            found = await self._lookup(waiting.stored, verdict, source)
         waiting.under_way = False
         if isinstance(found, Receipt):
             waiting.succeed(found)
         elif found is not None:
             waiting.fail(waiting.add_overload_cause(found))
         elif verdict is not None:
-            waiting.doubt = step.node_failed = True
+            waiting.doubt = step.needs_second_node = True
             waiting.cause = f"{source} rejected it, and no other node confirmed that"
+
+
+def _size_bytes(batch: list[PendingEnvelope[Receipt]]) -> int:
+    return sum(waiting.stored.size_bytes for waiting in batch)
 
 
 def _send(batch: list[PendingEnvelope[Receipt]]) -> bytes:

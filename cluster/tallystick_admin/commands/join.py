@@ -22,7 +22,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
-from tallystick.transport.nodes import require_address
+from tallystick.transport.node_pool import require_address
 from tallystick_admin import pki
 from tallystick_admin.agreed_membership import (
     agreed_membership,

@@ -35,8 +35,6 @@ Messages are length-prefixed. The first byte distinguishes a direct connection f
 the same port. Earlier releases use client-streaming gRPC calls instead, with the hello as metadata
 and unary calls for health probes. A node that repairs its log calls `Entry` (repair.py), and one
 that has lost its directory calls `Recover` (node_recovery.py).
-
-Measured with 1 MiB frames, the channel options double gRPC's throughput.
 """
 
 import struct
@@ -50,6 +48,11 @@ from tallystick_node.limits import (
     MAX_FRAME_BYTES,
     MAX_PEER_STREAMS,
     PEER_HANDSHAKE_TIMEOUT_MS,
+)
+from tallystick_proto.transport.grpc_options import (
+    TUNING_OPTIONS,
+    connect_options,
+    keepalive_options,
 )
 
 SERVICE: Final = "tallystick.v1.Peer"
@@ -74,40 +77,18 @@ RAFT_ID_KEY: Final = "tallystick-raft-id"
 INCARNATION_KEY: Final = "tallystick-incarnation-bin"
 REFUSAL_KEY: Final = "tallystick-refusal"
 
-_MIB: Final = 1024 * 1024
-
-# Tuning for any connection that carries megabytes, whether client or peer.
-TUNING_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
-    ("grpc.http2.max_frame_size", 1 * _MIB),
-    ("grpc.http2.lookahead_bytes", 16 * _MIB),
-    ("grpc.http2.write_buffer_size", 1 * _MIB),
-    ("grpc.http2.bdp_probe", 0),
-)
-
 PEER_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     *TUNING_OPTIONS,
     ("grpc.max_receive_message_length", MAX_FRAME_BYTES),
     ("grpc.max_send_message_length", MAX_FRAME_BYTES),
-    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
-    ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
-    # gRPC uses this ping timeout (default: one minute), not the keepalive timeout.
-    ("grpc.http2.ping_timeout_ms", KEEPALIVE_TIMEOUT_MS),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.max_pings_without_data", 0),
+    *keepalive_options(KEEPALIVE_MS, KEEPALIVE_TIMEOUT_MS),
 )
 
 DIAL_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     *PEER_OPTIONS,
-    # A shared subchannel pool would retain a failed connection's backoff.
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    # Despite its name, the timeout for a connection attempt, including the TLS handshake.
-    ("grpc.min_reconnect_backoff_ms", PEER_HANDSHAKE_TIMEOUT_MS),
-    ("grpc.max_reconnect_backoff_ms", 1000),
+    *connect_options(PEER_HANDSHAKE_TIMEOUT_MS),
     # Nodes connect directly, ignoring any proxy in the environment.
     ("grpc.enable_http_proxy", 0),
-    # A restarted peer may have a new address. By default, gRPC re-resolves only after 30 s.
-    ("grpc.dns_min_time_between_resolutions_ms", 1000),
 )
 
 LISTEN_OPTIONS: Final[tuple[tuple[str, int], ...]] = (

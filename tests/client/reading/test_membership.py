@@ -18,7 +18,7 @@ from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
 from tallystick.reading.membership import MembershipTracker
 from tallystick.texts.members_files import authorities
-from tallystick.transport.nodes import NodePool
+from tallystick.transport.node_pool import NodePool
 from tallystick_admin import pki
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name

@@ -15,7 +15,8 @@ from tests.client.relay import Relay
 
 from tallystick import AsyncClient, errors, limits
 from tallystick.transport.grpc_channels import is_this_machine, proxy_advice, proxy_variable
-from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Node, NodePool
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Node
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.signing.keys import SigningKey

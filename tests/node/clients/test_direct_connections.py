@@ -22,7 +22,7 @@ from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
 from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.results import OUTCOME
 from tallystick.transport.direct_connection import DirectConnection, open_link
-from tallystick.transport.nodes import NodePool
+from tallystick.transport.node_pool import NodePool
 from tallystick.transport.submitter import Submitter
 from tallystick_admin.pki import make_ca
 from tallystick_cluster.layout import ClusterLayout

@@ -9,7 +9,7 @@ from tests.simulator.scenes import answers, clocks, liars, programs
 from tallystick.holding.reservation import Hold
 from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.transport.direct_connection import DirectConnection
-from tallystick.transport.nodes import NodePool
+from tallystick.transport.node_pool import NodePool
 from tallystick.transport.submit_outcomes import PendingEnvelope
 from tallystick_node.storage import Store
 from tallystick_node.writing import duplicate_lookup, pipeline

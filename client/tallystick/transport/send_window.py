@@ -1,0 +1,70 @@
+"""Bounds the messages that a client has in flight.
+
+The bound is in bytes. Within it, the number of messages grows with the measured commit time, so
+that a nearby ledger gets a few large batches, and a payment to a distant ledger does not wait for
+the response to another.
+
+A *parked* message waits for something that concerns only its own envelopes, such as the
+confirmation of a rejection. It leaves the window, and counts against a separate bound.
+"""
+
+import asyncio
+from collections.abc import Hashable
+
+from tallystick import limits
+from tallystick.results import OUTCOME
+from tallystick_ledger.codes import Code
+from tallystick_proto.transport import wire
+from tallystick_proto.transport.pacing import Pacer
+
+
+class SendWindow:
+    """Tracks the sizes of the messages in flight, each under a key that the caller chooses."""
+
+    def __init__(self, min_messages: int) -> None:
+        """Creates an empty window that allows `min_messages` to a nearby ledger."""
+        self._min_messages = min_messages
+        self._pacer = Pacer()
+        self._in_flight: dict[Hashable, int] = {}
+        self._in_flight_bytes = 0
+        self._parked: dict[Hashable, int] = {}
+        self._parked_bytes = 0
+
+    @property
+    def parked_count(self) -> int:
+        return len(self._parked)
+
+    @property
+    def interval_s(self) -> float:
+        """The time to leave between the last message and the next, for a sender that batches."""
+        return self._pacer.interval_s if len(self._in_flight) >= self._min_messages else 0.0
+
+    def has_room(self, size_bytes: int) -> bool:
+        return (
+            len(self._in_flight) < self._min_messages * self._pacer.depth
+            and self._in_flight_bytes + size_bytes <= limits.MAX_IN_FLIGHT_BYTES
+        )
+
+    def add(self, key: Hashable, size_bytes: int) -> None:
+        self._in_flight[key] = size_bytes
+        self._in_flight_bytes += size_bytes
+
+    def park(self, key: Hashable, size_bytes: int) -> None:
+        """Parks a message of which `size_bytes` remain, unless too much is parked already."""
+        max_bytes = limits.MAX_PARKED_MESSAGES * limits.MAX_PARKED_BYTES
+        if key in self._in_flight and self._parked_bytes + size_bytes <= max_bytes:
+            self.remove(key)
+            self._parked[key] = size_bytes
+            self._parked_bytes += size_bytes
+
+    def remove(self, key: Hashable) -> None:
+        self._in_flight_bytes -= self._in_flight.pop(key, 0)
+        self._parked_bytes -= self._parked.pop(key, 0)
+
+    def on_response(self, response: wire.SubmitResponse, sent_s: float) -> None:
+        """Measures the commit time, unless the node may have responded without a commit."""
+        if len(response.outcomes) >= OUTCOME.size:
+            code, _, _, sequence, _ = OUTCOME.unpack_from(response.outcomes)
+            if code == Code.OK and sequence:
+                now_s = asyncio.get_running_loop().time()
+                self._pacer.record(now_s - sent_s, now_s)
