@@ -186,7 +186,7 @@ def create_cluster(
     """
     if (directory / CLUSTER_FILE).exists():
         raise ClusterExistsError(
-            f"a cluster already exists in {directory}; remove it or choose another directory"
+            f"a cluster already exists in {directory}; choose another directory"
         )
     terms = terms or GenesisParameters(origin)
     _check(terms, entropy)

@@ -64,9 +64,9 @@ def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model
     words += "--time-zone", "Asia/Shanghai"
     origin, safe = f"http://{listen}", tmp_path / "safe"
     with running_shop(tmp_path, *words) as (said, _):
-        assert "shop/keys" in said
+        assert re.findall(r"^  shop/(\w+)", said, re.MULTILINE) == ["keys", "authority", "keep"]
     safe.mkdir()
-    for name in ("keys", "authority"):
+    for name in ("keys", "authority", "keep"):
         shutil.move(home / name, safe)
     assert not [x for x in home.rglob("*.key") if x.parent.name not in {"gateway", "identity"}]
     (name,) = Settings.load(home / "gateway").routes
@@ -79,7 +79,7 @@ def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model
         return reply.headers.get("x-tallystick-cost")
 
     with running_shop(tmp_path, *words) as (said, link):
-        assert "shop/keys" not in said
+        assert "off this machine" not in said
         assert "already running" in run(tmp_path, "shop").stderr
         logged = json.loads(run(home, "gateway", "audit-log", "--json").stdout)["entries"]
         assert {each["actor"].partition(":")[0] for each in logged} == {"command"}
@@ -122,6 +122,51 @@ def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model
         eventually(lambda: cost() == "0.000054 USD")
         eventually(lambda: process_of(layout, 1))
     assert not any(process_of(layout, each) for each in (1, 2, 3))
+
+
+def test_what_the_guide_says_to_keep_restores_an_older_shop(tmp_path, model, repository_root):
+    guide = (repository_root / "docs/guides/shop.md").read_text()
+    guide = guide.replace("/backup/ledger", "../backup").replace("--decide", "--decide --yes")
+    home, safe = tmp_path / "shop", tmp_path / "safe"
+
+    def succeed(*words):
+        done = run(home, *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def follow_guide(commands):
+        for line in re.findall(rf"^tallystick ((?:{commands}) .*)", guide, re.MULTILINE):
+            succeed(*line.split())
+
+    with running_shop(tmp_path, model.url, "--listen", *free_addresses(1)):
+        succeed("gateway", "add-customer", "ann", "--managed")
+    shutil.rmtree(home / "keep")  # as release 0.5.0 left a shop
+    (home / "shop.json").write_text('{"api_key": "", "is_ready": true}')
+    with running_shop(tmp_path) as (said, _):
+        assert "shop/keep" in said
+        succeed("top-up", "credit", "ann", "10 USD", "--id", "1")
+        follow_guide("key add|backup")
+
+    safe.mkdir()
+    folders = re.findall(r"^\| `(\w+)/`", guide, re.MULTILINE)
+    for path in list(home.iterdir()):
+        if path.is_file() or path.name in {*folders, "gateway"}:
+            shutil.move(path, safe)
+    shutil.rmtree(home)
+    safe.rename(home)
+    follow_guide("restore")
+    with running_shop(tmp_path):
+        succeed("top-up", "credit", "ann", "5 USD", "--id", "2")
+        assert "9,985" in succeed("balance", "float.USD")
+
+
+def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
+    (tmp_path / "authority").mkdir()
+    place = DevMarket(tmp_path, "shop")
+    with pytest.raises(ConfigurationError, match="was lost") as caught, running_nodes(place):
+        pass
+    assert caught.value.advice.startswith("Keep the directory")
+    assert not place.notes.exists()
 
 
 @pytest.mark.parametrize(

@@ -33,15 +33,20 @@ from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.upstreams.server_check import read_status, warnings_of
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY
 
 app = typer.Typer()
 _PRICE: Final = "input=0.15,output=0.60"
 _MAX_MODELS: Final = 8  # more need a price list
+_OFFLINE_FOLDERS: Final = {
+    KEYS_DIRECTORY: "the OWNER keys, the operator's key and the custody seed",
+    AUTHORITY_DIRECTORY: "the key of the nodes' certificate authority",
+    KEEP_DIRECTORY: "the nodes' key backup, without which no backup can restore the ledger",
+}
 _OFFLINE: Final = """
-Move these two folders to a safe place off this machine. The shop runs without them:
+Move these folders to a safe place off this machine, and keep them. The shop runs without them:
 
-  {keys}    the OWNER keys, the operator's key and the custody seed
-  {authority}    the key of the nodes' certificate authority
+{folders}
 """
 _READY: Final = """
 The shop sells at {url}, in {unit} per million tokens:
@@ -99,6 +104,7 @@ def shop(
     logging.basicConfig(format=LOG_FORMAT, level=logging.WARNING)
     try:
         with suppress(KeyboardInterrupt), interrupt_on_signals(), running_nodes(place):
+            setup.back_up_node_keys(place)
             if plan is not None:
                 with acting_as(command_actor()):
                     setup.set_up(place, plan)
@@ -158,8 +164,18 @@ def _amount(text: str, unit: str, what: str) -> int:
     raise InvalidArgument(f"Invalid {what}: {text}. Expected a number above 0.")
 
 
+def _offline_advice(directory: Path) -> str:
+    """Lists the folders of private keys that are still on this machine."""
+    folders = [
+        f"  {directory / name}    {contents}"
+        for name, contents in _OFFLINE_FOLDERS.items()
+        if any((directory / name).glob("*"))
+    ]
+    return _OFFLINE.format(folders="\n".join(folders)) if folders else ""
+
+
 def _ready_message(place: DevMarket, settings: Settings) -> str:
-    origin, keys = origin_of(settings), place.directory / KEYS_DIRECTORY
+    origin = origin_of(settings)
     with (
         closing(Database(place.gateway, settings.database)) as database,
         acting_as(command_actor()),
@@ -169,13 +185,12 @@ def _ready_message(place: DevMarket, settings: Settings) -> str:
         f"  {for_terminal(name)}: {', '.join(map(' '.join, (route.prices or {}).items()))}"
         for name, route in [*settings.routes.items()][:_MAX_MODELS]
     ]
-    offline = _OFFLINE.format(keys=keys, authority=place.directory / AUTHORITY_DIRECTORY)
     return _READY.format(
         url=f"{origin}/v1",
         unit=settings.unit,
         prices="\n".join(prices),
         link=link,
         gateway=place.gateway,
-        offline=offline if any(keys.glob("*.key")) else "",
+        offline=_offline_advice(place.directory),
         directory=place.directory,
     )

@@ -35,6 +35,7 @@ from tallystick.marketplace import JOURNAL_SUFFIX, MARKET, PLAN_FILE, TREASURY, 
 from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.address_book import load_book
 from tallystick.texts.text_files import read_json, write_text
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
 from tallystick_cluster.port_reassignment import reassign_taken_ports
@@ -174,10 +175,12 @@ def _layout(place: DevMarket) -> ClusterLayout:
     if (directory / CLUSTER_FILE).exists():
         reassign_taken_ports(ClusterLayout.open(directory))
         return ClusterLayout.open(directory)
-    if place.notes.exists():
+    if place.notes.exists() or (directory / AUTHORITY_DIRECTORY).exists():
         raise ConfigurationError(
-            f"The ledger in {directory} is incomplete: its setup was interrupted.",
-            advice="Delete the directory and try again.",
+            f"The ledger in {directory} is incomplete: {CLUSTER_FILE} was lost, or its setup was "
+            "interrupted.",
+            advice=f"Keep the directory, which may contain keys. Copy {CLUSTER_FILE} and the files "
+            "beside it from a backup, or start a new ledger with another --dir.",
         )
     place.save_state(api_key="")
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())

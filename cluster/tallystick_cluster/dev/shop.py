@@ -38,6 +38,7 @@ from tallystick_gateway.settings import FILE_NAME, Console, as_toml
 from tallystick_gateway.setup import note_account, open_gateway
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import open_float
+from tallystick_node.admin.key_backup import back_up_keys
 
 CUSTODY_SEED: Final = "custody.seed"
 _FLOAT: Final = "float"
@@ -59,6 +60,18 @@ class ShopPlan:
 
 def is_ready(place: DevMarket) -> bool:
     return bool(place.load_state().get("is_ready"))
+
+
+def back_up_node_keys(place: DevMarket) -> None:
+    """Writes the key backup only once, because the seller moves it off the machine.
+
+    A node that is added later gets its key backup when it joins.
+    """
+    if not place.load_state().get("has_key_backup"):
+        layout = ClusterLayout.open(place.directory)
+        for node in layout.nodes:
+            back_up_keys(layout.node_directory(node.raft_id))
+        place.save_state(has_key_backup=True)
 
 
 def set_up(place: DevMarket, plan: ShopPlan) -> None:
