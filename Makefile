@@ -43,10 +43,10 @@ PYTEST_FLAGS ?=
 PARALLEL ?= -n 3 --no-loadscope-reorder --max-worker-restart=0
 # Directory for JUnit test reports. Empty for no reports.
 REPORTS ?=
-# 0, 1 or 2: run only this part of the thorough tests (tests/parts.py).
-PART ?=
-# Not empty: leave out the installations whose result depends on what others have released lately.
-PINNED ?=
+# `ci` or `extended`: run only this set of a slow suite (tests/extended.py). Empty for both sets.
+SET ?=
+SUITE_FLAGS = $(if $(SET),--test-set=$(SET)) \
+	$(if $(REPORTS),--junitxml=$(REPORTS)/$@$(SET:%=-%).xml) $(PYTEST_FLAGS)
 SEEDS ?= 1
 ECONOMY ?=
 BENCH ?= --nodes 3 --profile bulk --seconds 20
@@ -65,6 +65,9 @@ OPERATIONS := .build/operations
 # ClickHouse's engine, with which these tests query an export.
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
+REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
+	$(REAL)/schemathesis/.stamp $(IDENTITY)
+OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp
 
 .PHONY: help
 help:
@@ -72,7 +75,7 @@ help:
 	@echo "make economy a day of a token economy; ECONOMY='--requests 500 --seconds 30'"
 	@echo "make demo    three nodes settle real usage and survive a kill"
 	@echo "make test    the tests to run while working: minutes"
-	@echo "make test-all   all tests, Python and Rust, and the fuzzers; needs PostgreSQL"
+	@echo "make test-all   the checks of CI, then make test-extended: all other tests"
 	@echo "make test-real  the gateway with a real model server and real clients"
 	@echo "make test-browser  the web console in Chromium"
 	@echo "make check   format, lint, types, then make test"
@@ -144,41 +147,42 @@ economy: build
 test: build
 	@$(BIN)/pytest $(PARALLEL) $(if $(REPORTS),--junitxml=$(REPORTS)/test.xml) $(PYTEST_FLAGS)
 
-# Runs every suite, also after one has failed. The wheel comes before the Rust tests, which
-# overwrite the core that it can reuse.
+# These three targets run all of their suites, also after one has failed.
 .PHONY: test-all
-test-all: build
-	@$(MAKE) --keep-going test test-install test-while-compiling test-core test-upgrade fuzz-again
+test-all:
+	@$(MAKE) --keep-going test-ci test-extended
 
-# These suites often wait, so cargo compiles meanwhile. Later suites report its errors.
-.PHONY: test-while-compiling
-test-while-compiling:
-	@nice -n 19 $(MAKE) compile-tests compile-release compile-fuzzers >/dev/null 2>&1 & \
+.PHONY: test-ci
+test-ci:
+	@.ci/run --no-install
+
+# What CI leaves out. cargo compiles while the tests wait, and `fuzz-again` reports its errors.
+.PHONY: test-extended
+test-extended: build
+	@nice -n 19 $(MAKE) compile-fuzzers >/dev/null 2>&1 & \
 		trap wait EXIT; \
-		$(MAKE) --keep-going test-faults test-operations test-thorough test-real test-browser
+		$(MAKE) --keep-going SET=extended \
+			test-install test-operations test-browser test-thorough test-real fuzz-again
 
-# The tests that `make test` skips.
-.PHONY: test-rest
-test-rest: test-core test-thorough
+# Downloads the programs and models of the suites below, each of which also downloads its own.
+.PHONY: test-programs
+test-programs: $(REAL_PROGRAMS) $(OPERATIONS_PROGRAMS)
 
 .PHONY: test-thorough
 test-thorough: build
-	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(if $(PART),--part $(PART)) \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/rest.xml) $(PYTEST_FLAGS)
+	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(SUITE_FLAGS)
 
 # Installs into empty environments: from a git URL, from the wheel, alongside LiteLLM, at the lower
 # bounds of the dependencies, and on conda-forge's newest Python.
 .PHONY: test-install
 test-install: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2 --dist loadfile) -m install tests/project \
-		$(if $(PINNED),-k 'not unpinned') \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/install.xml) $(PYTEST_FLAGS)
+		$(SUITE_FLAGS)
 
 # A rolling upgrade from the last release, which is built from the git history.
 .PHONY: test-upgrade
 test-upgrade: build
-	@$(BIN)/pytest -m install tests/released \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/upgrade.xml) $(PYTEST_FLAGS)
+	@$(BIN)/pytest -m install tests/released $(SUITE_FLAGS)
 
 # Three years of a ledger and a hub for each of SEEDS. The thorough tests have a short version.
 .PHONY: test-ageing
@@ -190,18 +194,17 @@ test-ageing: build
 test-faults: build
 	@command -v fiu-run >/dev/null || { \
 		echo "These tests need libfiu: apt-get install fiu-utils libfiu0" >&2; exit 1; }
-	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m faults tests/faults \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/faults.xml) $(PYTEST_FLAGS)
+	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m faults tests/faults $(SUITE_FLAGS)
 
 # Deployment, object storage and monitoring, with the real programs. Needs root, for network
 # namespaces and small file systems.
 .PHONY: test-operations
-test-operations: build $(OPERATIONS)/bin/weed $(CHDB)/.stamp
+test-operations: build $(OPERATIONS_PROGRAMS)
 	@for program in ip nft bwrap caddy prometheus promtool systemd-analyze; do \
 		command -v $$program >/dev/null || { echo "These tests need $$program: apt-get install" \
 			"iproute2 nftables bubblewrap caddy prometheus systemd" >&2; exit 1; }; done
 	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m operations tests/operations \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/operations.xml) $(PYTEST_FLAGS)
+		$(SUITE_FLAGS)
 
 $(OPERATIONS)/bin/weed:
 	@command -v micromamba >/dev/null || { \
@@ -219,8 +222,7 @@ $(CHDB)/.stamp:
 # The console in a real browser. Playwright drives the system's Chromium, and downloads none.
 .PHONY: test-browser
 test-browser: $(VENV)/.stamp-browser $(IDENTITY)
-	@$(BIN)/pytest -m browser tests/browser \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/browser.xml) $(PYTEST_FLAGS)
+	@$(BIN)/pytest -m browser tests/browser $(SUITE_FLAGS)
 
 # Every page in .build/screenshots, and the README's picture.
 .PHONY: screenshots
@@ -238,15 +240,12 @@ $(VENV)/.stamp-browser: tests/browser/requirements.txt | build
 test-external: build
 	@test -d "$${EXTERNAL_DATA:-}" || { \
 		echo "Set EXTERNAL_DATA to the folder with the data: tests/external/README.md" >&2; exit 1; }
-	@$(BIN)/pytest tests/external \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/external.xml) $(PYTEST_FLAGS)
+	@$(BIN)/pytest tests/external $(SUITE_FLAGS)
 
 # Tests the gateway with llama-server and client libraries. The first run downloads them and models.
 .PHONY: test-real
-test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
-		$(REAL)/schemathesis/.stamp $(IDENTITY) $(VENV)/.stamp-browser
-	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real \
-		$(if $(REPORTS),--junitxml=$(REPORTS)/real.xml) $(PYTEST_FLAGS)
+test-real: build $(REAL_PROGRAMS) $(VENV)/.stamp-browser
+	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real $(SUITE_FLAGS)
 
 $(REAL)/llama/bin/llama-server:
 	@command -v micromamba >/dev/null || { \
@@ -291,11 +290,7 @@ test-core: build
 	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
 	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
 
-# These only compile for `test-core`, `test-upgrade` and `fuzz`, while other tests wait.
-.PHONY: compile-tests
-compile-tests:
-	@cd core && cargo test --quiet --no-default-features --no-run
-
+# These only compile for `test-upgrade` and `fuzz`, while other tests wait.
 .PHONY: compile-release
 compile-release:
 	@$(BIN)/python -c 'from tests.released import programs; programs.build_last()'

@@ -12,8 +12,7 @@ tests are distributed by module.
 Every worker imports all tests, which must be compiled first. Each worker starts with a different
 folder, so it finds the others already compiled.
 
-`--part N` selects some of the thorough tests. The choice depends only on their names, so parts 0,
-1 and 2 together cover all of them (`parts.py`).
+`--test-set ci` and `--test-set extended` divide each slow suite in two (`extended.py`).
 """
 
 import gc
@@ -28,7 +27,7 @@ from zlib import crc32
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import parts
+from tests import extended
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
@@ -50,8 +49,10 @@ settings.load_profile("repeatable")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Adds the option that `make test-thorough PART=N` passes."""
-    parser.addoption("--part", type=int, choices=range(parts.COUNT), help="of the thorough tests")
+    """Adds the option that `make test-thorough SET=ci` passes."""
+    parser.addoption(
+        "--test-set", choices=("ci", "extended"), help="run only this set of a slow suite"
+    )
 
 
 def pytest_configure() -> None:
@@ -146,14 +147,9 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselects the other parts, and runs cluster tests first because they take longest."""
-    part = config.getoption("--part")
-    if part is not None:
-        left_out = {
-            item
-            for item in items
-            if item.get_closest_marker("thorough") and not parts.includes(part, item.nodeid)
-        }
+    """Deselects the other set, and runs cluster tests first because they take longest."""
+    if wanted := config.getoption("--test-set"):
+        left_out = {item for item in items if extended.set_of(item.nodeid) != wanted}
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [item for item in items if item not in left_out]
     items.sort(key=lambda item: _turn(item.nodeid.partition("::")[0]))

@@ -2,14 +2,14 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
-from collections import Counter
 from pathlib import Path
 
 import pytest
-from tests import parts
+from tests import extended
 
 PASSING = "import pytest\ndef test_a() -> None: pass\n"
 SKIPPING = PASSING + "@pytest.mark.skip\ndef test_b() -> None: pass\n"
@@ -58,28 +58,53 @@ def test_merge_check_runs_the_suites_excluded_from_make_test(repository_root):
     script = (repository_root / ".ci/run").read_text()
     makefile = (repository_root / "Makefile").read_text()
     recipes = dict(re.findall(r"^([\w-]+):[^\n]*\n((?:\t.*\n)+)", makefile, re.MULTILINE))
-    targets = set(re.findall(r'" make ([\w-]+)', script))
-    assert {"test", "test-thorough", "test-core", "lint", "demo"} <= targets
-    called = [recipes[target] for target in targets]
+    targets = set(re.findall(r"step \d+ ([\w-]+)", script))
+    assert {"test", "test-thorough", "test-core", "lint-python", "lint-rust", "demo"} <= targets
+    called = [recipes.get(target, "") for target in targets]
     selected = re.findall(r"pytest.* -m (\w+)", "\n".join([script, *called]))
     assert left_out <= set(selected)
 
 
 def test_the_summary_names_steps_and_the_slowest_tests(repository_root, tmp_path):
-    (tmp_path / "steps.tsv").write_text("75\t0.41\tmake build\n4\t0.40\tmake lint\n")
+    (tmp_path / "steps.tsv").write_text(
+        "75\t0.41\tpassed\tmake build\n4\t0.40\tFAILED\tmake lint\n"
+    )
     cases = "".join(f'<testcase classname="a" name="t{n}" time="{n}.2"/>' for n in range(90))
+    cases += '<testcase classname="b" name="t" time="1"><failure/></testcase>'
     (tmp_path / "test.xml").write_text(f"<testsuites><testsuite>{cases}</testsuite></testsuites>")
     script = repository_root / ".ci/summary.py"
     command = [sys.executable, str(script), "steps.tsv", "test.xml"]
     answer = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)
     lines = answer.stdout.splitlines()
-    assert lines[:3] == [
-        "steps",
-        "  1m15s  gauge 0.41 s  make build",
-        "  0m04s  gauge 0.40 s  make lint",
+    assert lines[:2] == ["slowest tests", "  1m29s  a.t89"]
+    assert lines[1 + 20 :] == [
+        "slowest modules",
+        " 67m03s  a (test)",
+        "  0m01s  b (test)",
+        "FAILED b.t",
+        "steps, some of which overlap",
+        "  1m15s  gauge 0.41 s  passed  make build",
+        "  0m04s  gauge 0.40 s  FAILED  make lint",
     ]
-    assert lines[3:5] == ["slowest tests", "  1m29s  a.t89"]
-    assert len(lines) == 4 + 20
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("failing", ["", "docs", "test-core"])
+def test_the_merge_check_continues_after_a_failure_and_fails(repository_root, tmp_path, failing):
+    shutil.copytree(repository_root / ".ci", tmp_path / ".ci")
+    (tmp_path / ".ci/gauge.py").write_text("print(0)")
+    (tmp_path / "report.xml").write_text('<testsuite tests="1"/>')
+    (tmp_path / "Makefile").write_text(f"%:\n\tcp report.xml $(REPORTS); test $@ != '{failing}'\n")
+    done = subprocess.run(
+        [tmp_path / ".ci/run", "--no-install"],
+        env={"PATH": os.environ["PATH"]},
+        check=False,
+        capture_output=True,
+        text=True,
+    )
+    assert done.returncode == (1 if failing else 0), done.stderr
+    assert re.findall(r"FAILED  make (.*)", done.stdout) == failing.split()
+    assert "passed  make test-upgrade" in done.stdout
 
 
 def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:
@@ -95,20 +120,26 @@ def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:
     assert found == []
 
 
-def test_three_shards_cover_all_thorough_tests(repository_root):
-    modules = (repository_root / "tests").rglob("test_*.py")
-    thorough = [each for each in modules if "mark.thorough" in each.read_text()]
-    names = [f"{each.relative_to(repository_root)}::test" for each in thorough]
-    rotating = [each for each in names if not each.startswith(parts.EVERY_PART)]
-    sizes = Counter(x for x in range(parts.COUNT) for each in rotating if parts.includes(x, each))
-    assert sizes.total() == len(rotating)
-    assert set(sizes) == set(range(parts.COUNT))
-    assert min(sizes.values()) > len(rotating) / 6
-    script = (repository_root / ".ci/run").read_text()
-    assert set(re.findall(r"^    (\d)\) step", script, re.MULTILINE)) == set(map(str, sizes))
+@pytest.mark.parametrize("entry", extended.ENTRIES)
+def test_each_extended_test_exists_in_a_suite_that_runs_it(repository_root, entry):
+    name, _, test = entry.partition("::")
+    path = repository_root / "tests" / name
+    text = "".join(each.read_text() for each in (path.glob("*.py") if path.is_dir() else [path]))
+    assert f"def {re.split(r'[*[]', test)[0]}" in text
+    makefile = (repository_root / "Makefile").read_text()
+    suites = re.findall(r"test-(\w+)", re.search(r"SET=extended \\\n(.*)", makefile)[1])
+    assert any(f"mark.{suite}" in text for suite in suites)
 
 
-@pytest.mark.parametrize("folder", ["ageing", "console", "gateway", "hostile", "gateway/top_up"])
-def test_every_part_has_the_tests_of_money_and_access(repository_root, folder):
+def test_ci_keeps_the_small_instances():
+    test = "tests/project/test_install.py::test_the_demo_runs"
+    assert extended.set_of(f"{test}[wheel]") == "ci"
+    assert extended.set_of(f"{test}[git]") == "extended"
+
+
+@pytest.mark.parametrize(
+    "folder", ["ageing", "bridge", "console", "faults", "gateway", "hostile", "node", "released"]
+)
+def test_ci_has_all_tests_of_money_access_and_compatibility(repository_root, folder):
     assert (repository_root / "tests" / folder).is_dir()
-    assert all(parts.includes(x, f"tests/{folder}/test_new.py::test") for x in range(parts.COUNT))
+    assert not [entry for entry in extended.ENTRIES if entry.startswith(folder)]

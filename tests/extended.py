@@ -1,0 +1,54 @@
+"""The slow tests that only `make test-extended` runs. CI runs every other test on every commit.
+
+A scenario about money, access, deletion, recovery, distance or compatibility belongs here only if
+CI keeps a smaller instance of it.
+
+Each entry is the start of a pytest node id below `tests/`, in which `*` stands for any text.
+"""
+
+import re
+from typing import Final
+
+_FULL_SIZES: Final = (
+    "cluster/test_catch_up.py::test_follower_catches_up_after_missing_100_mib[frozen]",
+    "cluster/test_economy.py",
+    "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
+    "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
+    "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
+)
+_FURTHER_SEEDS: Final = (
+    "core/test_raft_chaos.py",
+    "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-11",
+    "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-12",
+)
+_TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
+    "differential/test_frozen_rules.py",
+    "differential/test_mutants.py",
+    "fuzz/test_compare.py",
+    "loadtests/",
+    "real/test_fake.py",
+    "simulator/test_scenes.py::test_a_planted_fault_is_found",
+)
+_FUZZERS_AND_SWEEPS: Final = (
+    "browser/test_console.py::test_pages_are_accessible_and_fit_a_phone_screen",
+    "operations/test_prometheus.py",
+    "real/test_openapi.py",
+)
+_FURTHER_INSTALLATIONS: Final = (
+    "project/test_install.py::*[git]",
+    "project/test_install.py::*unpinned",
+    "project/test_litellm.py",
+)
+ENTRIES: Final = (
+    *_FULL_SIZES,
+    *_FURTHER_SEEDS,
+    *_TESTS_OF_TESTS_AND_LOAD_TOOLS,
+    *_FUZZERS_AND_SWEEPS,
+    *_FURTHER_INSTALLATIONS,
+)
+_PATTERN: Final = re.compile("|".join(re.escape(each).replace(r"\*", ".*") for each in ENTRIES))
+
+
+def set_of(nodeid: str) -> str:
+    """Returns the set that has the slow test with this pytest node id: `ci` or `extended`."""
+    return "extended" if _PATTERN.match(nodeid.removeprefix("tests/")) else "ci"
