@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import httpx
 import pytest
@@ -126,7 +127,7 @@ def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model
 
 def test_what_the_guide_says_to_keep_restores_an_older_shop(tmp_path, model, repository_root):
     guide = (repository_root / "docs/guides/shop.md").read_text()
-    guide = guide.replace("/backup/ledger", "../backup").replace("--decide", "--decide --yes")
+    guide = guide.replace(" /backup/", " ../backup/").replace("--decide", "--decide --yes")
     home, safe = tmp_path / "shop", tmp_path / "safe"
 
     def succeed(*words):
@@ -145,19 +146,20 @@ def test_what_the_guide_says_to_keep_restores_an_older_shop(tmp_path, model, rep
     with running_shop(tmp_path) as (said, _):
         assert "shop/keep" in said
         succeed("top-up", "credit", "ann", "10 USD", "--id", "1")
-        follow_guide("key add|backup")
+        follow_guide("key add|backup|gateway backup")
 
-    safe.mkdir()
-    folders = re.findall(r"^\| `(\w+)/`", guide, re.MULTILINE)
-    for path in list(home.iterdir()):
-        if path.is_file() or path.name in {*folders, "gateway"}:
-            shutil.move(path, safe)
+    for folder in re.findall(r"^\| `(\w+)/`", guide, re.MULTILINE):
+        shutil.copytree(home / folder, safe / folder)
+    (safe / "gateway").mkdir()
+    for pattern in ("*", "gateway/gateway.toml", "gateway/secret", "gateway/*.key"):
+        for path in filter(Path.is_file, home.glob(pattern)):
+            shutil.copy(path, safe / path.relative_to(home))
     shutil.rmtree(home)
     safe.rename(home)
-    follow_guide("restore")
-    with running_shop(tmp_path):
+    follow_guide("restore|gateway restore")
+    with running_shop(home, "--dir", "."):
         succeed("top-up", "credit", "ann", "5 USD", "--id", "2")
-        assert "9,985" in succeed("balance", "float.USD")
+        assert "can spend 9985.00 USD" in succeed("account", "show", "float.USD")
 
 
 def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
