@@ -13,6 +13,7 @@ from typing import Annotated, Any, ClassVar, Final, Literal, Self
 from pydantic import (
     AfterValidator,
     BaseModel,
+    BeforeValidator,
     ConfigDict,
     Field,
     ValidationError,
@@ -86,6 +87,16 @@ def _check_metrics_address(address: str | None) -> str | None:
         _check_plain_address(f":{address}")
         return address
     return _check_plain_address(address)
+
+
+def _parse_node_name(name: object) -> int:
+    """Returns the Raft id in `node-1` or `1`, or 0 for an empty name."""
+    if name == "":  # an empty variable disables the file's setting
+        return 0
+    found = re.fullmatch("(?:node-)?([0-9]{1,5})", str(name))
+    if found is None:
+        raise ValueError(f'must be a node\'s name, such as "node-1", not {name!r}')
+    return int(found[1])
 
 
 _Address = Annotated[str, AfterValidator(_check_address)]
@@ -216,6 +227,8 @@ class NodeConfig(BaseSettings):
             the host of `listen_client`. Empty disables them.
         listen_metrics: The host:port of the Prometheus endpoint. Disabled if unset.
         reflection: Whether to enable gRPC reflection, for tools such as grpcurl.
+        preferred_leader: The node that should lead, or 0 for any. It takes effect if a majority of
+            the voters name the same node.
         nodes: The addresses of every node in the genesis, including this one, by Raft id. Entries
             for other members are optional. An address in the ledger is tried first.
         archive: Where old log goes. If unset, the node keeps the whole log.
@@ -234,6 +247,7 @@ class NodeConfig(BaseSettings):
     listen_links: _LinksAddress = None
     listen_metrics: _MetricsAddress = None
     reflection: bool = True
+    preferred_leader: Annotated[int, Field(le=65_535), BeforeValidator(_parse_node_name)] = 0
     nodes: dict[int, PeerAddress]
     raft: RaftSettings = RaftSettings()
     work: WorkSettings = WorkSettings()

@@ -108,6 +108,12 @@ NOTE_TIMEOUT_S: Final = 5.0
 STEP_PAGE_BYTES: Final = 64 * _KIB
 # Probe rounds for which a learner must keep up with the log before promotion.
 ROUNDS_TO_KEEP_UP: Final = 3
+# How long a preferred leader that has failed twice must stay fit. The wait doubles with each
+# further failure, and is reset once the node has led for the longest wait.
+PREFERRED_FIRST_WAIT_S: Final = 5.0
+PREFERRED_LONGEST_WAIT_S: Final = 1_200.0
+# A peer's round trip is the shortest of this many probes, because load delays some.
+ROUND_TRIPS_REMEMBERED: Final = 5
 # Startup grace period before a peer counts as silent. It covers three probes.
 LISTEN_NS: Final = 3_000_000_000
 # How long an fsync latency sample remains meaningful.

@@ -109,7 +109,8 @@ class SimLinks:
         def ask() -> None:
             if not there._knows(self):
                 return
-            vitals = there._vitals().encode()
+            probe = there._vitals()
+            vitals = probe.encode() + probe.preference.encode()
             there._carry(self, b"", lambda: hear(vitals))
 
         self._carry(there, b"", ask)

@@ -43,6 +43,8 @@ class Network:
 
     Attributes:
         weather: The current conditions.
+        round_trip_s: The steady distance between any two nodes, which no repair removes.
+        client_round_trip_s: The same between the clients and each node.
         cuts: The (sender, receiver) pairs that are blocked.
         later_s: Extra latency for peer frames, by (sender, receiver).
         stops: Selects additional peer frames to drop, for scenes that need it.
@@ -52,6 +54,7 @@ class Network:
         self._loop = loop
         self._chance = chance
         self.weather = Weather()
+        self.round_trip_s = self.client_round_trip_s = 0.0
         self.cuts: dict[tuple[int, int], None] = {}
         self.later_s: dict[tuple[int, int], float] = {}
         self.stops: Stops = lambda _, __, ___: False
@@ -78,10 +81,11 @@ class Network:
         lost = self.weather.lost
         return (sender, to) not in self.cuts and not (lost and self._chance.random() < lost)
 
-    def delay_s(self) -> float:
+    def delay_s(self, sender: int, to: int) -> float:
         """Returns the latency of the next message."""
         late_s = self.weather.late_s
-        return late_s / 10 + self._chance.expovariate(1 / late_s) * 0.9
+        round_trip_s = self.client_round_trip_s if CLIENT in (sender, to) else self.round_trip_s
+        return round_trip_s / 2 + late_s / 10 + self._chance.expovariate(1 / late_s) * 0.9
 
     def carry(
         self, sender: int, to: int, frame: bytes, arrive: Callable[[], None], context: Context
@@ -99,7 +103,9 @@ class Network:
             return
         doubled, later_s = self.weather.doubled, self.later_s.get((sender, to), 0.0)
         for _ in range(1 + bool(doubled and self._chance.random() < doubled)):
-            self._loop.call_later(self.delay_s() + later_s, arrive, context=context.copy())
+            self._loop.call_later(
+                self.delay_s(sender, to) + later_s, arrive, context=context.copy()
+            )
 
     def way(self, sender: int, to: int) -> "Way":
         """Returns one direction of a connection."""
@@ -120,5 +126,7 @@ class Way:
         """Sends the next message."""
         self._is_lost = self._is_lost or not self._network.passes(*self._places)
         if not self._is_lost:
-            self._free_s = max(self._free_s, self._loop.time() + self._network.delay_s())
+            self._free_s = max(
+                self._free_s, self._loop.time() + self._network.delay_s(*self._places)
+            )
             self._loop.call_at(self._free_s, arrive, context=context.copy())

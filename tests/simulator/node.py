@@ -89,6 +89,7 @@ class SimNode:
         self.membership = MembershipLog(
             Membership.from_genesis(identity.genesis), simulation.ledger.voters
         )
+        self.preferred_leader = 0  # the setting, from the next start on
         self.why_ended = ""
         self._syncing: deque[tuple[float, StateRow]] = deque()  # with end times
         self._mark = 0  # the last synced group
@@ -264,6 +265,7 @@ class SimNode:
             listen_client=f"127.0.0.1:{CLIENT_PORT}",
             listen_peer="127.0.0.1:7400",
             reflection=False,
+            preferred_leader=self.preferred_leader,
             nodes={
                 raft_id: PeerAddress(peer=f"node-{raft_id}:7400", client=address_of(raft_id))
                 for raft_id in ids

@@ -66,7 +66,9 @@ class Simulation:
 
     customers: Customers
 
-    def __init__(self, seed: int, ledger: Ledger, founded: Founded | None = None) -> None:
+    def __init__(
+        self, seed: int, ledger: Ledger, founded: Founded | None = None, *, rtt_ms: int = 0
+    ) -> None:
         self.seed = seed
         self.ledger = ledger
         self.founded = founded
@@ -76,6 +78,7 @@ class Simulation:
         self.trace = Trace(self.loop.time, self.checks.logged)
         self.chance = Random(f"{seed} faults")
         self.network = Network(self.loop, Random(f"{seed} network"))
+        self.network.round_trip_s = self.network.client_round_trip_s = rtt_ms / 1000
         self.switch = Switch(self.network, self.trace)
         self.archive = SimArchive(self)
         self.seen: Counter[str] = Counter()

@@ -10,9 +10,9 @@ from tests.simulator.simulation import Scene, Simulation
 from tests.simulator.trouble import Trouble, profile_of
 
 
-def play(scene: Scene, seed: int = 1) -> None:
+def play(scene: Scene, seed: int = 1, rtt_ms: int = 0) -> None:
     founded = found(3, getattr(scene, "newcomers", 0))
-    Simulation(seed, founded.ledger, founded).run(scene)
+    Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms).run(scene)
 
 
 def _marks(scene: Scene | None, turn: int) -> list[pytest.MarkDecorator]:

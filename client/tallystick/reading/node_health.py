@@ -1,6 +1,7 @@
 """The readiness and operational details that a node reports."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from tallystick_proto.v1 import monitoring_pb2
 
@@ -38,11 +39,15 @@ class NodeHealth:
         not_ready: Why the node does not take part in the ledger, or empty if it does.
         voters: The Raft IDs of the voters, as far as the node has applied the log.
         details: None unless requested.
+        round_trips_ms: The round trip to each member that responds to the node, by Raft ID.
+        preferred_leader: The Raft ID in the node's `preferred_leader` setting, or None.
     """
 
     not_ready: str
     voters: frozenset[int]
     details: HealthDetails | None
+    round_trips_ms: Mapping[int, float] = field(default_factory=dict, hash=False)
+    preferred_leader: int | None = None
 
 
 def decode_health(response: monitoring_pb2.GetHealthResponse) -> NodeHealth:
@@ -59,5 +64,9 @@ def decode_health(response: monitoring_pb2.GetHealthResponse) -> NodeHealth:
     )
     has_details = response.HasField("details")
     return NodeHealth(
-        response.not_ready, frozenset(response.voters), details if has_details else None
+        response.not_ready,
+        frozenset(response.voters),
+        details if has_details else None,
+        {peer: us / 1_000 for peer, us in sorted(response.round_trips_us.items())},
+        response.preferred_leader or None,
     )

@@ -49,6 +49,7 @@ NODE_VARIABLES: Final = frozenset(
         "LOG__FORMAT",
         "LOG__LEVEL",
         "NODES",
+        "PREFERRED_LEADER",
         "RAFT",
         "RAFT_ID",
         "RAFT__ELECTION_TICKS",

@@ -178,6 +178,17 @@ class Health(health.aio.HealthServicer):
                 await context.write(_response(is_ready=sent))
             await asyncio.sleep(READY_CHECK_S)
 
+    async def report(self, *, with_details: bool) -> pb.GetHealthResponse:
+        """Checks readiness, and returns the response to GetHealth."""
+        fitness = self._replica.fitness
+        return pb.GetHealthResponse(
+            not_ready=await self.check(),
+            voters=sorted(self.membership().voters),
+            details=self.details() if with_details else None,
+            round_trips_us={peer: ns // 1_000 for peer, ns in fitness.round_trips_ns().items()},
+            preferred_leader=fitness.preferred_leader,
+        )
+
     def details(self) -> pb.HealthDetails:
         peers = self.membership().others(self._identity.raft_id)
         return pb.HealthDetails(

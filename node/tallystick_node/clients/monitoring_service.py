@@ -33,11 +33,7 @@ class MonitoringService(ReadService):
         del context
         if request.with_details:
             access.require_operator_or_auditor(caller.reader())
-        return pb.GetHealthResponse(
-            not_ready=await self.health.check(),
-            voters=sorted(self.health.membership().voters),
-            details=self.health.details() if request.with_details else None,
-        )
+        return await self.health.report(with_details=request.with_details)
 
     async def report_backup(
         self, request: pb.ReportBackupRequest, caller: Caller, context: RawContext

@@ -77,13 +77,16 @@ class CampaignGuard:
         self._core.step_down()
 
 
-def pick_successor(status: RaftStatus, avoid: int = 0) -> int:
+def pick_successor(status: RaftStatus, avoid: int = 0, to: int = 0) -> int:
     """Returns the most up-to-date active voter to transfer leadership to, or 0.
 
-    `status` must be the leader's, or the result is 0. The node `avoid` is never chosen.
+    `status` must be the leader's, or the result is 0. The node `avoid` is never chosen. `to` names
+    a voter that the caller knows to be active.
     """
     if status.role != RaftRole.LEADER:
         return 0
+    if to:  # not `recent_active`, which is reset as often as the caller tries
+        return to if to in status.voters and to != status.id else 0
     # Break ties round-robin, so two reluctant nodes do not pass leadership back and forth.
     ranked = [
         (peer.matched, peer.id > status.id, -peer.id)

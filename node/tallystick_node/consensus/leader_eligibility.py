@@ -15,7 +15,7 @@ Once per second, a node probes its peers (peers/health_probes.py) and evaluates 
 A reluctant node transfers leadership and lets others campaign first for a few seconds. A transfer
 needs a target with the leader's whole log. If the peers reject one of its blocks, no such target
 exists, so the leader goes silent instead. It still votes and follows. `lead_with_any_clock`
-disables the clock checks.
+disables the clock checks. A fit leader gives way only to a preferred node (preferred_leader.py).
 
 All checks use the current membership (`change_members`). A removed node also learns here when its
 vote can no longer be needed (`may_leave`). Each alarm names the node concerned and repeats while
@@ -34,6 +34,7 @@ from tallystick_ledger.records import NodeRole
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.membership import RemovalTracker
+from tallystick_node.consensus.preferred_leader import PreferredLeader
 from tallystick_node.consensus.stale_replica import (
     LogEnd,
     StaleReplicaGuard,
@@ -51,7 +52,12 @@ from tallystick_node.limits import (
     VITALS_TIMEOUT_S,
     VITALS_VALID_NS,
 )
-from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
+from tallystick_node.peers.health_probes import (
+    ClockReading,
+    HealthProbe,
+    LeaderPreference,
+    PeerHealth,
+)
 from tallystick_node.peers.wire import Refusal
 
 _NS_PER_S: Final = 1_000_000_000
@@ -97,6 +103,10 @@ class ConsensusView(Protocol):
     def applied_end(self) -> LogEnd:
         """The term and index of the last applied entry."""
 
+    @property
+    def sits_out_elections(self) -> bool:
+        """Whether the node has stepped down recently."""
+
     def match_index(self, peer: int) -> int:
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
 
@@ -105,7 +115,7 @@ class ConsensusView(Protocol):
         directory. None removes them.
         """
 
-    def transfer_leadership(self, avoid: int = 0) -> int:
+    def transfer_leadership(self, avoid: int = 0, to: int = 0) -> int:
         """Starts a leadership transfer and returns the target's Raft id, or 0 if none."""
 
     def defer_campaigns(self, reluctant: bool) -> None:
@@ -135,6 +145,8 @@ class LeaderEligibility:
         lost: Collection[int] = (),
         proved_until: Callable[[int], int] = lambda index: index,
         companions: frozenset[int] = frozenset(),
+        preferred_leader: int = 0,
+        is_disk_low: Callable[[], bool] = lambda: False,
     ) -> None:
         """Creates the monitor, and restricts the node in elections if it may have started from an
         old copy of its directory.
@@ -143,7 +155,8 @@ class LeaderEligibility:
         then the resulting actions. `lead_with_any_clock` skips the clock checks. A `directory` of
         None is assumed never to have been copied. `proved_until` caps a log index at the point up
         to which the membership can be proved. `lost` peers have permanently lost their data, and
-        `companions` accepted this node's recovery, if there was one.
+        `companions` accepted this node's recovery, if there was one. `preferred_leader` is the
+        Raft id in this node's setting, or 0.
         """
         self._raft_id = raft_id
         self._candidate = candidate
@@ -165,6 +178,12 @@ class LeaderEligibility:
         self._unknown_to: set[int] = set()
         self._gave_way_s = -LASTING_ALARM_S
         self._other_voters: frozenset[int] = frozenset(peers)
+        self._voters = self._other_voters | {raft_id}
+        self.preferred_leader = preferred_leader
+        self._is_disk_low = is_disk_low
+        self._is_fit = False
+        self._preferred = PreferredLeader()
+        self._preferences: dict[int, LeaderPreference] = {}  # from the current round of probes
         self._lost = frozenset(lost)
         self._proved_until = proved_until
         self._doubt: StaleReplicaGuard | None = None
@@ -188,7 +207,22 @@ class LeaderEligibility:
                 self._candidate.durable_commit_index,
                 self._proved_until(self._candidate.applied_index),
             ),
+            preference=self._own_preference(),
         )
+
+    def _own_preference(self) -> LeaderPreference:
+        is_fit = (
+            self._is_fit
+            and self.is_known_current()
+            and not self._candidate.sits_out_elections
+            and not self._unknown_to & self._other_voters
+            and not self._is_disk_low()
+        )
+        return LeaderPreference(self.preferred_leader, is_fit, self._candidate.applied_index)
+
+    def round_trips_ns(self) -> dict[int, int]:
+        """Returns the round trip to each peer that has responded recently."""
+        return self._clocks.round_trips_ns(self._peers, self.now())
 
     def max_accepted_time_ns(self) -> int:
         """Returns the latest block timestamp that most other nodes would accept."""
@@ -296,6 +330,7 @@ class LeaderEligibility:
 
     def change_members(self, membership: Membership) -> None:
         self._peers = membership.others(self._raft_id)
+        self._voters = membership.voters
         self._other_voters = membership.voters - {self._raft_id}
         self._clocks.change_voters(membership.voters, membership.majority)
         if self._doubt is not None:
@@ -317,8 +352,10 @@ class LeaderEligibility:
             await asyncio.gather(
                 *(self._probe_peer(peer, ask) for peer in {*self._peers, *awaited})
             )
+            earlier_index = self._last_index
             self._watch_followers()
             self.evaluate()
+            self._yield_to_preferred(earlier_index)
             await asyncio.sleep(VITALS_INTERVAL_S)
 
     def _watch_followers(self) -> None:
@@ -329,6 +366,33 @@ class LeaderEligibility:
             if 0 < wanted <= candidate.match_index(peer)
         }
         self._last_index = candidate.log_end[1]
+
+    def _yield_to_preferred(self, earlier_index: int) -> None:
+        """Transfers leadership to the preferred node once that node has caught up.
+
+        Payments wait until a new leader has applied its log. So the node must have applied
+        `earlier_index`, where this node's log ended in the last round.
+        """
+        candidate, now_s = self._candidate, self._monotonic_s()
+        self._preferences[self._raft_id] = self._own_preference()
+        reports = {
+            each: self._preferences[each] for each in self._voters & self._preferences.keys()
+        }
+        self._preferences.clear()
+        self._preferred.observe(reports, len(self._voters) // 2 + 1, now_s)
+        self._preferred.observe_leader(candidate.leader_id, candidate.term, now_s)
+        successor = self._preferred.successor(now_s)
+
+        def transfer() -> None:
+            if candidate.transfer_leadership(0, successor):
+                self._preferred.count_attempt(candidate.term + 1)
+
+        if (
+            candidate.role is Role.LEADER
+            and self.is_caught_up(successor)
+            and reports[successor].applied_index >= earlier_index
+        ):
+            self._act(transfer)
 
     async def _probe_peer(self, peer: int, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
         asked_ns, acknowledged = self.now().monotonic_ns, self._candidate.match_index(peer)
@@ -341,6 +405,7 @@ class LeaderEligibility:
         vitals = HealthProbe.decode(answer or b"")
         if vitals is not None:
             self._unknown_to.discard(peer)
+            self._preferences[peer] = vitals.preference
             if self._farewell is not None:
                 self._farewell.record_response(peer, vitals.durable_commit_index)
             self._clocks.record_response(peer, vitals, asked_ns, self.now().monotonic_ns)
@@ -423,6 +488,8 @@ class LeaderEligibility:
             self._raise_alarm(AlarmKind.SLOW_DISK, detail)
         is_leader = self._candidate.role is Role.LEADER
         is_reluctant = bool(off_ns) or is_slow
+        reached = len(self._clocks.round_trips_ns(self._other_voters, now))
+        self._is_fit = not is_reluctant and 2 * (reached + 1) > len(self._voters)
         self._candidate.defer_campaigns(is_reluctant)
         if leap_ns > CLOCK_LEAP_NS and not self._any_clock:
             self._raise_alarm(AlarmKind.CLOCK_LEAP, _clock_jump_message(own))

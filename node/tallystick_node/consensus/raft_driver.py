@@ -198,6 +198,10 @@ class Consensus:
     def uncommitted_entries(self) -> int:
         return self._chain.last - self._commit_index
 
+    @property
+    def sits_out_elections(self) -> bool:
+        return self._tick_count < self._silent_until_tick
+
     def backlog_bytes(self, peer: int) -> int:
         """Returns the size of the appends from `peer` that are waiting for validation."""
         return self._inbox.size_bytes(peer)
@@ -214,7 +218,7 @@ class Consensus:
 
     def tick(self) -> None:
         self._tick_count += 1
-        speaks = self._tick_count >= self._silent_until_tick
+        speaks = not self.sits_out_elections
         self._core.allow_campaigns(speaks and self._candidature.is_allowed())
         # followers keep ticking, so their leader lease expires
         if speaks or self._core_role != RaftRole.LEADER:
@@ -237,11 +241,8 @@ class Consensus:
             self._actions.append(FrameRejected(peer, error.reason, str(error)))
             return
         if parsed.sender != peer:
-            self._actions.append(
-                FrameRejected(
-                    peer, "forged", f"node {peer} sent a frame claiming to be node {parsed.sender}"
-                )
-            )
+            detail = f"node {peer} sent a frame claiming to be node {parsed.sender}"
+            self._actions.append(FrameRejected(peer, "forged", detail))
             return
         kind = parsed.msg_type
         if kind in LEADER_MESSAGES and self._inbox.is_distrusted(peer, parsed.term):
@@ -368,7 +369,7 @@ class Consensus:
         TimeoutNow.
         """
         if self._candidature.is_allowed():
-            self._core.allow_campaigns(self._tick_count >= self._silent_until_tick)
+            self._core.allow_campaigns(not self.sits_out_elections)
             call, self._call = self._call, None
             if call is not None:
                 self._step(*call)
@@ -393,13 +394,13 @@ class Consensus:
         self._core.report_unreachable(peer)
         self._drain_ready()
 
-    def transfer_leadership(self, avoid: int = 0) -> int:
-        """Starts a leadership transfer to the most up-to-date voter other than `avoid`.
+    def transfer_leadership(self, avoid: int = 0, to: int = 0) -> int:
+        """Starts a leadership transfer to the voter that `pick_successor` chooses.
 
         Returns:
             The target's Raft id, or 0 if this node is not the leader or no peer is active.
         """
-        successor = pick_successor(self._core.status(), avoid)
+        successor = pick_successor(self._core.status(), avoid, to)
         if successor:
             self._core.transfer_leader(successor)
             self._drain_ready()
@@ -515,7 +516,7 @@ class Consensus:
         self._actions.append(shown)
 
     def _is_stepped_down(self) -> bool:
-        return self._tick_count < self._silent_until_tick and self._core_role == RaftRole.LEADER
+        return self.sits_out_elections and self._core_role == RaftRole.LEADER
 
     def _send(self, messages: Sequence[tuple[int, bool, bytes]]) -> None:
         unsaid = self._suppressed_types()

@@ -76,6 +76,7 @@ from tallystick_node.peers.node_recovery import NO_OPERATORS, Operators
 from tallystick_node.peers.transport import PeerCallbacks
 from tallystick_node.process_setup import processor_count
 from tallystick_node.storage import LogEntry, Store
+from tallystick_node.storage.disk_space import UsageLevel
 from tallystick_node.throttle import Throttle
 
 __all__ = [
@@ -202,6 +203,8 @@ class Replica:
             lost=lost_peers(self._store, self._peers),
             proved_until=self._store.proved_until,
             companions=accepting_peers(self._store, config.raft_id),
+            preferred_leader=config.preferred_leader,
+            is_disk_low=lambda: self._store.room.fill >= UsageLevel.LOW,
         )
 
     # -- lifecycle -------------------------------------------------------------------------------

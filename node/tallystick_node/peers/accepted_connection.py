@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 
 from tallystick_node.peers.direct_connections import DirectConnection
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks, InboundStreams
 from tallystick_node.peers.wire import (
     ADDRESS_REQUEST,
@@ -15,6 +16,7 @@ from tallystick_node.peers.wire import (
     HELLO,
     LANES,
     NOTE_ANSWER,
+    PREFERENCE,
     REFUSAL,
     SIZE_BYTES,
     VITALS_ANSWER,
@@ -38,7 +40,7 @@ class AcceptedConnection:
         self,
         open_lanes: InboundStreams,
         inlet: InboundCallbacks,
-        vitals: Callable[[], bytes],
+        vitals: Callable[[], HealthProbe],
         signed: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Creates the handler for a connection that is about to open.
@@ -65,7 +67,9 @@ class AcceptedConnection:
                     Refusal.BAD_FRAME, "received a frame before the handshake was complete"
                 )
         elif not message:
-            self.link.send(VITALS_ANSWER + self._vitals())
+            probe = self._vitals()
+            self.link.send(PREFERENCE + probe.preference.encode())
+            self.link.send(VITALS_ANSWER + probe.encode())
         elif len(message) == SIZE_BYTES:
             # a correct peer sends one request at a time
             if self._signing is None or self._signing.done():

@@ -28,6 +28,7 @@ from tallystick_node.peers.wire import (
     ADDRESSES,
     HELLO,
     NOTE_ANSWER,
+    PREFERENCE,
     REFUSAL,
     SIZE_BYTES,
     VITALS_ANSWER,
@@ -134,6 +135,7 @@ class OutboundConnection:
         self.send = self._link.send
         self._hello: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
         self._announcement = b""
+        self._preference = b""
         self._refusal: PeerRefusalError | None = None
         self._asked: deque[tuple[asyncio.Future[bytes | None], float]] = deque()
         self._notes: dict[bytes, asyncio.Future[bytes | None]] = {}
@@ -216,10 +218,12 @@ class OutboundConnection:
         kind, body = message[:1], message[1:]
         if kind == HELLO and not self._hello.done():
             self._hello.set_result(body)
+        elif kind == PREFERENCE:
+            self._preference = body
         elif kind == VITALS_ANSWER and self._asked:
             asked, _ = self._asked.popleft()
             if not asked.done():
-                asked.set_result(body)
+                asked.set_result(body + self._preference)
         elif kind == NOTE_ANSWER:
             note = self._notes.pop(body[:SIZE_BYTES], None)
             if note is not None and not note.done():

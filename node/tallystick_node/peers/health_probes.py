@@ -13,6 +13,7 @@ All times are in nanoseconds.
 """
 
 import struct
+from collections import deque
 from collections.abc import Collection
 from dataclasses import astuple, dataclass, field, replace
 from typing import Final, Self
@@ -26,6 +27,7 @@ from tallystick_node.limits import (
     CLOCK_FAR_NS,
     LISTEN_NS,
     MAX_UNDECIDED_NS,
+    ROUND_TRIPS_REMEMBERED,
     SLOW_SYNC_FACTOR,
     SLOW_SYNC_NS,
     VITALS_VALID_NS,
@@ -34,6 +36,30 @@ from tallystick_node.limits import (
 _VITALS: Final = struct.Struct("<9Q")
 # The size sent by older releases, which lack the draft and commit index fields.
 _FORMER_BYTES: Final = 7 * 8
+_PREFERENCE: Final = struct.Struct("<H?Q")
+
+
+@dataclass(frozen=True, slots=True)
+class LeaderPreference:
+    """What a node reports for the choice of a leader (consensus/preferred_leader.py).
+
+    Attributes:
+        preferred: The Raft id in its `preferred_leader` setting, or 0.
+        is_fit: Whether its clock, disk and connections allow it to lead.
+        applied_index: The index of its last applied entry.
+    """
+
+    preferred: int = 0
+    is_fit: bool = False
+    applied_index: int = 0
+
+    def encode(self) -> bytes:
+        return _PREFERENCE.pack(*astuple(self))
+
+    @classmethod
+    def decode(cls, content: bytes) -> Self:
+        """Parses a report. Releases up to 0.5.0 send none, and later ones may append fields."""
+        return cls(*_PREFERENCE.unpack_from(content)) if len(content) >= _PREFERENCE.size else cls()
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +77,7 @@ class HealthProbe:
         durable_commit_index: Its persisted commit index, capped at the point up to which it can
             prove the membership. A removed node stays up until this covers its removal.
         nodes: Its node table, if that has changed since the genesis.
+        preference: Its report for the choice of a leader.
     """
 
     clock_ns: int
@@ -63,6 +90,7 @@ class HealthProbe:
     rules_draft: int = 0
     durable_commit_index: int = 0
     nodes: bytes = field(default=b"", repr=False, compare=False)
+    preference: LeaderPreference = field(default_factory=LeaderPreference)
 
     def nodes_with_roles(self, *roles: NodeRole) -> frozenset[int]:
         """Returns the Raft ids that have one of `roles` according to `nodes`."""
@@ -77,16 +105,22 @@ class HealthProbe:
         return version < self.newest_rules if self.rules_draft else version <= self.newest_rules
 
     def encode(self) -> bytes:
-        """Encodes the response. Later releases may append fields."""
-        return _VITALS.pack(*astuple(self)[:-1]) + self.nodes
+        """Encodes all but `preference`, which older releases would take for part of `nodes`."""
+        return _VITALS.pack(*astuple(self)[:-2]) + self.nodes
 
     @classmethod
     def decode(cls, content: bytes) -> Self | None:
-        """Parses a response, also from an older release. Returns None if it is too short."""
+        """Parses a response, also from an older release. Returns None if it is too short.
+
+        Any bytes after the last whole row of the node table are the encoded `preference`.
+        """
         if len(content) < _FORMER_BYTES:
             return None
         numbers = _VITALS.unpack_from(content.ljust(_VITALS.size, b"\0"))
-        return replace(cls(*numbers), nodes=content[_VITALS.size :])
+        rest = content[_VITALS.size :]
+        table_bytes = len(rest) - len(rest) % NodeRow.LAYOUT.size
+        preference = LeaderPreference.decode(rest[table_bytes:])
+        return replace(cls(*numbers), nodes=rest[:table_bytes], preference=preference)
 
 
 @dataclass(slots=True)
@@ -117,6 +151,7 @@ class PeerHealth:
         self._voters: Collection[int] | None = None
         self._max_ahead_ns = max_clock_ahead_ns
         self._readings: dict[int, _ProbeSample] = {}
+        self._round_trips_ns: dict[int, deque[int]] = {}
         self._first_heard_ns = 0  # the first response from any peer
 
     def change_voters(self, voters: Collection[int], majority: int) -> None:
@@ -129,6 +164,13 @@ class PeerHealth:
         self._first_heard_ns = self._first_heard_ns or asked_ns
         half_ns = (answered_ns - asked_ns) // 2
         self._readings[peer] = _ProbeSample(vitals, asked_ns + half_ns, half_ns)
+        recent_ns = self._round_trips_ns.setdefault(peer, deque(maxlen=ROUND_TRIPS_REMEMBERED))
+        recent_ns.append(answered_ns - asked_ns)
+
+    def round_trips_ns(self, peers: Collection[int], now: ClockReading) -> dict[int, int]:
+        """Returns the round trip to each of `peers` that has responded recently."""
+        responsive = (peer for peer in peers if self._recent_samples(now, (peer,)))
+        return {peer: min(self._round_trips_ns[peer]) for peer in responsive}
 
     def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last response from `peer`, or 0."""

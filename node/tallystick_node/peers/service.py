@@ -125,9 +125,7 @@ class PeerServer:
             await self._server.stop(grace=None)
 
     def _make_connection(self) -> AcceptedConnection:
-        return AcceptedConnection(
-            self._open_lanes, self._inlet, lambda: self._vitals_of().encode(), self._signed
-        )
+        return AcceptedConnection(self._open_lanes, self._inlet, self._vitals_of, self._signed)
 
     async def _serve_bulk(self, _requests: object, context: Context) -> bytes:
         return await self._read(BULK, context)

@@ -25,6 +25,8 @@ is several times the cost of the payment in it (ADR 0013):
     ADDRESSES, its own addresses   ─▶   (announced_addresses.py)
     frames                         ─▶
     an empty message               ─▶
+                                  ◀─    PREFERENCE, the last part of the response that follows;
+                                        earlier releases ignore it
                                   ◀─    VITALS, the health probe response
                                         (health_probes.py)
     a tree size, 8 bytes           ─▶
@@ -64,6 +66,7 @@ RECOVER: Final = "Recover"
 
 HELLO: Final = b"H"
 VITALS_ANSWER: Final = b"V"
+PREFERENCE: Final = b"P"
 NOTE_ANSWER: Final = b"N"
 SIZE_BYTES: Final = 8  # shorter than any Raft frame
 ADDRESS_REQUEST: Final = b"A"

@@ -24,23 +24,27 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$tallystick_proto/v1/monitoring.proto\x12\rtallystick.v1\"(\n\x10GetHealthRequest\x12\x14\n\x0cwith_details\x18\x01 \x01(\x08\"e\n\x11GetHealthResponse\x12\x11\n\tnot_ready\x18\x01 \x01(\t\x12\x0e\n\x06voters\x18\x02 \x03(\x04\x12-\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x1c.tallystick.v1.HealthDetails\"\xce\x01\n\rHealthDetails\x12\x0e\n\x06\x61larms\x18\x01 \x03(\t\x12\x17\n\x0f\x64isk_free_bytes\x18\x02 \x01(\x04\x12\x10\n\x08\x64isk_low\x18\x03 \x01(\x08\x12\x11\n\tdisk_full\x18\x04 \x01(\x08\x12\x1a\n\x12\x63\x65rtificate_left_s\x18\x05 \x01(\x03\x12\x11\n\tca_left_s\x18\x06 \x01(\x03\x12\x19\n\x0c\x62\x61\x63kup_age_s\x18\x07 \x01(\x04H\x00\x88\x01\x01\x12\x14\n\x0csilent_peers\x18\x08 \x03(\x04\x42\x0f\n\r_backup_age_s\"\x15\n\x13ReportBackupRequest\"\x16\n\x14ReportBackupResponse2\xb5\x01\n\nMonitoring\x12N\n\tGetHealth\x12\x1f.tallystick.v1.GetHealthRequest\x1a .tallystick.v1.GetHealthResponse\x12W\n\x0cReportBackup\x12\".tallystick.v1.ReportBackupRequest\x1a#.tallystick.v1.ReportBackupResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$tallystick_proto/v1/monitoring.proto\x12\rtallystick.v1\"(\n\x10GetHealthRequest\x12\x14\n\x0cwith_details\x18\x01 \x01(\x08\"\x80\x02\n\x11GetHealthResponse\x12\x11\n\tnot_ready\x18\x01 \x01(\t\x12\x0e\n\x06voters\x18\x02 \x03(\x04\x12-\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x1c.tallystick.v1.HealthDetails\x12J\n\x0eround_trips_us\x18\x04 \x03(\x0b\x32\x32.tallystick.v1.GetHealthResponse.RoundTripsUsEntry\x12\x18\n\x10preferred_leader\x18\x05 \x01(\x04\x1a\x33\n\x11RoundTripsUsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\xce\x01\n\rHealthDetails\x12\x0e\n\x06\x61larms\x18\x01 \x03(\t\x12\x17\n\x0f\x64isk_free_bytes\x18\x02 \x01(\x04\x12\x10\n\x08\x64isk_low\x18\x03 \x01(\x08\x12\x11\n\tdisk_full\x18\x04 \x01(\x08\x12\x1a\n\x12\x63\x65rtificate_left_s\x18\x05 \x01(\x03\x12\x11\n\tca_left_s\x18\x06 \x01(\x03\x12\x19\n\x0c\x62\x61\x63kup_age_s\x18\x07 \x01(\x04H\x00\x88\x01\x01\x12\x14\n\x0csilent_peers\x18\x08 \x03(\x04\x42\x0f\n\r_backup_age_s\"\x15\n\x13ReportBackupRequest\"\x16\n\x14ReportBackupResponse2\xb5\x01\n\nMonitoring\x12N\n\tGetHealth\x12\x1f.tallystick.v1.GetHealthRequest\x1a .tallystick.v1.GetHealthResponse\x12W\n\x0cReportBackup\x12\".tallystick.v1.ReportBackupRequest\x1a#.tallystick.v1.ReportBackupResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'tallystick_proto.v1.monitoring_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
+  _globals['_GETHEALTHRESPONSE_ROUNDTRIPSUSENTRY']._loaded_options = None
+  _globals['_GETHEALTHRESPONSE_ROUNDTRIPSUSENTRY']._serialized_options = b'8\001'
   _globals['_GETHEALTHREQUEST']._serialized_start=55
   _globals['_GETHEALTHREQUEST']._serialized_end=95
-  _globals['_GETHEALTHRESPONSE']._serialized_start=97
-  _globals['_GETHEALTHRESPONSE']._serialized_end=198
-  _globals['_HEALTHDETAILS']._serialized_start=201
-  _globals['_HEALTHDETAILS']._serialized_end=407
-  _globals['_REPORTBACKUPREQUEST']._serialized_start=409
-  _globals['_REPORTBACKUPREQUEST']._serialized_end=430
-  _globals['_REPORTBACKUPRESPONSE']._serialized_start=432
-  _globals['_REPORTBACKUPRESPONSE']._serialized_end=454
-  _globals['_MONITORING']._serialized_start=457
-  _globals['_MONITORING']._serialized_end=638
+  _globals['_GETHEALTHRESPONSE']._serialized_start=98
+  _globals['_GETHEALTHRESPONSE']._serialized_end=354
+  _globals['_GETHEALTHRESPONSE_ROUNDTRIPSUSENTRY']._serialized_start=303
+  _globals['_GETHEALTHRESPONSE_ROUNDTRIPSUSENTRY']._serialized_end=354
+  _globals['_HEALTHDETAILS']._serialized_start=357
+  _globals['_HEALTHDETAILS']._serialized_end=563
+  _globals['_REPORTBACKUPREQUEST']._serialized_start=565
+  _globals['_REPORTBACKUPREQUEST']._serialized_end=586
+  _globals['_REPORTBACKUPRESPONSE']._serialized_start=588
+  _globals['_REPORTBACKUPRESPONSE']._serialized_end=610
+  _globals['_MONITORING']._serialized_start=613
+  _globals['_MONITORING']._serialized_end=794
 # @@protoc_insertion_point(module_scope)

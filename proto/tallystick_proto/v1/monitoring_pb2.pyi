@@ -13,14 +13,25 @@ class GetHealthRequest(_message.Message):
     def __init__(self, with_details: _Optional[bool] = ...) -> None: ...
 
 class GetHealthResponse(_message.Message):
-    __slots__ = ("not_ready", "voters", "details")
+    __slots__ = ("not_ready", "voters", "details", "round_trips_us", "preferred_leader")
+    class RoundTripsUsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     NOT_READY_FIELD_NUMBER: _ClassVar[int]
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
+    ROUND_TRIPS_US_FIELD_NUMBER: _ClassVar[int]
+    PREFERRED_LEADER_FIELD_NUMBER: _ClassVar[int]
     not_ready: str
     voters: _containers.RepeatedScalarFieldContainer[int]
     details: HealthDetails
-    def __init__(self, not_ready: _Optional[str] = ..., voters: _Optional[_Iterable[int]] = ..., details: _Optional[_Union[HealthDetails, _Mapping]] = ...) -> None: ...
+    round_trips_us: _containers.ScalarMap[int, int]
+    preferred_leader: int
+    def __init__(self, not_ready: _Optional[str] = ..., voters: _Optional[_Iterable[int]] = ..., details: _Optional[_Union[HealthDetails, _Mapping]] = ..., round_trips_us: _Optional[_Mapping[int, int]] = ..., preferred_leader: _Optional[int] = ...) -> None: ...
 
 class HealthDetails(_message.Message):
     __slots__ = ("alarms", "disk_free_bytes", "disk_low", "disk_full", "certificate_left_s", "ca_left_s", "backup_age_s", "silent_peers")

@@ -144,6 +144,7 @@ class Judged:
     ) -> None:
         self.role, self.term, self.leader_id = Role.LEADER, 7, 1
         self.uncommitted_entries = 0
+        self.sits_out_elections = False
         self.tip = ChainTip(9, NOW_NS - SECOND_NS)
         self.log_end = self.applied_end = (6, 40)
         self.applied_index = self.durable_commit_index = 40

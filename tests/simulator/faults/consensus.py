@@ -69,7 +69,7 @@ def a_node_that_stops_hands_over_last(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="a payment took", scene=elections.a_leader_hands_over)
 def a_leader_hands_over_to_anybody(patch: pytest.MonkeyPatch) -> None:
-    def hand_over(consensus: Consensus, _: int = 0) -> int:
+    def hand_over(consensus: Consensus, *_: int) -> int:
         peers = [peer.id for peer in consensus.status().peers if peer.id != consensus._raft_id]
         consensus._core.transfer_leader(peers[0])
         consensus._drain_ready()

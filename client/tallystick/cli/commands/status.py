@@ -31,7 +31,7 @@ def status(
         typer.Option(min=0, help="Age in hours above which a backup is a problem; 0 for no limit."),
     ] = 26,
 ) -> None:
-    """Show the nodes' roles, the quorum, lag, alarms, disks, certificates and the last backup.
+    """Show the nodes' roles, quorum, lag, round trips, alarms, disks, certificates and backup.
 
     The last four require an OPERATE or AUDIT key. Exits with code 5 if no node is reachable, or 1
     if a node serves a different ledger. Also shows what is due for renewal.
@@ -53,6 +53,7 @@ def status(
     data: dict[str, Any] = {
         "ledger_id": client.ledger_id.hex(),
         "leader": leader,
+        "preferred_leader": health.preferred_leader,
         "nodes": nodes,
         "quorum": {
             "ok": health.has_quorum,
@@ -110,6 +111,8 @@ def _node_data(probe: Probe, health: ClusterHealth) -> dict[str, Any]:
         "ready": not probe.not_ready,
         "not_ready": probe.not_ready or None,
         "lag_entries": health.lag[probe.status.raft_id],
+        "round_trips_ms": probe.health and dict(probe.health.round_trips_ms),
+        "preferred_leader": probe.health and probe.health.preferred_leader,
         "details": details and asdict(details),
     }
 
@@ -119,6 +122,15 @@ def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
     quorum = f"{'yes' if health.has_quorum else 'NO'}: {taking_part}, {health.majority} needed"
     lag = {raft_id: f"{entries:,}" for raft_id, entries in health.lag.items()}
     facts = [("quorum", quorum), ("lag in entries", _format_per_node(lag))]
+    if round_trips := health.round_trips_ms.items():
+        pairs = (f"nodes {first} and {second}: {ms:.0f} ms" for (first, second), ms in round_trips)
+        facts.append(("round trips", "; ".join(pairs)))
+    if any(health.preferences.values()):
+        named = {
+            raft_id: f"node-{each}" if each else "none"
+            for raft_id, each in health.preferences.items()
+        }
+        facts.append(("preferred leader", _format_per_node(named)))
     if details := health.details.items():
         alarms = {raft_id: ", ".join(each.alarms) for raft_id, each in details if each.alarms}
         disks = {raft_id: f"{each.disk_free_bytes / 2**30:,.1f} GiB" for raft_id, each in details}

@@ -5,6 +5,7 @@ such check, so they must serve a linearizable read instead. A voter that this cl
 for example behind a load balancer, counts if a ready leader is replicating its log to it.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -16,6 +17,7 @@ from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.output import format_age
 from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, TallystickError
+from tallystick.limits import SUPPORTED_ROUND_TRIP_S
 from tallystick.reading.node_health import HealthDetails, NodeHealth
 from tallystick.reading.node_status import NodeStatus
 
@@ -26,6 +28,9 @@ _WITHOUT_HEALTH: Final = ("0.1.", "0.2.", "0.3.")
 # The same thresholds as in deploy/prometheus/alerts.yml.
 _MAX_LAG_ENTRIES: Final = 1_000
 _MIN_CERTIFICATE_S: Final = 30 * DAY_S
+_SUPPORTED_MS: Final = SUPPORTED_ROUND_TRIP_S * 1_000
+# A measured round trip includes the time that both nodes take to handle the probe.
+_MEASURING_ERROR_MS: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +104,9 @@ class ClusterHealth:
         self._failed = [each for each in probes if each.status is None]
         self._probes = {each.status.raft_id: each for each in probes if each.status}
         statuses = {each.status.raft_id: each.status for each in probes if each.status}
+        self._healths = {
+            raft_id: each.health for raft_id, each in sorted(self._probes.items()) if each.health
+        }
         self.details = {
             raft_id: each.health.details
             for raft_id, each in sorted(self._probes.items())
@@ -144,6 +152,31 @@ class ClusterHealth:
         return min((each for each in ages_s if each is not None), default=None)
 
     @property
+    def round_trips_ms(self) -> dict[tuple[int, int], float]:
+        """The round trip between each pair of nodes: the shorter of their two measurements."""
+        found: dict[tuple[int, int], float] = {}
+        for raft_id, health in self._healths.items():
+            for peer, round_trip_ms in health.round_trips_ms.items():
+                pair = min(raft_id, peer), max(raft_id, peer)
+                found[pair] = min(round_trip_ms, found.get(pair, round_trip_ms))
+        return dict(sorted(found.items()))
+
+    @property
+    def preferences(self) -> dict[int, int | None]:
+        """The `preferred_leader` setting of each voter that reported its health."""
+        return {
+            raft_id: health.preferred_leader
+            for raft_id, health in self._healths.items()
+            if raft_id in self.voters
+        }
+
+    @property
+    def preferred_leader(self) -> int | None:
+        """The voter that a majority of the voters prefer, if any."""
+        votes = Counter(self.preferences.values())
+        return next((each for each in self.voters if votes[each] >= self.majority), None)
+
+    @property
     def unchecked(self) -> dict[int, str]:
         """The reason why each of the other members' details is missing."""
         reasons = {}
@@ -162,11 +195,30 @@ class ClusterHealth:
         if self._members - self._probes.keys():  # otherwise they are addresses of former members
             for each in self._failed:
                 yield f"No status from {each.address}: {each.error and each.error.details}"
+        yield from self._placement_problems()
         if max_backup_age_s and self.details:
             if self.backup_age_s is None:
                 yield "No backup has been reported. Run `tallystick backup`."
             elif self.backup_age_s > max_backup_age_s:
                 yield f"The last backup is {format_age(self.backup_age_s * 10**9)} old."
+
+    def _placement_problems(self) -> Iterator[str]:
+        for (first, second), round_trip_ms in self.round_trips_ms.items():
+            if round_trip_ms > _SUPPORTED_MS + _MEASURING_ERROR_MS:
+                yield (
+                    f"The round trip between nodes {first} and {second} is {round_trip_ms:.0f} ms, "
+                    f"above the supported {_SUPPORTED_MS:.0f} ms. Reads and elections may time out."
+                )
+        named = set(filter(None, self.preferences.values()))
+        advice = (
+            "Set `preferred_leader` to the same voter in each node.toml, and restart the nodes."
+        )
+        if len(named) > 1:
+            yield f"The voters prefer different leaders. {advice}"
+        elif named - self.voters:
+            yield f"The preferred leader, node {min(named)}, is not a voter. {advice}"
+        elif named and self.preferences.keys() == self.voters and not self.preferred_leader:
+            yield f"Fewer than {self.majority} voters prefer node {min(named)} as leader. {advice}"
 
     def _node_problems(self, raft_id: int) -> Iterator[str]:
         probe, lag = self._probes.get(raft_id), self.lag.get(raft_id, 0)
