@@ -4,9 +4,12 @@
 each command's name, module and help text.
 """
 
+import gc
 import inspect
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from copy import copy
 from dataclasses import is_dataclass
 from functools import cache, wraps
 from importlib import import_module
@@ -173,23 +176,17 @@ def entries() -> Mapping[str, Entry]:
     return {name: entry for panel in panels().values() for name, entry in panel.items()}
 
 
-def load(name: str) -> "Command":
+def load(name: str, subcommand: str = "") -> "Command":
     """Imports and builds the top-level command called `name`.
+
+    If it has the given subcommand, its other subcommands are left out, which saves building them.
 
     Raises:
         ConfigurationError: The command's optional dependencies are not installed.
     """
     entry = entries()[name]
-    module, _, attribute = entry.place.partition(":")
-    try:
-        with without_gc():  # saves a quarter of a command's start
-            app: typer.Typer = getattr(import_module(module), attribute)
-    except ModuleNotFoundError as error:
-        if not entry.extra:
-            raise
-        from tallystick.errors.missing_extras import not_installed  # noqa: PLC0415 - for --help
-
-        raise not_installed(f"`tallystick {name}`", error, entry.extra) from error
+    with _reporting_missing_extra(name):
+        app = _only(subcommand, _import_app(entry))
     groups = [each.typer_instance for each in app.registered_groups if each.typer_instance]
     for each in (command for group in (app, *groups) for command in group.registered_commands):
         if each.callback is not None:
@@ -200,7 +197,45 @@ def load(name: str) -> "Command":
         command.help = entry.help  # a standalone command keeps its own, longer help
     command.params = [each for each in command.params if each.name not in _COMPLETION]
     use_plain_types(command)
+    # A command may import further packages while it runs.
+    vars(command)["invoke"] = _reporting_missing_extra(name)(command.invoke)
     return command
+
+
+@contextmanager
+def _reporting_missing_extra(name: str) -> Iterator[None]:
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        if not (extra := entries()[name].extra):
+            raise
+        from tallystick.errors.missing_extras import not_installed  # noqa: PLC0415 - for --help
+
+        raise not_installed(f"`tallystick {name}`", error, extra) from error
+
+
+def _import_app(entry: Entry) -> typer.Typer:
+    """Imports a command, and spares the garbage collector the objects that this creates."""
+    module, _, attribute = entry.place.partition(":")
+    is_new = module not in sys.modules
+    with without_gc():
+        app: typer.Typer = getattr(import_module(module), attribute)
+        if is_new:
+            gc.freeze()
+    return app
+
+
+def _only(subcommand: str, app: typer.Typer) -> typer.Typer:
+    wanted = [
+        each
+        for each in app.registered_commands
+        if each.callback and subcommand == (each.name or each.callback.__name__.replace("_", "-"))
+    ]
+    # Without a callback, typer would turn a group of one command into that command.
+    if wanted and app.registered_callback:
+        app = copy(app)
+        app.registered_commands, app.registered_groups = wanted, []
+    return app
 
 
 def _expand_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -244,5 +279,5 @@ class LazyGroup(TyperGroup):
         """Imports the invoked command and returns it in place of its placeholder."""
         name, command, rest = super().resolve_command(ctx, args)
         if name is not None and (current := _OLD_NAMES.get(name, name)) in entries():
-            command = load(current)
+            command = load(current, *rest[:1])
         return name, command, rest

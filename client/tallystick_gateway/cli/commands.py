@@ -19,8 +19,6 @@ from tallystick_gateway.cli import audit, database, hub, joining, keys, provider
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.runtime import replicas
-from tallystick_gateway.runtime.server import run as run_gateway
-from tallystick_gateway.runtime.supervisor import LOG_FORMAT
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
 from tallystick_gateway.store.status import read_problems
 
@@ -182,13 +180,15 @@ def run(
     """Run the gateway until Ctrl-C or SIGTERM. With TALLYSTICK_GATEWAY_DATABASE, an empty directory
     becomes a replica.
     """
-    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
+    from tallystick_gateway.runtime import server, supervisor  # noqa: PLC0415 - slow to import
+
+    logging.basicConfig(format=supervisor.LOG_FORMAT, level=logging.INFO)
     addresses = {"listen": listen, "metrics": metrics, "admin_listen": admin_listen}
     given = validate_settings(_InitOptions, addresses, "The options")
     replicas.prepare(directory)
     changes = given.model_dump(exclude_unset=True, exclude_none=True)
     settings = Settings.load(directory).model_copy(update=changes)
-    run_gateway(settings, releases_strangers=release, ready=_print_ready, workers=workers)
+    server.run(settings, releases_strangers=release, ready=_print_ready, workers=workers)
 
 
 @app.command()

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import os
 import re
+import socket
 import urllib.request
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
@@ -17,7 +18,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 import aiohttp
-from aiohttp.abc import AbstractStreamWriter
+from aiohttp.abc import AbstractStreamWriter, ResolveResult
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
@@ -28,7 +29,7 @@ from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import MemoryBudget
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
-from tallystick_gateway.upstreams.networks import RestrictedResolver, WrongNetwork
+from tallystick_gateway.upstreams.networks import WrongNetwork, network_of
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
@@ -85,6 +86,20 @@ class ServerStatus:
         return self.status not in {0, 502, 503, 504}
 
 
+class _RestrictedResolver(aiohttp.ThreadedResolver):
+    def __init__(self, networks: frozenset[str]) -> None:
+        super().__init__()
+        self._networks = networks
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        found = await super().resolve(host, port, family)
+        if any(network_of(each["host"]) not in self._networks for each in found):
+            raise WrongNetwork
+        return found
+
+
 class Upstreams:
     def __init__(self) -> None:
         self._sessions: dict[frozenset[str] | None, aiohttp.ClientSession] = {}  # by networks
@@ -106,7 +121,7 @@ class Upstreams:
             connector = aiohttp.TCPConnector(
                 limit=0,
                 keepalive_timeout=limits.UPSTREAM_IDLE_S,
-                resolver=None if networks is None else RestrictedResolver(networks),
+                resolver=None if networks is None else _RestrictedResolver(networks),
             )
             self._sessions[networks] = aiohttp.ClientSession(
                 connector=connector,

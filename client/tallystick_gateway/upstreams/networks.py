@@ -9,9 +9,6 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address
 from typing import Final
 
-from aiohttp import ThreadedResolver
-from aiohttp.abc import ResolveResult
-
 from tallystick_gateway import limits
 
 LOOPBACK, PRIVATE, LINK_LOCAL, PUBLIC = NETWORKS = "loopback", "private", "link-local", "public"
@@ -36,22 +33,10 @@ def network_of(address: str) -> str:
 
 async def networks_of(host: str) -> list[str]:
     """Returns the kinds of network into which a host resolves; none if the lookup fails."""
+    from aiohttp import ThreadedResolver  # noqa: PLC0415 - slow to import for every command
+
     with suppress(OSError, UnicodeError):
         async with asyncio.timeout(limits.CONNECT_S):
             found = await ThreadedResolver().resolve(host, family=socket.AF_UNSPEC)
         return sorted({network_of(each["host"]) for each in found})
     return []
-
-
-class RestrictedResolver(ThreadedResolver):
-    def __init__(self, networks: frozenset[str]) -> None:
-        super().__init__()
-        self._networks = networks
-
-    async def resolve(
-        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
-    ) -> list[ResolveResult]:
-        found = await super().resolve(host, port, family)
-        if any(network_of(each["host"]) not in self._networks for each in found):
-            raise WrongNetwork
-        return found

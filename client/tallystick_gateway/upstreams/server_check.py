@@ -1,10 +1,13 @@
 """Tests a model server before anybody depends on it."""
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from tallystick.texts.escaping import for_terminal
 from tallystick_gateway.settings import JoinedLimits, Route
-from tallystick_gateway.upstreams.client import ServerStatus, Upstreams
+
+if TYPE_CHECKING:
+    from tallystick_gateway.upstreams.client import ServerStatus
 
 
 async def check_server(
@@ -16,7 +19,9 @@ async def check_server(
     return warnings_of(route, await read_status(route), models)
 
 
-async def read_status(route: Route) -> ServerStatus:
+async def read_status(route: Route) -> "ServerStatus":
+    from tallystick_gateway.upstreams.client import Upstreams  # noqa: PLC0415 - slow to import
+
     upstreams = Upstreams()
     try:
         return (await upstreams.check([route]))[route.upstream]
@@ -24,7 +29,7 @@ async def read_status(route: Route) -> ServerStatus:
         await upstreams.close()
 
 
-def warnings_of(route: Route, found: ServerStatus, models: Iterable[str]) -> list[str]:
+def warnings_of(route: Route, found: "ServerStatus", models: Iterable[str]) -> list[str]:
     warnings = [] if route.upstream.endswith("/v1") else ["does not end in /v1, as most do"]
     if not found.status:
         warnings.append("does not respond")

@@ -52,7 +52,7 @@ _load_once = cache(load)  # building a command takes typer as long as running mo
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("TALLYSTICK_PROFILE", raising=False)
-    monkeypatch.setattr("tallystick.cli.command_table.load", _load_once)
+    monkeypatch.setattr("tallystick.cli.command_table.load", lambda name, *_: _load_once(name))
 
     def run_command(*arguments: str) -> Ran:
         monkeypatch.setattr(sys, "argv", ["tallystick", *arguments])
