@@ -281,13 +281,13 @@ impl State {
         for row in self.shares.sorted() {
             write_row(sink, table::SHARES, &self.shares_row(row));
         }
-        for (key, row) in &self.limits {
+        for (key, row) in self.limits.iter() {
             write_row(sink, table::LIMIT, &self.limit_row(key, row));
         }
         for row in self.keys_in_line() {
             write_row(sink, table::LINE, &self.line_row(row));
         }
-        for (key, row) in &self.marks {
+        for (key, row) in self.marks.iter() {
             write_row(sink, table::MARK, &self.mark_row(key, row));
         }
         for (id, row) in &self.zones {
@@ -296,7 +296,7 @@ impl State {
         for row in self.lists.sorted() {
             write_row(sink, table::LIST, &self.list_row(row));
         }
-        for row in &self.relations {
+        for row in self.relations.iter() {
             write_row(sink, table::RELATION, &self.relation_row(row));
         }
     }

@@ -134,7 +134,7 @@ impl State {
     }
 
     pub fn write_admissions(&self, sink: &mut impl FnMut(&[u8])) {
-        for (&account, &maximum_debit) in &self.admissions {
+        for (&account, &maximum_debit) in self.admissions.iter() {
             let row = AdmissionRow {
                 account,
                 maximum_debit,
@@ -296,7 +296,7 @@ impl State {
             self.rewrite_positions(unit, positions);
         }
         let disputes = std::mem::take(&mut self.disputes);
-        for (sequence, dispute) in &disputes {
+        for (sequence, dispute) in disputes.iter() {
             // Window 1 stands in for any window before the open one.
             let since = u64::from(rolled.contains(sequence));
             if let Some(netting) = self.netting_for(dispute) {

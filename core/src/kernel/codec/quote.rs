@@ -85,7 +85,7 @@ impl State {
             };
             write_row(sink, table::QUOTE_KEY, &row.encode());
         }
-        for &half in &self.forgotten_keys {
+        for &half in self.forgotten_keys.keys() {
             let row = ForgottenKeyRow { half };
             write_row(sink, table::FORGOTTEN_KEY, &row.encode());
         }
@@ -102,7 +102,7 @@ impl State {
 
     pub(super) fn decode_forgotten_key(&mut self, row: &[u8]) -> Decoded {
         self.forgotten_keys
-            .insert(ForgottenKeyRow::decode(row)?.half);
+            .insert(ForgottenKeyRow::decode(row)?.half, ());
         Ok(())
     }
 

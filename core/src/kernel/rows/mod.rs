@@ -26,6 +26,7 @@ pub mod proposal;
 pub mod queue;
 pub mod quote;
 pub mod recovery;
+pub mod sorted_map;
 pub mod table;
 
 pub use account::{Account, Unit};
@@ -50,4 +51,5 @@ pub use principal::{Key, Name, Principal};
 pub use proposal::Order;
 pub use quote::{Exchange, Quote, QuoteLine};
 pub use recovery::{Recoveries, Recovery};
+pub use sorted_map::SortedMap;
 pub use table::{Row, Slot, Table};

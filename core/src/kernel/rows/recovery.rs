@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::deadline_queue::Schedule;
+use super::sorted_map::SortedMap;
 use super::table::Slot;
 use crate::format::{Id16, Key32};
 
@@ -22,7 +23,7 @@ pub struct Recovery {
 #[derive(Default)]
 pub struct Recoveries {
     /// Recoveries by principal ID.
-    pub rows: BTreeMap<Id16, Recovery>,
+    pub rows: SortedMap<Id16, Recovery>,
     pub by_key: BTreeMap<Key32, Id16>,
     /// Recoveries by the time at which they take effect.
     pub due: Schedule,

@@ -89,7 +89,7 @@ impl State {
         };
         keys.remove(at);
         self.keys.remove(slot);
-        self.forgotten_keys.insert(half_of(&key.key));
+        self.forgotten_keys.insert(half_of(&key.key), ());
         self.journal.note(|| Undo::KeyForgotten(at, key));
     }
 

@@ -156,7 +156,7 @@ impl State {
             "key rotation or delegation links are inconsistent",
         );
         let mut marked: BTreeMap<LimitKey, Option<u128>> = BTreeMap::new();
-        for ((pin, key), mark) in &self.marks {
+        for ((pin, key), mark) in self.marks.iter() {
             let rest = self.marked_rest(*pin);
             let fits = |rest| key.window != LimitWindow::Held || mark.amount <= rest;
             problem(
@@ -169,7 +169,7 @@ impl State {
                 *total = total.and_then(|total| total.checked_add(mark.amount));
             }
         }
-        for (key, limit) in &self.limits {
+        for (key, limit) in self.limits.iter() {
             let marked = marked.get(key).copied().unwrap_or(Some(0));
             let is_held = key.window == LimitWindow::Held;
             let counts = |total: u128| total <= limit.used && (!is_held || total == limit.used);

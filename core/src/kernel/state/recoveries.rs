@@ -16,7 +16,7 @@ impl State {
     }
 
     pub fn is_evicted(&self, key: &Key32) -> bool {
-        self.forgotten_keys.contains(&half_of(key))
+        self.forgotten_keys.contains_key(&half_of(key))
     }
 
     /// Returns a principal's number of keys, including the new key of a pending key recovery.

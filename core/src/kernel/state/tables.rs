@@ -12,8 +12,8 @@ use crate::kernel::rows::dedup_window::Window;
 use crate::kernel::rows::{
     Account, Card, CardRetention, Channel, Claim, Correction, Dispute, Exchange, Grant, Hold, Key,
     Limit, LimitKey, List, LiveId, Mandate, Mark, Name, Netting, Order, PriceLine, Principal,
-    Quote, Recoveries, Reference, RelationKey, Roll, Schedule, Shares, Slot, Table, Terms, Unit,
-    Zone,
+    Quote, Recoveries, Reference, RelationKey, Roll, Schedule, Shares, Slot, SortedMap, Table,
+    Terms, Unit, Zone,
 };
 
 /// The ledger's state: the tables of format.md section 10 and their derived indexes.
@@ -46,14 +46,14 @@ pub struct State {
     /// Retention settings for idempotency keys, if operators have changed them.
     pub reference_window: Option<ReferenceWindowRow>,
     /// Corrections, keyed by the original payment's sequence number and so ordered by payment time.
-    pub corrections: BTreeMap<u64, Correction>,
-    pub disputes: BTreeMap<u64, Dispute>,
-    pub limits: BTreeMap<LimitKey, Limit>,
+    pub corrections: SortedMap<u64, Correction>,
+    pub disputes: SortedMap<u64, Dispute>,
+    pub limits: SortedMap<LimitKey, Limit>,
     /// Index of limits by principal.
     pub limit_owners: BTreeSet<(Slot, LimitKey)>,
     /// The amount that each hold or channel counts against each limit, keyed by (hold or channel
     /// ID, limit).
-    pub marks: BTreeMap<(Id16, LimitKey), Mark>,
+    pub marks: SortedMap<(Id16, LimitKey), Mark>,
     pub zones: BTreeMap<Id16, Zone>,
     /// Index of disputes: (principal, cited sequence number) for both parties.
     pub dispute_parties: BTreeSet<(Slot, u64)>,
@@ -65,7 +65,7 @@ pub struct State {
     pub mandate_ends: Schedule,
     /// Netting state by the slot of the deferred unit.
     pub netting: BTreeMap<Slot, Netting>,
-    pub claims: BTreeMap<Id16, Claim>,
+    pub claims: SortedMap<Id16, Claim>,
     /// Number of open claims by (account, counterparty, whether the account is the payer).
     pub open_claims: BTreeMap<(Slot, Slot, bool), u32>,
     /// Ended claims by (end time, ID).
@@ -73,9 +73,9 @@ pub struct State {
     pub recoveries: Recoveries,
     /// By account ID, the issuer's upper bound on the maximum net debit that the account may choose
     /// in netting.
-    pub admissions: BTreeMap<Id16, u128>,
+    pub admissions: SortedMap<Id16, u128>,
     /// The last 16 bytes of each pruned key, which prevent its reuse (table 37).
-    pub forgotten_keys: BTreeSet<Id16>,
+    pub forgotten_keys: SortedMap<Id16, ()>,
     /// Pending operator proposals, by the sequence number of their first signature.
     pub awaited: BTreeMap<u64, Order>,
     /// Nodes by Raft ID. Empty before rules version 3.
@@ -106,7 +106,7 @@ pub struct State {
     pub grants: Table<Grant>,
     pub shares: Table<Shares>,
     /// The time at which each related-party declaration was made.
-    pub relations: BTreeMap<RelationKey, u64>,
+    pub relations: SortedMap<RelationKey, u64>,
     pub grant_expiries: Schedule,
     /// Ended grants with no funds left on hold, ordered by when they reached that state.
     pub settled: Schedule,
