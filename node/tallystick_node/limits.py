@@ -534,7 +534,7 @@ DAILY_LOG_BYTES: Final = 256 * 1024 * _MIB
 # The default catch-up rate for learners (see `[work]`). Each MiB costs the leader under 10 ms, so
 # this uses at most a sixth of a CPU, and one TB takes 17 hours.
 NEWCOMER_BYTES_PER_S: Final = 16 * _MIB
-# Principals whose quota usage is tracked. The least recently active one is evicted.
+# Principals whose quota usage is tracked. Those that have used the least are evicted.
 MAX_BUDGETS: Final = 65_536
 # Connections whose reputation is tracked. The oldest are evicted.
 MAX_TRACKED_CONNECTIONS: Final = 65_536

@@ -4,7 +4,7 @@ import struct
 from typing import Final
 
 import pytest
-from tallystick_core import Admission, Kernel, bytes_by_signer
+from tallystick_core import Admission, Kernel, WriteUsage, bytes_by_signer
 from tests.core import ledger_world as world
 
 from tallystick_ledger import ids
@@ -200,12 +200,34 @@ def test_message_bytes_are_charged_to_their_signers() -> None:
     operator = ids.operator_principal(world.LEDGER_ID, 0)
     node = ids.node_principal(world.LEDGER_ID, 1)
     assert admission.payers(0) == [(node, len(others)), (operator, len(mine))]
+    assert admission.main_payer(0) == node
     admission.turn_away(0, node)
+    assert admission.main_payer(0) == operator
     assert codes(admission, 0) == [Code.TOO_LATE, OK, Code.OVERLOADED]
     assert admission.payers(0) == [(operator, len(mine))]
     with_key = len(mine) + 256 * 1024  # a new key is expensive to check
     shares = {world.NODE.public_key: len(others), world.OPERATOR.public_key: with_key}
     assert dict(bytes_by_signer(world.build(mine, others))) == shares
+
+
+def test_write_usage_drains_and_names_only_payers_over_the_quota() -> None:
+    state, usage = kernel(), WriteUsage(86_400, 10)  # drains a byte a second
+    mine, others = world.registration("a", world.STRANGER), world.tick("b")
+    operator = ids.operator_principal(world.LEDGER_ID, 0)
+    usage.charge(state, world.build(mine, others), 0)
+    used = len(mine) + 256 * 1024
+    assert [usage.used_bytes(operator, at_s) for at_s in (0, 100, 10**6)] == [used, used - 100, 0]
+    admission, fits_s = admit(mine + others, of=state), used + len(mine) - 86_400
+    assert usage.payers_over_quota(admission, 0, fits_s - 1) == [(operator, len(mine))]
+    assert usage.payers_over_quota(admission, 0, fits_s) == []
+
+
+def test_a_small_writer_does_not_evict_the_usage_of_a_large_writer() -> None:
+    state, usage = kernel(), WriteUsage(86_400, 1)
+    usage.charge(state, world.build(world.registration("a", world.STRANGER)), 0)
+    usage.charge(state, world.build(world.tick("b")), 1)
+    assert usage.used_bytes(ids.operator_principal(world.LEDGER_ID, 0), 1) > 0
+    assert usage.used_bytes(ids.node_principal(world.LEDGER_ID, 1), 1) == 0
 
 
 def test_principal_over_live_id_limit_is_overloaded() -> None:

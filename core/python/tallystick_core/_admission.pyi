@@ -111,6 +111,9 @@ class Admission:
     def payers(self, m: int) -> list[tuple[bytes, int]]:
         """Returns (principal ID, accepted bytes) for each signer in `m`, largest first."""
 
+    def main_payer(self, m: int) -> bytes | None:
+        """Returns the first principal of `payers`, or None if nothing in `m` is accepted."""
+
     def turn_away(self, m: int, principal: bytes) -> None:
         """Rejects a principal's accepted envelopes in message `m` as OVERLOADED."""
 

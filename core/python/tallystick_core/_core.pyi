@@ -24,6 +24,7 @@ from tallystick_core._kernel import Kernel as Kernel
 from tallystick_core._kernel import KernelBroken as KernelBroken
 from tallystick_core._kernel import KernelStatus as KernelStatus
 from tallystick_core._kernel import Snapshot as Snapshot
+from tallystick_core._kernel import WriteUsage as WriteUsage
 from tallystick_core._kernel import checkpoint_info as checkpoint_info
 from tallystick_core._kernel import cited_sequences as cited_sequences
 from tallystick_core._kernel import is_light as is_light

@@ -468,3 +468,25 @@ def is_light(block: bytes) -> bool:
     Citing earlier records, netting a unit and verifying vouchers all cost more than the size of
     their records implies.
     """
+
+@final
+class WriteUsage:
+    """A leaky bucket of written bytes for each principal. Thread-safe, and not part of the state.
+
+    Each bucket drains by `daily_bytes` a day. Beyond `max_principals`, the emptiest are evicted.
+    `now_s` is the time of a monotonic clock.
+    """
+
+    def __new__(cls, daily_bytes: float, max_principals: int) -> WriteUsage: ...
+    def charge(self, kernel: Kernel, block: bytes, now_s: float) -> None:
+        """Adds an applied block's `bytes_by_signer` to the buckets of the signers' principals.
+
+        Raises:
+            ValueError: The block is malformed.
+        """
+
+    def used_bytes(self, principal: bytes, now_s: float) -> float: ...
+    def payers_over_quota(
+        self, admission: Admission, m: int, now_s: float
+    ) -> list[tuple[bytes, int]]:
+        """Returns those of `admission.payers(m)` whose bytes would exceed `daily_bytes`."""

@@ -20,7 +20,7 @@ mod python;
 
 pub use prechecks::{AdmissionState, Seen, Signer};
 #[cfg(feature = "python")]
-pub use python::{register, PyAdmission};
+pub use python::{register, signed_bytes, PyAdmission};
 
 use hashbrown::HashMap;
 

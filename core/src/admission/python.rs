@@ -28,6 +28,11 @@ impl PyAdmission {
         Self { inner }
     }
 
+    /// Returns the principals of message `m` with their accepted bytes, largest first.
+    pub fn payer_ids(&self, m: usize) -> PyResult<Vec<(Id16, u64)>> {
+        Ok(self.inner.payers(self.index(m)?))
+    }
+
     fn index(&self, m: usize) -> PyResult<usize> {
         if m < self.inner.message_count() {
             Ok(m)
@@ -124,10 +129,15 @@ impl PyAdmission {
     }
 
     fn payers<'py>(&self, py: Python<'py>, m: usize) -> PyResult<Vec<(Bound<'py, PyBytes>, u64)>> {
-        let payers = self.inner.payers(self.index(m)?).into_iter();
+        let payers = self.payer_ids(m)?.into_iter();
         Ok(payers
             .map(|(principal, bytes)| (PyBytes::new(py, &principal), bytes))
             .collect())
+    }
+
+    fn main_payer<'py>(&self, py: Python<'py>, m: usize) -> PyResult<Option<Bound<'py, PyBytes>>> {
+        let payers = self.payer_ids(m)?;
+        Ok(payers.first().map(|(payer, _)| PyBytes::new(py, payer)))
     }
 
     fn turn_away(&mut self, m: usize, principal: PyBackedBytes) -> PyResult<()> {
@@ -198,12 +208,8 @@ const KEY_BYTES: u64 = 256 * 1024;
 
 /// Returns each signing key in a block with its byte count, including a surcharge for keys that it
 /// registers.
-#[pyfunction]
-fn bytes_by_signer<'py>(
-    py: Python<'py>,
-    block: PyBackedBytes,
-) -> PyResult<Vec<(Bound<'py, PyBytes>, u64)>> {
-    let view = BlockView::parse(&block)
+pub fn signed_bytes(block: &[u8]) -> PyResult<HashMap<&Key32, u64>> {
+    let view = BlockView::parse(block)
         .map_err(|refusal| PyValueError::new_err(refusal.detail.into_owned()))?;
     let mut bytes: HashMap<&Key32, u64> = HashMap::new();
     for envelope in view.envelopes() {
@@ -212,7 +218,15 @@ fn bytes_by_signer<'py>(
         let size = envelope.view.bytes().len() as u64 + KEY_BYTES * keys.count() as u64;
         *bytes.entry(envelope.view.header().signer()).or_default() += size;
     }
-    Ok(bytes
+    Ok(bytes)
+}
+
+#[pyfunction]
+fn bytes_by_signer<'py>(
+    py: Python<'py>,
+    block: PyBackedBytes,
+) -> PyResult<Vec<(Bound<'py, PyBytes>, u64)>> {
+    Ok(signed_bytes(&block)?
         .into_iter()
         .map(|(key, size)| (PyBytes::new(py, key), size))
         .collect())

@@ -9,24 +9,22 @@ thief who exhausts the quota cannot stop the owner from revoking the stolen key.
 Every node counts committed blocks, so the counts survive a leader change. They are not persisted
 across restarts.
 
-`charge` runs on the apply thread and `wait_s` on the event loop. This is safe because each entry is
-replaced atomically.
+`charge` runs on the apply thread and the rest on the event loop. The core keeps the counts, so
+Python never loops over the signers of a block or message that is within the quotas.
 """
 
 import time
-from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
-from tallystick_core import Kernel, bytes_by_signer
+from tallystick_core import Admission, Kernel, WriteUsage
 
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.limits import MAX_BUDGETS
 
 _DAY_S: Final = 86_400
-_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 _REVOKING_SCOPES: Final = frozenset({Scope.OWNER, Scope.OPERATE, Scope.NODE})
 # Keys with these scopes get an extra 1/16 of the quota.
 _REVOKING_EXTRA_SHARE: Final = 16
@@ -41,27 +39,24 @@ class DailyWriteQuota:
     kernel: Kernel
     daily_bytes: int
     clock_s: Callable[[], float] = time.monotonic
-    # By principal: (bytes used, time of that value).
-    _used: OrderedDict[bytes, tuple[float, float]] = field(default_factory=OrderedDict)
+
+    def __post_init__(self) -> None:
+        self._usage = WriteUsage(self.daily_bytes, MAX_BUDGETS)
 
     def charge(self, block: bytes) -> None:
         """Charges each envelope in an applied block to its signer's principal."""
-        for key, size in bytes_by_signer(block):
-            row = self.kernel.row(Table.KEY, key)
-            if row is None:
-                continue
-            principal = row[_PRINCIPAL]
-            self._used[principal] = (self._current_usage(principal) + size, self.clock_s())
-            self._used.move_to_end(principal)
-        while len(self._used) > MAX_BUDGETS:
-            self._used.popitem(last=False)
+        self._usage.charge(self.kernel, block, self.clock_s())
+
+    def payers_over_quota(self, admission: Admission, position: int) -> list[tuple[bytes, int]]:
+        """Returns each principal whose bytes in a message exceed its quota, with those bytes."""
+        return self._usage.payers_over_quota(admission, position, self.clock_s())
 
     def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
         """Returns the seconds until `principal` may write `size_bytes`, or 0 if it may now.
 
         `key` is the key that signed all of the data, or empty if there are several.
         """
-        above = self._current_usage(principal) + size_bytes - self.daily_bytes
+        above = self._usage.used_bytes(principal, self.clock_s()) + size_bytes - self.daily_bytes
         if above > 0 and key and self._can_revoke_keys(key):
             above -= self.daily_bytes // _REVOKING_EXTRA_SHARE
         return max(0.0, above * _DAY_S / self.daily_bytes)
@@ -69,8 +64,3 @@ class DailyWriteQuota:
     def _can_revoke_keys(self, key: bytes) -> bool:
         row = self.kernel.row(Table.KEY, key)
         return row is not None and KeyRow.decode(row).scope in _REVOKING_SCOPES
-
-    def _current_usage(self, principal: bytes) -> float:
-        """Returns the principal's current usage, after the bucket has drained."""
-        used, at_s = self._used.get(principal, (0.0, 0.0))
-        return max(0.0, used - (self.clock_s() - at_s) * self.daily_bytes / _DAY_S)

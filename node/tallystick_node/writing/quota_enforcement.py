@@ -15,6 +15,9 @@ _SIGNER: Final = HEADER.slice_of("signer")
 
 
 class Budget(Protocol):
+    def payers_over_quota(self, admission: Admission, position: int) -> list[tuple[bytes, int]]:
+        """Returns each principal whose bytes in a message exceed its quota, with those bytes."""
+
     def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
         """Returns the seconds until `principal` may write `size_bytes`, or 0 if it may now.
 
@@ -30,16 +33,15 @@ def find_payer(
 
     On a full disk, all new client envelopes are rejected. Duplicates still get their results.
     """
-    for principal, size in admission.payers(position):
-        wait_ms = FULL_RETRY_MS if submission.storage_full else 0
-        if not wait_ms and budget is not None and submission.connection:
-            wait_s = budget.wait_s(principal, size)
-            if wait_s and len(admission.codes(position)) == _CODE_BYTES:  # a single envelope
-                key = admission.envelope(position, 0)[_SIGNER]
-                wait_s = budget.wait_s(principal, size, key)
-            wait_ms = min(math.ceil(1000 * wait_s), _MAX_WAIT_MS)
-        if wait_ms:
+    if submission.storage_full:
+        for principal, _ in admission.payers(position):
             admission.turn_away(position, principal)
-            submission.retry_after_ms = max(submission.retry_after_ms, wait_ms)
-        elif submission.payer == NOBODY:
-            submission.payer = principal
+            submission.retry_after_ms = FULL_RETRY_MS
+    elif budget is not None and submission.connection:
+        for principal, size in budget.payers_over_quota(admission, position):
+            is_single = len(admission.codes(position)) == _CODE_BYTES
+            key = admission.envelope(position, 0)[_SIGNER] if is_single else b""
+            if wait_ms := min(math.ceil(1000 * budget.wait_s(principal, size, key)), _MAX_WAIT_MS):
+                admission.turn_away(position, principal)
+                submission.retry_after_ms = max(submission.retry_after_ms, wait_ms)
+    submission.payer = admission.main_payer(position) or NOBODY

@@ -5,6 +5,7 @@ mod checkpoint;
 mod history;
 mod kernel;
 mod snapshot;
+mod write_usage;
 
 use pyo3::prelude::*;
 
@@ -12,5 +13,6 @@ pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     kernel::register(m)?;
     checkpoint::register(m)?;
     snapshot::register(m)?;
+    m.add_class::<write_usage::WriteUsage>()?;
     history::register(m)
 }
