@@ -23,6 +23,7 @@ from locust.exception import StopTest
 from requests import RequestException
 
 from tallystick_loadtests.swarm import charges
+from tallystick_loadtests.swarm.empty_runs import require_requests
 
 # How long running calls may take to finish when the test ends, unless --stop-timeout is given.
 STOP_TIMEOUT_S: Final = 60
@@ -138,3 +139,4 @@ def _refuse(message: str) -> NoReturn:
 
 events.init_command_line_parser.add_listener(add_options)
 events.init.add_listener(begin)
+events.init.add_listener(require_requests)

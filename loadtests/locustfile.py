@@ -51,6 +51,7 @@ from tallystick_loadtests.swarm.directory import (  # noqa: E402
     LoadDirectory,
     WorkerStats,
 )
+from tallystick_loadtests.swarm.empty_runs import require_requests  # noqa: E402
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool  # noqa: E402
 from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify  # noqa: E402
 from tallystick_loadtests.swarm.money import BalanceChanges  # noqa: E402
@@ -214,7 +215,9 @@ def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
         "--bulks", type=int, default=20, help="Number of bulk envelopes to sign in advance."
     )
     group.add_argument(
-        "--bulk-users", type=int, default=1, help="Number of users that send bulk envelopes."
+        "--bulk-users",
+        type=int,
+        help="Number of users that send bulk envelopes. Default: 1, or 0 with -H.",
     )
     group.add_argument(
         "--user-rate", type=float, default=0, help="Transfers per second per user; 0 for no limit."
@@ -224,7 +227,15 @@ def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
 
 
 def count_bulk_users(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    BulkUser.fixed_count = environment.parsed_options.bulk_users
+    """Applies `--bulk-users`, which the web UI may have changed. The UI sends it as text."""
+    options = environment.parsed_options
+    given = "" if options.bulk_users is None else str(options.bulk_users)
+    if given and not given.isdecimal():
+        raise StopTest(f"invalid --bulk-users: {given}; expected 0 or more")
+    # A bulk user adds 1 MiB a second to the log for ever, so a running ledger gets none unasked.
+    is_wanted = not environment.profile_host or BulkUser.__name__ in options.user_classes
+    # Locust falls back on the weight if the count is 0.
+    BulkUser.fixed_count = BulkUser.weight = int(given or is_wanted)
 
 
 def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
@@ -303,7 +314,8 @@ def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
 
 
 events.init_command_line_parser.add_listener(add_options)
-events.init.add_listener(count_bulk_users)
 events.init.add_listener(find_load)
+events.init.add_listener(require_requests)
+events.test_start.add_listener(count_bulk_users)
 events.test_start.add_listener(start_load)
 events.test_stop.add_listener(stop_load)

@@ -63,7 +63,7 @@ def test_the_host_is_a_profile_and_the_rate_excludes_signing(
             "    print(environment.stats.total.start_time >= environment.load.started_at)\n"
         )
         files = f"locustfile.py,{tmp_path}/clock.py"
-        options = ("-H", profile, "--singles", 1_000, "--bulks", 2)
+        options = ("-H", profile, "--singles", 1_000, "--bulks", 2, "--bulk-users", 1)
         done = _locust(tmp_path, files, *options)
         assert done.returncode == 0, done.stderr
         assert done.stdout.splitlines()[0] == "True"
@@ -91,10 +91,25 @@ def test_a_payment_that_no_user_made_fails_the_run(
         assert verify_balances(load) == verify_balances(LoadDirectory.open(load.path)) == 3
         signer = Signer(SigningKey(party.seed), party.principal)
         client.payments.transfer(*party.account_ids[:2], 1, signer=signer)
-    options = ("--singles", 100, "--bulks", 0, "--bulk-users", 0, "TransferUser")
+    options = ("--singles", 100, "--bulks", 0, "--bulk-users", 0)
     done = _locust(tmp_path, "locustfile.py", *options, **{DIRECTORY_VARIABLE: str(load.path)})
     assert done.returncode == 1
     assert "2 of 3 balances differ" in done.stderr
+    assert '{"BulkUser": 0, "TransferUser": 3}' in done.stderr
+
+
+def test_a_running_ledger_gets_no_bulk_user_and_a_run_without_requests_fails(
+    ledger: testing.DevLedger, tmp_path: Path
+) -> None:
+    (tmp_path / "idle.py").write_text(
+        "import locust, time\nlocust.User.on_start = lambda _: time.sleep(600)\n"
+    )
+    options = ("-H", ledger.directory, "--singles", 0, "--bulks", 0)
+    done = _locust(tmp_path, f"locustfile.py,{tmp_path}/idle.py", *options)
+    assert '{"BulkUser": 0, "TransferUser": 3}' in done.stderr
+    assert done.returncode == 1
+    assert "no request was completed" in done.stderr
+    assert not list(tmp_path.glob("tallystick-locust-*"))
 
 
 def test_paid_streams_are_checked_against_the_ledger(

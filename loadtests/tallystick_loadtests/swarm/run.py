@@ -103,8 +103,7 @@ class SwarmSettings:
         if self.steps:
             arguments.append(f"--steps={','.join(map(str, self.steps))}")
             arguments.append(f"--step-s={self.step_s}")
-        classes = ["TransferUser"] if self.users > self.bulk_users or self.steps else []
-        return arguments + classes + (["BulkUser"] if self.bulk_users else [])
+        return arguments
 
 
 def prepare(layout: ClusterLayout, directory: Path) -> LoadDirectory:

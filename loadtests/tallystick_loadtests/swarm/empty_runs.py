@@ -1,0 +1,16 @@
+"""Fails a headless Locust run that made no request, which Locust itself counts as a success."""
+
+import sys
+from functools import partial
+from typing import Any
+
+
+def require_requests(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+    """Handles Locust's `init` event. Add it last, so that other checks and cleanup run first."""
+    environment.events.quit.add_listener(partial(_exit_if_empty, environment))
+
+
+def _exit_if_empty(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+    options = environment.parsed_options
+    if options.headless and not options.worker and not environment.stats.total.num_requests:
+        sys.exit("locust: no request was completed; see the log above, or use a longer --run-time")
