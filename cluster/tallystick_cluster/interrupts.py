@@ -25,7 +25,10 @@ def interrupt_on_signals() -> Iterator[None]:
         yield
 
 
-def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
+def run_interruptible(
+    main: Coroutine[Any, Any, T],
+    loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
+) -> T:
     """Like `asyncio.run`, but SIGTERM and SIGHUP cancel the task as Ctrl-C does.
 
     The handler cancels instead of raising, because an exception inside gRPC's native code can crash
@@ -56,7 +59,8 @@ def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
 
     with signal_handler(cancel, *ENDING):
         try:
-            result = asyncio.run(run())
+            with asyncio.Runner(loop_factory=loop_factory) as runner:
+                result = runner.run(run())
         except asyncio.CancelledError:
             if not interrupted:
                 raise

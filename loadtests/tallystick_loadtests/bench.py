@@ -5,6 +5,7 @@ Examples:
     tallystick bench --profile unary --rate 1000 --phases
     tallystick bench --profile packed --sweep --out my-results
     tallystick bench --beside etcd
+    tallystick bench --beside etcd --profile callers --rtt-ms 150
 
 Steps: start a cluster (mutual TLS, real disk) → create and fund accounts → measure the machine →
 sign all envelopes → run the timed part → stop the nodes → read every acknowledged envelope back
@@ -35,6 +36,7 @@ from tallystick_loadtests.options import (
     PhasesOption,
     ProfileOption,
     RateOption,
+    RttOption,
     SecondsOption,
     SweepOption,
 )
@@ -66,6 +68,7 @@ def bench(
     as_json: JsonOption = False,
     out: OutOption = Path(),
     directory: DirectoryOption = None,
+    rtt_ms: RttOption = 0,
 ) -> None:
     """Measure throughput and latency of a fresh cluster on this machine.
 
@@ -82,15 +85,20 @@ def bench(
       vouchers envelopes of 8,190 channel vouchers, each with its own signature
       holds    4,094 holds and their final captures per message
       usage    envelopes of 2,730 charges priced by a card; starts after a minute
+      clients  64 direct connections, each with its own signer and one transfer
+      clients-stream  the same over 64 gRPC streams
+      clients-unary   the same with a gRPC call for each transfer
 
     Exits with 1 if anything is lost, or if more than 1 % is rejected.
     """
     console = Console(stderr=as_json or not sys.stdout.isatty())
     screen = Screen(console)
     with exit_on_error("tallystick bench"):
-        if beside and (rate is not None or as_sweep or phases):
-            raise BenchError("--beside cannot be combined with --rate, --sweep or --phases")
-        settings = Settings(nodes, profile or Profile.BULK, seconds, rate, phases)
+        if beside and (as_sweep or phases):
+            raise BenchError("--beside cannot be combined with --sweep or --phases")
+        if beside and rate is not None and profile is None:
+            raise BenchError("--beside with --rate needs --profile callers")
+        settings = Settings(nodes, profile or Profile.BULK, seconds, rate, phases, rtt_ms)
         with working_directory("bench", directory) as chosen:
             if beside:
                 if directory is None:
@@ -102,8 +110,7 @@ def bench(
                     profile,
                     chosen,
                     screen,
-                    nodes=nodes,
-                    seconds=seconds,
+                    settings=settings,
                     pairs=best_of or DEFAULT_PAIRS,
                 )
                 _show(found, print_comparisons, as_json=as_json)

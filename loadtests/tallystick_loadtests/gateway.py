@@ -2,7 +2,7 @@
 
 Usage:
 
-    python -m tallystick_loadtests.gateway [--calls 200]
+    python -m tallystick_loadtests.gateway [--calls 200] [--rate 50] [--rtt-ms 150]
 
 Each round makes a streaming call directly to a model server, the same call through a gateway, and a
 transfer through the SDK. Alternating them gives all three the same machine conditions. The model
@@ -12,6 +12,7 @@ responds immediately. The gateway runs in its own process against three nodes.
 import argparse
 import asyncio
 import os
+import random
 import subprocess
 import sys
 import time
@@ -31,6 +32,7 @@ from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import Route, demo_model, issue_api_key, open_gateway
+from tallystick_loadtests.options import MAX_RTT_MS
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.work_directory import working_directory
 
@@ -123,21 +125,42 @@ async def first_token_s(session: aiohttp.ClientSession, url: str, api_key: str) 
     return took
 
 
-async def measure(home: Path, calls: int) -> Latencies:
-    """Times `calls` rounds of a direct call, a gateway call and a transfer."""
+async def measure(home: Path, calls: int, calls_per_s: int = 0) -> Latencies:
+    """Times `calls` rounds of a direct call, a gateway call and a transfer.
+
+    Rounds start at random times, `calls_per_s` on average, or with 0 one after the other.
+    """
     (model,) = free_addresses(1)
-    found = Latencies()
-    async with demo_model.running(model), aiohttp.ClientSession() as session:
+
+    async def run_round(found: Latencies) -> None:
+        direct_s = await first_token_s(session, f"http://{model}/v1", "")
+        paid_s = await first_token_s(session, url, paid.api_key)
+        began = time.perf_counter()
+        await client.payments.transfer(*paid.accounts, 1)
+        found.transfer.append(time.perf_counter() - began)
+        found.direct.append(direct_s)
+        found.paid.append(paid_s)
+
+    async def run_rounds(count: int) -> Latencies:
+        found = Latencies()
+        async with asyncio.TaskGroup() as rounds:
+            due_s = time.perf_counter()
+            for _ in range(count):
+                started = rounds.create_task(run_round(found))
+                if calls_per_s:
+                    due_s += random.expovariate(calls_per_s)
+                    await asyncio.sleep(due_s - time.perf_counter())
+                else:
+                    await started
+        return found
+
+    connector = aiohttp.TCPConnector(limit=0)
+    async with demo_model.running(model), aiohttp.ClientSession(connector=connector) as session:
         paid = await asyncio.to_thread(set_up, home, model)
         with running_gateway(home) as url:
             async with AsyncClient.from_profile(home, key=paid.payer) as client:
-                for _ in range(_WARM_UP + calls):
-                    found.direct.append(await first_token_s(session, f"http://{model}/v1", ""))
-                    found.paid.append(await first_token_s(session, url, paid.api_key))
-                    began = time.perf_counter()
-                    await client.payments.transfer(*paid.accounts, 1)
-                    found.transfer.append(time.perf_counter() - began)
-    return Latencies(*(each[_WARM_UP:] for each in (found.direct, found.paid, found.transfer)))
+                await run_rounds(_WARM_UP)
+                return await run_rounds(calls)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -146,14 +169,21 @@ def main(arguments: list[str] | None = None) -> int:
     )
     parser.add_argument("--calls", type=int, default=CALLS)
     parser.add_argument("--directory", type=Path, help="directory in which to create the cluster")
+    parser.add_argument("--rate", type=int, default=0, help="calls a second; 0 for one at a time")
+    parser.add_argument("--rtt-ms", type=int, default=0, help="round trip between the nodes")
     given = parser.parse_args(arguments)
+    if given.rate < 0:
+        parser.error(f"invalid --rate: {given.rate}; expected 0 or more")
+    if not 0 <= given.rtt_ms <= MAX_RTT_MS:
+        parser.error(f"invalid --rtt-ms: {given.rtt_ms}; expected 0 to {MAX_RTT_MS}")
     with (
         working_directory("gateway", given.directory) as directory,
-        running_cluster(directory / "cluster", nodes=3) as layout,
+        running_cluster(directory / "cluster", nodes=3, rtt_ms=given.rtt_ms) as layout,
     ):
-        found = run_interruptible(measure(layout.directory, given.calls))
+        found = run_interruptible(measure(layout.directory, given.calls, given.rate))
     added = [paid - direct for paid, direct in zip(found.paid, found.direct, strict=True)]
-    table = Table("milliseconds", "p50", "p99", title=f"{given.calls} rounds, one call at a time")
+    pace = f"{given.rate} a second" if given.rate else "one call at a time"
+    table = Table("milliseconds", "p50", "p99", title=f"{given.calls} rounds, {pace}")
     for name, times in (
         ("first token, direct", found.direct),
         ("first token, paid", found.paid),

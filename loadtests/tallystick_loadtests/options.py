@@ -8,6 +8,9 @@ import typer
 from tallystick_loadtests.baselines.baseline_interface import BaselineName
 from tallystick_loadtests.profiles import Profile
 
+# An election needs two round trips, within a timeout that may be as short as a second.
+MAX_RTT_MS = 500
+
 _LOAD = "Load"
 _RUN = "Measurement"
 _OUTPUT = "Results"
@@ -26,12 +29,22 @@ RateOption = Annotated[
     typer.Option(
         min=1,
         help="Send this many transfers per second instead of as many as possible. Not available "
-        "for the callers and lone profiles.",
+        "for the lone and clients profiles.",
         rich_help_panel=_LOAD,
     ),
 ]
 NodesOption = Annotated[
     int, typer.Option(min=1, max=9, help="Number of nodes in the cluster.", rich_help_panel=_RUN)
+]
+RttOption = Annotated[
+    int,
+    typer.Option(
+        min=0,
+        max=MAX_RTT_MS,
+        help="Round trip to add between the nodes, and between etcd's members, in milliseconds. "
+        "The client stays beside the leader.",
+        rich_help_panel=_RUN,
+    ),
 ]
 SecondsOption = Annotated[
     float,

@@ -22,6 +22,7 @@ PAYERS: Final = 100
 HELD_RECORDS: Final = (MAX_ENVELOPE_BYTES - 2 * ENVELOPE_PREFIX_BYTES) // (2 * RECORD_BYTES) * 2
 # A METER of two meters takes a head and two CONTs.
 METER_RECORDS: Final = 3
+CLIENT_COUNT: Final = 64
 
 
 class Profile(StrEnum):
@@ -33,6 +34,13 @@ class Profile(StrEnum):
     VOUCHERS = "vouchers"
     HOLDS = "holds"
     USAGE = "usage"
+    CLIENTS = "clients"
+    CLIENTS_STREAM = "clients-stream"
+    CLIENTS_UNARY = "clients-unary"
+
+
+# The same load over the SDK's direct connections, gRPC streams and unary gRPC calls.
+CLIENT_PROFILES: Final = (Profile.CLIENTS, Profile.CLIENTS_STREAM, Profile.CLIENTS_UNARY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,9 +79,12 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.BULK: Shape(1, 10_000, MAX_RECORDS, 3, 8, 110),
     Profile.PACKED: Shape(256, 40, PACKED_PER_MESSAGE, 3, 8, 36),
     Profile.UNARY: Shape(256, 40, 1, 64, 512, 6_000),
-    Profile.CALLERS: Shape(1, 1_000, 1, 64, 0, 0),
+    Profile.CALLERS: Shape(1, 1_000, 1, 64, 512, 0),
     Profile.LONE: Shape(1, 1_000, 1, 1, 0, 1_000),
     Profile.VOUCHERS: Shape(PAYERS + PAYEES, PAYEES, MAX_RECORDS, 3, 8, 24, 1),
     Profile.HOLDS: Shape(PAYERS + PAYEES, PAYEES, HELD_RECORDS, 3, 8, 50, 2),
     Profile.USAGE: Shape(PAYERS + PAYEES, PAYEES, MAX_RECORDS, 3, 8, 60, METER_RECORDS),
+    Profile.CLIENTS: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 20_000),
+    Profile.CLIENTS_STREAM: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 12_000),
+    Profile.CLIENTS_UNARY: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 8_000),
 }

@@ -61,7 +61,9 @@ def sweep(settings: Settings, directory: Path, screen: Screen) -> Sweep:
         BenchError: The sweep failed or is invalid.
         ClusterError: The cluster could not be created or started.
     """
-    with Session.open(directory, settings.nodes, settings.profile, screen) as session:
+    with Session.open(
+        directory, settings.nodes, settings.profile, screen, rtt_ms=settings.rtt_ms
+    ) as session:
         machine = session.machine()
         closed = _point(session.step(settings.seconds), None)
         screen.print_line(f"closed loop: {closed.transfers_per_s:,.0f} transfers/s")

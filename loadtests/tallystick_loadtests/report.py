@@ -16,6 +16,7 @@ from tallystick_loadtests.session import RawMeasurement, Session, Settings
 from tallystick_loadtests.tokens_per_day import NATIONAL_TOKENS_PER_DAY, Tokens, daily_tokens
 
 MAX_REFUSED_SHARE_PERCENT = 1
+US_PER_S = 1_000_000
 
 Phases = dict[str, dict[str, dict[str, float]]]
 
@@ -66,6 +67,8 @@ class Report:
     open_loop: OpenLoop | None = None
     raw_latency_ms: dict[str, float] | None = None
     phases: Phases | None = None
+    leader_cpu_us_per_transfer: float | None = None
+    rtt_ms: int | None = None
 
     def as_json(self) -> dict[str, object]:
         """Returns the object that `--json` prints, omitting fields that are None."""
@@ -104,6 +107,10 @@ def make_report(
     # Responses do not wait for followers to apply, so a sustainable rate includes their catch-up
     # time.
     by_all_per_s = outcome.ok_records / (outcome.elapsed_s + caught_up_s)
+    cpu_s = growth(after.cpu_s, before.cpu_s)
+    leader_cpu_us = None
+    if after.leader and after.leader == before.leader:
+        leader_cpu_us = round(US_PER_S * cpu_s[after.leader] / outcome.ok_records, 2)
     return Report(
         profile=str(profile),
         nodes=settings.nodes,
@@ -116,7 +123,7 @@ def make_report(
         lost=session.count_lost(),
         signatures_verified=growth(after.signatures, before.signatures),
         fsyncs=growth(after.syncs, before.syncs),
-        cpu_s=growth(after.cpu_s, before.cpu_s),
+        cpu_s=cpu_s,
         rss_mib=after.rss_mib,
         disk_bytes_per_transfer=round(
             (after.disk_bytes - before.disk_bytes) / max(1, outcome.ok_records), 1
@@ -130,6 +137,8 @@ def make_report(
         open_loop=open_loop,
         raw_latency_ms=None if step.raw is None else quantiles(step.raw.latencies_ms),
         phases=step.phases if settings.with_phases else None,
+        leader_cpu_us_per_transfer=leader_cpu_us,
+        rtt_ms=settings.rtt_ms or None,
     )
 
 

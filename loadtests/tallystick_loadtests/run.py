@@ -15,7 +15,9 @@ def run(settings: Settings, directory: Path, screen: Screen) -> Report:
         BenchError: The run failed or is invalid.
         ClusterError: The cluster could not be created or started.
     """
-    with Session.open(directory, settings.nodes, settings.profile, screen) as session:
+    with Session.open(
+        directory, settings.nodes, settings.profile, screen, rtt_ms=settings.rtt_ms
+    ) as session:
         machine = session.machine()
         step = session.step(settings.seconds, settings.transfers_per_s)
         session.stop()

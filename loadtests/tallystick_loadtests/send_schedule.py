@@ -49,7 +49,7 @@ class Pacer:
 
         `interval_s` is the time between messages in an open loop, or None for a closed loop.
         """
-        self._seconds = seconds
+        self.seconds = seconds
         self._interval_s = interval_s
         self._limit = limit
         self._taken = 0
@@ -79,17 +79,17 @@ class Pacer:
             return None
         elapsed_s = self.elapsed_s
         if self._interval_s is None:
-            if elapsed_s >= self._seconds:
+            if elapsed_s >= self.seconds:
                 return None
             self._taken += 1
             return position, time.perf_counter()
         due_s = position * self._interval_s
-        if due_s >= self._seconds or elapsed_s > self._seconds * (1 + CATCH_UP_FACTOR):
+        if due_s >= self.seconds or elapsed_s > self.seconds * (1 + CATCH_UP_FACTOR):
             return None
         self._taken += 1
         if due_s > elapsed_s:
             await asyncio.sleep(due_s - elapsed_s)
-        elif elapsed_s > self._seconds:
+        elif elapsed_s > self.seconds:
             self._late += 1
         return position, self.started_s + due_s
 
@@ -97,7 +97,7 @@ class Pacer:
         """Returns how far a finished open-loop run fell behind its schedule."""
         due = self._taken
         if self._interval_s is not None:
-            due = max(due, _messages_due(self._seconds, self._interval_s))
+            due = max(due, _messages_due(self.seconds, self._interval_s))
             if self._limit is not None:
                 due = min(due, self._limit)
         unsent = due - self._taken

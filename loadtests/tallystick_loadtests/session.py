@@ -14,12 +14,13 @@ caught up, every acknowledged envelope is looked up in one stopped node's store.
 import math
 import random
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
+import uvloop
 from tallystick_core import Kernel
 
 from tallystick_cluster.funded_principals import FUNDS, Population, plan_population
@@ -30,14 +31,16 @@ from tallystick_loadtests import phase_latencies as phases
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.channels import with_channels
 from tallystick_loadtests.connection import TargetCluster
+from tallystick_loadtests.distance.network import Network
 from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
+from tallystick_loadtests.drivers.clients import ClientsDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
 from tallystick_loadtests.drivers.unary import UnaryDriver
 from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.hardware_probes import Machine, probe, require_disk
-from tallystick_loadtests.profiles import PAYEES, SHAPES, Profile
+from tallystick_loadtests.profiles import CLIENT_PROFILES, PAYEES, SHAPES, Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.rate_card_setup import with_cards
 from tallystick_loadtests.resource_usage import Usage
@@ -50,10 +53,15 @@ from tallystick_loadtests.signing import Signers
 READ_NODE: Final = 1
 START_TIMEOUT_S: Final = 60.0
 _NS_PER_S: Final = 1_000_000_000
-_STREAMED: Final = frozenset(Profile) - {Profile.UNARY, Profile.CALLERS, Profile.LONE}
+_STREAMED: Final = frozenset(Profile) - {
+    Profile.UNARY,
+    Profile.CALLERS,
+    Profile.LONE,
+    *CLIENT_PROFILES,
+}
 
 
-def start_cluster(directory: Path, *, nodes: int) -> ClusterLayout:
+def start_cluster(directory: Path, *, nodes: int, network: Network | None = None) -> ClusterLayout:
     """Creates and starts a cluster, stopping its nodes again if startup fails.
 
     `directory` must not contain a cluster yet.
@@ -64,6 +72,8 @@ def start_cluster(directory: Path, *, nodes: int) -> ClusterLayout:
     """
     require_disk(directory)
     layout = create_cluster(directory, node_count=nodes, now_ns=time.time_ns())
+    if network is not None:
+        network.add_cluster(layout)
     try:
         start_all(layout, START_TIMEOUT_S)
     except BaseException:
@@ -73,12 +83,13 @@ def start_cluster(directory: Path, *, nodes: int) -> ClusterLayout:
 
 
 @contextmanager
-def running_cluster(directory: Path, *, nodes: int) -> Iterator[ClusterLayout]:
-    layout = start_cluster(directory, nodes=nodes)
-    try:
+def running_cluster(directory: Path, *, nodes: int, rtt_ms: int = 0) -> Iterator[ClusterLayout]:
+    """Runs a new cluster, with `rtt_ms` between its nodes and no delay for clients."""
+    with ExitStack() as stack:
+        network = stack.enter_context(Network(rtt_ms)) if rtt_ms else None
+        layout = start_cluster(directory, nodes=nodes, network=network)
+        stack.callback(stop_nodes, layout)
         yield layout
-    finally:
-        stop_nodes(layout)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +102,7 @@ class Settings:
         seconds: Duration of each measurement.
         transfers_per_s: The offered rate, or None for a closed loop.
         with_phases: Whether to report the nodes' per-phase latencies.
+        rtt_ms: The round trip added between the nodes.
     """
 
     nodes: int
@@ -98,9 +110,14 @@ class Settings:
     seconds: float
     transfers_per_s: float | None = None
     with_phases: bool = False
+    rtt_ms: int = 0
 
     def __post_init__(self) -> None:
-        """Rejects a fixed rate for a profile that does not support one."""
+        """Rejects a fixed rate for a profile that does not support one, and a distance for a
+        single node.
+        """
+        if self.rtt_ms and self.nodes == 1:
+            raise BenchError("--rtt-ms is the round trip between nodes; use --nodes 2 or more")
         if self.transfers_per_s is not None and not SHAPES[self.profile].supports_open_loop:
             able = ", ".join(
                 profile for profile, shape in SHAPES.items() if shape.supports_open_loop
@@ -151,6 +168,7 @@ class Session:
         screen: Screen,
         *,
         funds: int = FUNDS,
+        rtt_ms: int = 0,
     ) -> Iterator[Self]:
         """Starts a cluster with a benchmark profile's test data, and stops it when the `with` block
         exits.
@@ -161,7 +179,7 @@ class Session:
             BenchError: The directory is not on a real disk, or the setup was rejected.
             ClusterError: The cluster could not be created or started.
         """
-        with running_cluster(directory, nodes=nodes) as layout:
+        with running_cluster(directory, nodes=nodes, rtt_ms=rtt_ms) as layout:
             shape = SHAPES[profile]
             with screen.phase("creating and funding accounts"):
                 plan = plan_population(
@@ -215,7 +233,13 @@ class Session:
             interval_s=interval_s,
             limit=len(messages) or None,
         )
-        outcome = self._drive(self._driver(target, messages, pacer), pacer, seconds)
+
+        def exclude_handshakes() -> None:
+            nonlocal before
+            before = Usage.of(self.layout)
+
+        driver = self._driver(target, messages, pacer, exclude_handshakes)
+        outcome = self._drive(driver, pacer, seconds)
         after, scraped_after = Usage.of(self.layout), phases.scrape(self.layout)
         raw = None
         if self.profile is Profile.LONE:
@@ -248,19 +272,29 @@ class Session:
             with self.screen.phase("waiting for the rate cards to take effect"):
                 time.sleep(max(0.0, (offers.priced_from_ns - time.time_ns()) / _NS_PER_S))
 
-    def _driver(self, target: TargetCluster, messages: list[bytes], pacer: Pacer) -> Driver:
+    def _driver(
+        self,
+        target: TargetCluster,
+        messages: list[bytes],
+        pacer: Pacer,
+        on_connected: Callable[[], None],
+    ) -> Driver:
         shape = SHAPES[self.profile]
         window = shape.open_window if pacer.is_open else shape.window
         if self.profile in _STREAMED:
             return StreamDriver(target, messages, window)
+        if self.profile in CLIENT_PROFILES:
+            return ClientsDriver(target, messages, self.profile, on_connected)
         if self.profile is Profile.UNARY:
             return UnaryDriver(target, messages, window)
         generator = random.Random()  # noqa: S311 - not a secret
         return CallerDriver(target, self.population.parties[0], window, generator)
 
     def _drive(self, driver: Driver, pacer: Pacer, seconds: float) -> Outcome:
+        # With a socket for each client, the event loop is much of the load tool's cost.
+        loop_factory = uvloop.new_event_loop if self.profile in CLIENT_PROFILES else None
         with self.screen.clock("settling", seconds):
-            run_interruptible(driver.run(pacer))
+            run_interruptible(driver.run(pacer), loop_factory)
         self._answered_at_s = time.perf_counter()
         return driver.outcome
 

@@ -11,6 +11,7 @@ from array import array
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from multiprocessing import get_context
 from types import TracebackType
 from typing import Final, Self
@@ -21,7 +22,7 @@ from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_loadtests.metered_workloads import hold_messages, usage_messages, voucher_messages
-from tallystick_loadtests.profiles import PACKED_PER_MESSAGE, Profile
+from tallystick_loadtests.profiles import CLIENT_COUNT, CLIENT_PROFILES, PACKED_PER_MESSAGE, Profile
 
 MAX_TRANSFER: Final = 1_000
 MAX_PROCESSES: Final = 2
@@ -62,8 +63,8 @@ class Signers:
     ) -> list[bytes]:
         """Signs `count` messages, calling `progress` with the number signed so far.
 
-        `UNARY`, `CALLERS` and `LONE` get single-transfer messages. Voucher amounts grow with the
-        message number, so `first` must be at least the previous call's `first + count`.
+        Voucher amounts grow with the message number, so `first` must be at least the previous
+        call's `first + count`.
         """
         job, jobs = _jobs(profile, count)
         seeds = [int.from_bytes(os.urandom(8), "little") for _ in range(jobs)]
@@ -103,6 +104,9 @@ def _jobs(profile: Profile, count: int) -> tuple[Job, int]:
     }
     if profile in whole:
         return whole[profile], count
+    if profile in CLIENT_PROFILES:
+        per_job = SINGLES_PER_JOB // CLIENT_COUNT * CLIENT_COUNT
+        return partial(single_messages, count=per_job, in_turn=True), math.ceil(count / per_job)
     return single_messages, math.ceil(count / SINGLES_PER_JOB)
 
 
@@ -128,8 +132,13 @@ def packed_messages(seed: int, population: Population) -> list[bytes]:
     return [b"".join(single_messages(seed, population, PACKED_PER_MESSAGE))]
 
 
-def single_messages(seed: int, population: Population, count: int = SINGLES_PER_JOB) -> list[bytes]:
-    """Returns `count` envelopes with one random transfer each."""
+def single_messages(
+    seed: int, population: Population, count: int = SINGLES_PER_JOB, *, in_turn: bool = False
+) -> list[bytes]:
+    """Returns `count` envelopes with one random transfer each.
+
+    With `in_turn`, the parties pay one after the other.
+    """
     generator = random.Random(seed)  # noqa: S311 - not a secret
     parties = population.parties
     keys = [SigningKey(party.seed) for party in parties]
@@ -137,8 +146,10 @@ def single_messages(seed: int, population: Population, count: int = SINGLES_PER_
     each = len(parties[0].accounts) // ID_BYTES
     total = each * len(parties)
     envelopes = []
-    for _ in range(count):
+    for number in range(count):
         debit = generator.randrange(total)
+        if in_turn:
+            debit = number % len(parties) * each + debit % each
         credit = (debit + generator.randrange(1, total)) % total
         record = transfers(
             accounts[debit * ID_BYTES : (debit + 1) * ID_BYTES],

@@ -121,7 +121,9 @@ def test_the_newest_postgresql_is_found_where_debian_has_it(
     [
         (["--profile", "bulk"], "etcd 3.6.8 does not support the profile bulk"),
         (["--sweep"], "--beside cannot be combined with"),
-        (["--rate", "5"], "--beside cannot be combined with"),
+        (["--rate", "5"], "needs --profile callers"),
+        (["--rtt-ms", "5", "--nodes", "1"], "use --nodes 2 or more"),
+        (["--rtt-ms", "5", "--beside", "postgres"], "postgres cannot be combined with"),
         (["--beside", "postgres"], "PostgreSQL not found"),
     ],
 )

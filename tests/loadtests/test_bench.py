@@ -19,13 +19,14 @@ from rocksdict import Rdict
 from typer.testing import CliRunner, Result
 
 from tallystick_cluster.manage import PID_FILE
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_RECORDS
 from tallystick_loadtests.baselines.baseline_interface import BaselineName
 from tallystick_loadtests.baselines.comparison import PEERS
 from tallystick_loadtests.bench import app
 from tallystick_loadtests.durability_check import ROCKS_DIRECTORY
 from tallystick_loadtests.errors import PeerMissingError
-from tallystick_loadtests.profiles import Profile
+from tallystick_loadtests.profiles import CLIENT_COUNT, CLIENT_PROFILES, Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_loadtests.session import READ_NODE, Session
@@ -39,7 +40,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 FIELDS = [
     *("profile", "nodes", "seconds", "transfers_per_s", "envelopes_per_s", "latency_ms"),
     *("acknowledged", "refused", "lost", "signatures_verified", "fsyncs", "cpu_s", "rss_mib"),
-    *("disk_bytes_per_transfer", "machine", "git_commit"),
+    *("disk_bytes_per_transfer", "machine", "git_commit", "leader_cpu_us_per_transfer"),
 ]
 METERED_FIELDS = ["caught_up_s", "tokens_per_day"]
 QUANTILES = ["p50", "p99", "p99_9", "max"]
@@ -147,6 +148,30 @@ def test_offered_rate_and_phase_latencies_are_reported_on_request(run: Run) -> N
     assert figures["phases"]["node1"]["apply"]["count"] > 0
 
 
+def test_separate_clients_pay_over_each_transport(tmp_path: Path) -> None:
+    screen = Screen(Console(quiet=True))
+    with Session.open(tmp_path, nodes=1, profile=Profile.CLIENTS, screen=screen) as session:
+        messages = session.signers.prepare(Profile.CLIENTS, session.population, 20 * CLIENT_COUNT)
+        signers = [Envelope.parse(each).header.signer for each in messages]
+        assert len(set(signers)) == CLIENT_COUNT
+        assert signers == 20 * signers[:CLIENT_COUNT]
+        for profile in CLIENT_PROFILES:
+            session.profile = profile
+            outcome = session.step(0.5).outcome
+            assert outcome.ok_records >= CLIENT_COUNT
+            assert outcome.refused == 0
+        session.stop()
+        assert session.count_lost() == 0
+
+
+def test_payments_at_a_fixed_rate_wait_for_the_round_trip(run: Run) -> None:
+    ran = run("--profile", "callers", "--seconds", "1", "--rate", "20", "--rtt-ms", "60", "--json")
+    assert ran.exit_code == 0, ran.stderr
+    figures = json.loads(ran.stdout)
+    assert figures["latency_ms"]["p50"] >= figures["rtt_ms"] == 60
+    assert figures["acknowledged"] == 20
+
+
 def test_each_node_verifies_each_voucher(run: Run) -> None:
     ran = run("--nodes", "3", "--profile", "vouchers", "--seconds", "0.5", "--json")
     assert ran.exit_code == 0, ran.stderr
@@ -206,9 +231,9 @@ def test_a_table_ends_with_a_summary(run: Run) -> None:
 
 
 def test_rate_option_is_rejected_for_unsupported_profiles(run: Run) -> None:
-    ran = run("--profile", "callers", "--rate", "10")
+    ran = run("--profile", "lone", "--rate", "10")
     assert ran.exit_code == 1
-    assert "--rate; use one of: bulk, packed, unary, vouchers, holds, usage" in ran.stderr
+    assert "--rate; use one of: bulk, packed, unary, callers, vouchers, holds, usage" in ran.stderr
 
 
 @pytest.mark.parametrize(("peer", "profile"), [("etcd", "callers"), ("postgres", "bulk")])

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Protocol, Self
 
 from tallystick_loadtests.profiles import Profile
+from tallystick_loadtests.session import Settings
 
 _VERSION = re.compile(r"\d+(?:\.\w+)+")
 
@@ -53,17 +54,13 @@ class Peer(Protocol):
     def profiles(self) -> tuple[Profile, ...]:
         """The benchmark profiles that the system supports."""
 
-    def measure(
-        self, profile: Profile, directory: Path, *, nodes: int, seconds: float
-    ) -> RunStatistics:
+    def measure(self, settings: Settings, directory: Path) -> RunStatistics:
         """Starts the system in `directory`, measures one profile and stops the system.
 
         Args:
-            profile: One of `profiles`.
+            settings: The ledger's settings, with one of `profiles`. The system keeps at least as
+                many copies as a majority of the ledger's nodes.
             directory: An empty directory on a real disk, which the caller removes.
-            nodes: The ledger's node count. The system keeps at least a majority of that many
-                copies.
-            seconds: Duration of the measurement.
 
         Raises:
             PeerFailedError: One of the system's programs failed.

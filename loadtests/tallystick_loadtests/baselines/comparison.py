@@ -7,7 +7,7 @@ before the next starts so that pending writes do not slow it down.
 
 import statistics
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import asdict, astuple, dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -20,7 +20,7 @@ from tallystick_loadtests.baselines.baseline_interface import (
 )
 from tallystick_loadtests.baselines.etcd import Etcd
 from tallystick_loadtests.baselines.postgres import Postgres
-from tallystick_loadtests.errors import InvalidRunError, UnsupportedProfileError
+from tallystick_loadtests.errors import BenchError, InvalidRunError, UnsupportedProfileError
 from tallystick_loadtests.hardware_probes import Machine, git_commit, processor
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
@@ -78,6 +78,12 @@ class Comparison:
             return None
         return round(statistics.median(pair.per_verification for pair in self.pairs), 2)
 
+    @property
+    def leader_cpu_us(self) -> float | None:
+        """The median processor time of the ledger's leader for a transfer, if known."""
+        known = [each for pair in self.pairs if (each := pair.ledger.leader_cpu_us_per_transfer)]
+        return statistics.median(known) if known else None
+
     def as_json(self) -> dict[str, object]:
         content: dict[str, object] = {"profile": self.profile, "beside": self.beside}
         content |= {name: asdict(figures) for name, figures in self.medians.items()}
@@ -118,20 +124,20 @@ def compare(
     directory: Path,
     screen: Screen,
     *,
-    nodes: int,
-    seconds: float,
+    settings: Settings,
     pairs: int,
 ) -> Comparisons:
-    """Benchmarks the ledger and each baseline alternately, `pairs` times per profile. Each run
-    lasts `seconds`.
+    """Benchmarks the ledger and each baseline alternately, `pairs` times per profile.
 
-    A `profile` of None runs all that each baseline supports. `directory` is scratch space on a real
-    disk.
+    `profile` replaces the profile in `settings`, and None runs all that each baseline supports.
+    `directory` is scratch space on a real disk.
 
     Raises:
         BenchError: A baseline is missing, unsupported or failed, or a run was invalid.
         ClusterError: A ledger cluster could not be created or started.
     """
+    if BaselineName.POSTGRES in names and (settings.rtt_ms or settings.transfers_per_s):
+        raise BenchError("--beside postgres cannot be combined with --rate or --rtt-ms")
     directory = directory.resolve()  # the programs run in other working directories
     plan = [
         (peer, each)
@@ -139,14 +145,14 @@ def compare(
         for each in _profiles_to_run(peer, profile)
     ]
     return Comparisons(
-        nodes,
-        seconds,
+        settings.nodes,
+        settings.seconds,
         tuple(
             Comparison(
                 each,
                 peer.title,
                 tuple(
-                    _run_pair(peer, Settings(nodes, each, seconds), directory, screen)
+                    _run_pair(peer, replace(settings, profile=each), directory, screen)
                     for _ in range(pairs)
                 ),
             )
@@ -182,9 +188,7 @@ def _run_pair(
         TemporaryDirectory(prefix="peer-", dir=directory, ignore_cleanup_errors=True) as place,
         screen.phase(peer.title),
     ):
-        figures = peer.measure(
-            settings.profile, Path(place), nodes=settings.nodes, seconds=settings.seconds
-        )
+        figures = peer.measure(settings, Path(place))
     pair = BaselineComparison(report, figures)
     screen.print_line(
         f"{settings.profile}: {pair.ledger_results.transfers_per_s:,.0f} transfers/s, "

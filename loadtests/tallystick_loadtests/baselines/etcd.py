@@ -4,10 +4,12 @@ One put of 256 bytes stands for one transfer. The tool takes a number of puts in
 so a short warm-up run estimates how many are needed.
 """
 
+import math
 import re
 import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Final, Self
@@ -20,8 +22,10 @@ from tallystick_loadtests.baselines.programs import (
     environment_without,
     wait_until,
 )
+from tallystick_loadtests.distance.proxy import DelayingProxy
 from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
-from tallystick_loadtests.profiles import SHAPES, Profile
+from tallystick_loadtests.profiles import CLIENT_PROFILES, SHAPES, Profile
+from tallystick_loadtests.session import Settings
 
 SERVER: Final = "etcd"
 LOAD_TOOL: Final = "benchmark"
@@ -45,7 +49,7 @@ _ERRORS: Final = re.compile(r"^Error distribution:\s*(.*)", re.MULTILINE | re.DO
 class Etcd:
     """The etcd baseline, in which one put stands for one transfer."""
 
-    profiles = (Profile.LONE, Profile.CALLERS)
+    profiles = (Profile.LONE, Profile.CALLERS, *CLIENT_PROFILES)
 
     def __init__(self, server: str, load_tool: str, version: str) -> None:
         self.title = f"etcd {version}"
@@ -66,28 +70,30 @@ class Etcd:
         programs = Programs(Path(), environment_without("ETCD_"))
         return cls(server, load_tool, parse_version(programs.run(server, "--version")))
 
-    def measure(
-        self, profile: Profile, directory: Path, *, nodes: int, seconds: float
-    ) -> RunStatistics:
-        """Starts a cluster, warms it up and measures puts for about `seconds`."""
+    def measure(self, settings: Settings, directory: Path) -> RunStatistics:
+        """Starts a cluster, warms it up and measures puts for about the ledger's duration."""
         programs = Programs(directory, environment_without("ETCD_"))
-        clients = SHAPES[profile].window
-        with self._cluster(programs, nodes) as endpoints:
+        with self._cluster(programs, settings.nodes, settings.rtt_ms) as endpoints:
+            put = partial(self._put, programs, endpoints, settings)
             count = FIRST_PUTS
-            warm = self._put(programs, endpoints, clients, count, ANSWER_TIMEOUT_S)
-            while count < warm.transfers_per_s * min(WARM_UP_S, seconds):
+            warm = put(count)
+            while count < warm.transfers_per_s * min(WARM_UP_S, settings.seconds):
                 count *= 4
-                warm = self._put(programs, endpoints, clients, count, ANSWER_TIMEOUT_S)
-            count = max(FIRST_PUTS, round(warm.transfers_per_s * seconds))
-            return self._put(programs, endpoints, clients, count, 10 * seconds + ANSWER_TIMEOUT_S)
+                warm = put(count)
+            per_s = settings.transfers_per_s or warm.transfers_per_s
+            return put(max(FIRST_PUTS, round(per_s * settings.seconds)))
 
     @contextmanager
-    def _cluster(self, programs: Programs, members: int) -> Iterator[list[str]]:
+    def _cluster(self, programs: Programs, members: int, rtt_ms: int) -> Iterator[list[str]]:
         """Runs an etcd cluster and yields its client addresses once it is healthy."""
         addresses = free_addresses(2 * members)
         clients, peers = addresses[:members], addresses[members:]
-        everybody = ",".join(f"m{number}=http://{peer}" for number, peer in enumerate(peers))
         with ExitStack() as stack:
+            published = peers
+            if rtt_ms:
+                proxy = stack.enter_context(DelayingProxy())
+                published = [proxy.forward(peer, rtt_ms) for peer in peers]
+            everybody = ",".join(f"m{at}=http://{peer}" for at, peer in enumerate(published))
             servers = [
                 stack.enter_context(
                     programs.serving(
@@ -98,7 +104,7 @@ class Etcd:
                         f"--listen-client-urls=http://{client}",
                         f"--advertise-client-urls=http://{client}",
                         f"--listen-peer-urls=http://{peer}",
-                        f"--initial-advertise-peer-urls=http://{peer}",
+                        f"--initial-advertise-peer-urls=http://{published[number]}",
                         f"--initial-cluster={everybody}",
                         "--log-level=warn",
                     )
@@ -109,13 +115,15 @@ class Etcd:
             yield clients
 
     def _put(
-        self,
-        programs: Programs,
-        endpoints: list[str],
-        clients: int,
-        count: int,
-        timeout_s: float,
+        self, programs: Programs, endpoints: list[str], settings: Settings, count: int
     ) -> RunStatistics:
+        shape, rate = SHAPES[settings.profile], round(settings.transfers_per_s or 0)
+        clients = shape.open_window if rate else shape.window
+        sharing = 1 if settings.profile in CLIENT_PROFILES else CLIENTS_PER_CONNECTION
+        rounds = math.ceil(count / clients)
+        if not rate:  # at a distance, a partly filled last round would lower etcd's rate
+            count = rounds * clients
+        waiting_s = count / rate if rate else rounds * settings.rtt_ms / MS_PER_S
         return parse(
             programs.run(
                 self._load_tool,
@@ -123,12 +131,13 @@ class Etcd:
                 f"--endpoints={','.join(endpoints)}",
                 "--target-leader",
                 f"--clients={clients}",
-                f"--conns={max(1, clients // CLIENTS_PER_CONNECTION)}",
+                f"--conns={max(1, shape.window // sharing)}",
+                f"--rate={rate}",
                 f"--total={count}",
                 f"--val-size={VALUE_BYTES}",
                 f"--key-space-size={KEYS}",
                 "--precise",
-                timeout_s=timeout_s,
+                timeout_s=10 * settings.seconds + waiting_s + ANSWER_TIMEOUT_S,
             )
         )
 

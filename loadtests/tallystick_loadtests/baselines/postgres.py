@@ -31,6 +31,7 @@ from tallystick_loadtests.baselines.programs import (
 from tallystick_loadtests.baselines.sql import MANY, ONE, SCHEMA
 from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
 from tallystick_loadtests.profiles import SHAPES, Profile
+from tallystick_loadtests.session import Settings
 
 PROGRAMS: Final = ("initdb", "pg_basebackup", "pgbench", "postgres", "psql")
 # Debian installs the programs outside PATH, in one directory per version.
@@ -93,12 +94,10 @@ class Postgres:
         version = parse_version(programs.run(binaries / "postgres", "--version"))
         return cls(binaries, programs.user, version)
 
-    def measure(
-        self, profile: Profile, directory: Path, *, nodes: int, seconds: float
-    ) -> RunStatistics:
-        """Starts the servers, creates the schema and runs `pgbench` for `seconds`.
+    def measure(self, settings: Settings, directory: Path) -> RunStatistics:
+        """Starts the servers, creates the schema and runs `pgbench`.
 
-        The number of servers equals a majority of the ledger's `nodes`.
+        The number of servers equals a majority of the ledger's nodes.
         """
         # Socket paths are limited to about 100 characters, which `directory` may already exceed.
         with TemporaryDirectory(prefix="tallystick-") as sockets:
@@ -106,9 +105,9 @@ class Postgres:
             programs = Programs(directory, environment_without("PG") | connection, self._user)
             programs.chown(directory)
             programs.chown(Path(sockets))
-            with self._servers(programs, standbys=nodes // 2):
+            with self._servers(programs, standbys=settings.nodes // 2):
                 self._query(programs, SCHEMA)
-                return self._load(programs, profile, seconds)
+                return self._load(programs, settings.profile, settings.seconds)
 
     def _load(self, programs: Programs, profile: Profile, seconds: float) -> RunStatistics:
         shape = SHAPES[profile]

@@ -28,7 +28,15 @@ def print_comparisons(found: Comparisons, console: Console) -> None:
         f"disk syncs {machine.fdatasync_per_s:,.0f} times/s.",
         highlight=False,
     )
+    if rtt_ms := found.comparisons[0].pairs[0].ledger.rtt_ms:
+        console.print(f"The round trip between nodes is {rtt_ms} ms.", highlight=False)
     for each in found.comparisons:
+        if each.leader_cpu_us is not None:
+            console.print(
+                f"{each.profile}: a transfer takes {each.leader_cpu_us:,.1f} µs of the leader's "
+                "processor time.",
+                highlight=False,
+            )
         if each.per_verification is not None:
             console.print(
                 f"{each.profile} compared with {each.beside}: {each.per_verification} transfers "
