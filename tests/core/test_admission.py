@@ -216,10 +216,11 @@ def test_write_usage_drains_and_names_only_payers_over_the_quota() -> None:
     operator = ids.operator_principal(world.LEDGER_ID, 0)
     usage.charge(state, world.build(mine, others), 0)
     used = len(mine) + 256 * 1024
-    assert [usage.used_bytes(operator, at_s) for at_s in (0, 100, 10**6)] == [used, used - 100, 0]
+    levels = [usage.used_bytes(operator, at_s * 10**9) for at_s in (0, 100, 10**6)]
+    assert levels == [used, used - 100, 0]
     admission, fits_s = admit(mine + others, of=state), used + len(mine) - 86_400
-    assert usage.payers_over_quota(admission, 0, fits_s - 1) == [(operator, len(mine))]
-    assert usage.payers_over_quota(admission, 0, fits_s) == []
+    assert usage.payers_over_quota(admission, 0, fits_s * 10**9 - 1) == [(operator, len(mine))]
+    assert usage.payers_over_quota(admission, 0, fits_s * 10**9) == []
 
 
 def test_a_small_writer_does_not_evict_the_usage_of_a_large_writer() -> None:

@@ -474,19 +474,19 @@ class WriteUsage:
     """A leaky bucket of written bytes for each principal. Thread-safe, and not part of the state.
 
     Each bucket drains by `daily_bytes` a day. Beyond `max_principals`, the emptiest are evicted.
-    `now_s` is the time of a monotonic clock.
+    `now_ns` is the time of a monotonic clock.
     """
 
-    def __new__(cls, daily_bytes: float, max_principals: int) -> WriteUsage: ...
-    def charge(self, kernel: Kernel, block: bytes, now_s: float) -> None:
+    def __new__(cls, daily_bytes: int, max_principals: int) -> WriteUsage: ...
+    def charge(self, kernel: Kernel, block: bytes, now_ns: int) -> None:
         """Adds an applied block's `bytes_by_signer` to the buckets of the signers' principals.
 
         Raises:
             ValueError: The block is malformed.
         """
 
-    def used_bytes(self, principal: bytes, now_s: float) -> float: ...
+    def used_bytes(self, principal: bytes, now_ns: int) -> int: ...
     def payers_over_quota(
-        self, admission: Admission, m: int, now_s: float
+        self, admission: Admission, m: int, now_ns: int
     ) -> list[tuple[bytes, int]]:
         """Returns those of `admission.payers(m)` whose bytes would exceed `daily_bytes`."""

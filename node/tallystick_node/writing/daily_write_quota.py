@@ -25,6 +25,8 @@ from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.limits import MAX_BUDGETS
 
 _DAY_S: Final = 86_400
+_NS_PER_S: Final = 1_000_000_000
+_MAX_DAILY_BYTES: Final = 2**64 - 1
 _REVOKING_SCOPES: Final = frozenset({Scope.OWNER, Scope.OPERATE, Scope.NODE})
 # Keys with these scopes get an extra 1/16 of the quota.
 _REVOKING_EXTRA_SHARE: Final = 16
@@ -41,22 +43,22 @@ class DailyWriteQuota:
     clock_s: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
-        self._usage = WriteUsage(self.daily_bytes, MAX_BUDGETS)
+        self._usage = WriteUsage(min(self.daily_bytes, _MAX_DAILY_BYTES), MAX_BUDGETS)
 
     def charge(self, block: bytes) -> None:
         """Charges each envelope in an applied block to its signer's principal."""
-        self._usage.charge(self.kernel, block, self.clock_s())
+        self._usage.charge(self.kernel, block, self._now_ns())
 
     def payers_over_quota(self, admission: Admission, position: int) -> list[tuple[bytes, int]]:
         """Returns each principal whose bytes in a message exceed its quota, with those bytes."""
-        return self._usage.payers_over_quota(admission, position, self.clock_s())
+        return self._usage.payers_over_quota(admission, position, self._now_ns())
 
     def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
         """Returns the seconds until `principal` may write `size_bytes`, or 0 if it may now.
 
         `key` is the key that signed all of the data, or empty if there are several.
         """
-        above = self._usage.used_bytes(principal, self.clock_s()) + size_bytes - self.daily_bytes
+        above = self._usage.used_bytes(principal, self._now_ns()) + size_bytes - self.daily_bytes
         if above > 0 and key and self._can_revoke_keys(key):
             above -= self.daily_bytes // _REVOKING_EXTRA_SHARE
         return max(0.0, above * _DAY_S / self.daily_bytes)
@@ -64,3 +66,6 @@ class DailyWriteQuota:
     def _can_revoke_keys(self, key: bytes) -> bool:
         row = self.kernel.row(Table.KEY, key)
         return row is not None and KeyRow.decode(row).scope in _REVOKING_SCOPES
+
+    def _now_ns(self) -> int:
+        return int(self.clock_s() * _NS_PER_S)

@@ -9,87 +9,75 @@ use super::kernel::{array, PyKernel};
 use crate::admission::{signed_bytes, AdmissionState, PyAdmission};
 use crate::format::Id16;
 
-const DAY_S: f64 = 86_400.0;
-
-#[derive(Clone, Copy, Default)]
-struct Bucket {
-    used_bytes: f64,
-    at_s: f64,
-}
+const DAY_NS: u128 = 86_400_000_000_000;
 
 /// A leaky bucket of written bytes for each principal.
 #[pyclass(module = "tallystick_core", frozen)]
 pub struct WriteUsage {
-    daily_bytes: f64,
+    daily_bytes: u128,
     max_principals: usize,
-    buckets: Mutex<HashMap<Id16, Bucket>>,
-}
-
-#[allow(clippy::cast_precision_loss)] // exact below 2^53 bytes
-fn as_float(size_bytes: u64) -> f64 {
-    size_bytes as f64
+    /// By principal, the value of `drained_bytes` at which its bucket is empty.
+    buckets: Mutex<HashMap<Id16, u128>>,
 }
 
 impl WriteUsage {
-    fn level(&self, bucket: Bucket, now_s: f64) -> f64 {
-        (bucket.used_bytes - (now_s - bucket.at_s) * self.daily_bytes / DAY_S).max(0.0)
+    /// Returns the bytes that a bucket can have drained since the clock's origin.
+    fn drained_bytes(&self, now_ns: u64) -> u128 {
+        u128::from(now_ns) * self.daily_bytes / DAY_NS
     }
 
-    fn used(&self, principal: &Id16, now_s: f64) -> f64 {
-        let bucket = self.buckets.lock().get(principal).copied();
-        bucket.map_or(0.0, |bucket| self.level(bucket, now_s))
+    fn used(&self, principal: &Id16, now_ns: u64) -> u128 {
+        let empty_at = self.buckets.lock().get(principal).copied().unwrap_or(0);
+        empty_at.saturating_sub(self.drained_bytes(now_ns))
     }
 
-    fn add(&self, principal: Id16, size_bytes: u64, now_s: f64) {
+    fn add(&self, principal: Id16, size_bytes: u64, now_ns: u64) {
         let mut buckets = self.buckets.lock();
-        let bucket = buckets.entry(principal).or_default();
-        *bucket = Bucket {
-            used_bytes: self.level(*bucket, now_s) + as_float(size_bytes),
-            at_s: now_s,
-        };
+        let empty_at = buckets.entry(principal).or_default();
+        *empty_at = self.drained_bytes(now_ns).max(*empty_at) + u128::from(size_bytes);
         if buckets.len() > self.max_principals {
-            self.evict_emptiest(&mut buckets, now_s);
+            evict_emptiest(&mut buckets);
         }
     }
+}
 
-    /// Evicts an eighth of the buckets at once, so that the search is rare.
-    fn evict_emptiest(&self, buckets: &mut HashMap<Id16, Bucket>, now_s: f64) {
-        let mut levels: Vec<(f64, Id16)> = buckets
-            .iter()
-            .map(|(principal, bucket)| (self.level(*bucket, now_s), *principal))
-            .collect();
-        let last = levels.len() / 8;
-        levels.select_nth_unstable_by(last, |a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-        for (_, principal) in &levels[..=last] {
-            buckets.remove(principal);
-        }
+/// Evicts an eighth of the buckets at once, so that the search is rare.
+fn evict_emptiest(buckets: &mut HashMap<Id16, u128>) {
+    let mut order: Vec<_> = buckets
+        .iter()
+        .map(|(&id, &empty_at)| (empty_at, id))
+        .collect();
+    let last = order.len() / 8;
+    order.select_nth_unstable(last);
+    for (_, principal) in &order[..=last] {
+        buckets.remove(principal);
     }
 }
 
 #[pymethods]
 impl WriteUsage {
     #[new]
-    fn new(daily_bytes: f64, max_principals: usize) -> Self {
+    fn new(daily_bytes: u64, max_principals: usize) -> Self {
         Self {
-            daily_bytes,
+            daily_bytes: daily_bytes.into(),
             max_principals,
             buckets: Mutex::default(),
         }
     }
 
-    fn charge(&self, py: Python<'_>, kernel: &PyKernel, block: &[u8], now_s: f64) -> PyResult<()> {
+    fn charge(&self, py: Python<'_>, kernel: &PyKernel, block: &[u8], now_ns: u64) -> PyResult<()> {
         py.detach(|| {
             for (key, size_bytes) in signed_bytes(block)? {
                 if let Some(signer) = kernel.cell().signer(key) {
-                    self.add(signer.principal, size_bytes, now_s);
+                    self.add(signer.principal, size_bytes, now_ns);
                 }
             }
             Ok(())
         })
     }
 
-    fn used_bytes(&self, principal: &[u8], now_s: f64) -> PyResult<f64> {
-        Ok(self.used(&array(principal, "a principal ID")?, now_s))
+    fn used_bytes(&self, principal: &[u8], now_ns: u64) -> PyResult<u128> {
+        Ok(self.used(&array(principal, "a principal ID")?, now_ns))
     }
 
     fn payers_over_quota<'py>(
@@ -97,11 +85,11 @@ impl WriteUsage {
         py: Python<'py>,
         admission: &PyAdmission,
         m: usize,
-        now_s: f64,
+        now_ns: u64,
     ) -> PyResult<Vec<(Bound<'py, PyBytes>, u64)>> {
         let payers = admission.payer_ids(m)?.into_iter();
         Ok(payers
-            .filter(|(payer, size)| self.used(payer, now_s) + as_float(*size) > self.daily_bytes)
+            .filter(|(payer, size)| self.used(payer, now_ns) + u128::from(*size) > self.daily_bytes)
             .map(|(payer, size)| (PyBytes::new(py, &payer), size))
             .collect())
     }
