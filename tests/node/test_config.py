@@ -366,3 +366,15 @@ def test_configured_address_is_fallback_for_ledger_address(tmp_path: Path) -> No
     same_peer = replace(entry, client_address="ledger:1")
     assert config.client_address(same_peer, entry.peer_address) == "ledger:1"
     assert config.client_address(replace(own, client_address="ledger:1"), "") == own.client_address
+
+
+@pytest.mark.parametrize(("value", "raft_id"), [('"node-2"', 2), ("2", 2), ('""', 0)])
+def test_preferred_leader_is_a_name_or_a_raft_id(tmp_path: Path, value: str, raft_id: int) -> None:
+    config = NodeConfig.load(write(tmp_path, f"preferred_leader = {value}\n{MINIMAL}"))
+    assert config.preferred_leader == raft_id
+
+
+@pytest.mark.parametrize("value", ["true", '"paris"', "-1", "70000", "[1]"])
+def test_invalid_preferred_leader_is_rejected(tmp_path: Path, value: str) -> None:
+    with pytest.raises(ConfigError, match="preferred_leader"):
+        NodeConfig.load(write(tmp_path, f"preferred_leader = {value}\n{MINIMAL}"))

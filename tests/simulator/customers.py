@@ -100,7 +100,11 @@ class Customers:
         return payment
 
     async def pay_within(self, seconds: float, payer: int = 0) -> None:
-        """Pays, and fails the simulation if the payment is rejected or takes too long."""
+        """Pays, and fails the simulation if the payment is rejected or takes too long.
+
+        The limit is `seconds` plus the time that the distance adds to a change of leader.
+        """
+        seconds += self._simulation.network.leader_change_s
         began_s = self._simulation.loop.time()
         payment = await self.pay(payer, (payer + 1) % len(self.parties))
         if not payment.is_done:

@@ -106,6 +106,7 @@ async def _ask(node: SimNode, peer: int, request: bytes) -> bytes:
         except RecoveryRefusedError as error:
             simulation.loop.call_later(0.001, answer.set_exception, error)
 
+    await simulation.sleep(simulation.network.round_trip_s)
     passes = simulation.network.passes
     if peer in simulation.switch.open and passes(node.raft_id, peer) and passes(peer, node.raft_id):
         there.do(lambda: simulation.loop.create_task(reply()))

@@ -59,6 +59,11 @@ class Network:
         self.later_s: dict[tuple[int, int], float] = {}
         self.stops: Stops = lambda _, __, ___: False
 
+    @property
+    def leader_change_s(self) -> float:
+        """What the distance adds to a payment that meets a leadership transfer."""
+        return 4 * (self.round_trip_s + self.client_round_trip_s)
+
     def cut(self, sender: int, to: int) -> None:
         """Blocks one direction between two addresses. Messages in flight still arrive."""
         self.cuts[sender, to] = None

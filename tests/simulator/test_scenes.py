@@ -4,8 +4,9 @@ import pytest
 from tests.simulator.checks import Violation
 from tests.simulator.collected import FAULTS, SCENES
 from tests.simulator.faults.planting import Fault
+from tests.simulator.faults.reading import a_late_response_completes_a_newer_read
 from tests.simulator.founding import found
-from tests.simulator.scenes import stored_epochs
+from tests.simulator.scenes import distance, elections, preferences, reads, stored_epochs
 from tests.simulator.simulation import Scene, Simulation
 from tests.simulator.trouble import Trouble, profile_of
 
@@ -24,7 +25,7 @@ def _marks(scene: Scene | None, turn: int) -> list[pytest.MarkDecorator]:
 def look_for(fault: Fault) -> None:
     """Runs the scene or seeds that should find the fault."""
     if fault.scene is not None:
-        play(fault.scene)
+        play(fault.scene, rtt_ms=fault.rtt_ms)
     for seed in range(1, fault.seeds + 1):
         play(Trouble(profile_of(seed)), seed)
 
@@ -38,6 +39,36 @@ def look_for(fault: Fault) -> None:
 )
 def test_scripted_scenario_keeps_invariants(scene: Scene) -> None:
     play(scene)
+
+
+@pytest.mark.parametrize(
+    "scene",
+    [
+        pytest.param(
+            scene, id=scene.__name__, marks=_marks(scene, scene.__module__ != distance.__name__)
+        )
+        for scene in SCENES
+    ],
+)
+def test_scripted_scenario_succeeds_at_300_ms(scene: Scene) -> None:
+    play(scene, rtt_ms=300)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("rtt_ms", [30, 150])
+@pytest.mark.parametrize("module", [distance, elections, preferences, reads])
+def test_scripted_scenarios_succeed_at_shorter_distances(module, rtt_ms: int) -> None:
+    for scene in SCENES:
+        if scene.__module__ == module.__name__:
+            play(scene, rtt_ms=rtt_ms)
+
+
+@pytest.mark.parametrize("rtt_ms", [0, 30, 150, 300])
+def test_a_stale_read_is_found_at_each_distance(rtt_ms: int, monkeypatch) -> None:
+    found(3, 0)
+    a_late_response_completes_a_newer_read(monkeypatch)
+    with pytest.raises(Violation, match="was acknowledged before it asked"):
+        play(reads.a_read_index_arrives_late, rtt_ms=rtt_ms)
 
 
 @pytest.mark.parametrize(

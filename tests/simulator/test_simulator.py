@@ -9,10 +9,12 @@ from tests.simulator.simulation import Simulation
 from tests.simulator.trouble import PROFILES, Trouble, profile_of
 
 
-def play(seed: int, nodes: int = 3, seconds: float = 10.0, **ways: bool) -> Simulation:
+def play(
+    seed: int, nodes: int = 3, seconds: float = 10.0, rtt_ms: int = 0, **ways: bool
+) -> Simulation:
     """Runs a seed, which must pass all checks."""
     founded = found(nodes)
-    simulation = Simulation(seed, founded.ledger, founded)
+    simulation = Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms)
     simulation.run(Trouble(profile_of(seed), seconds, **ways))
     return simulation
 
@@ -28,6 +30,15 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 )
 def test_ledger_survives_random_faults(seed: int) -> None:
     assert play(seed, seconds=5.0).seen["Receipt"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("rtt_ms", [30, 150, 300])
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_distant_ledger_survives_random_faults(nodes: int, rtt_ms: int) -> None:
+    runs = [play(rtt_ms + each, nodes, 15.0, rtt_ms) for each in range(len(PROFILES))]
+    assert all(each.seen["Receipt"] for each in runs)
+    assert any(each.seen["reads"] for each in runs)
 
 
 def lose_power(seeds: range) -> None:

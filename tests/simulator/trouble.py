@@ -88,6 +88,7 @@ class Trouble:
         if has_fast_paths is None:
             has_fast_paths = simulation.seed // len(PROFILES) % 2 == 1
         for node in simulation.nodes.values():
+            node.preferred_leader = simulation.seed // len(PROFILES) % 3
             node.machine.has_fast_paths = has_fast_paths
             node.machine.sync_s = profile.sync_s / (1 + has_fast_paths)
         customers = [

@@ -85,3 +85,33 @@ def test_a_current_node_without_a_health_response_fails_the_check(
     ran = run("status", "--check", "--json")
     assert ran.exit_code == 1
     assert "could not be checked" in ran.json["problems"][0]
+
+
+def placed(raft_id: int, **fields: object) -> Probe:
+    probe = node(raft_id)
+    return replace(probe, health=replace(probe.health, **fields))
+
+
+def test_only_a_round_trip_beyond_the_supported_distance_is_a_problem() -> None:
+    probes = [placed(1, round_trips_ms={2: 900, 3: 450}), placed(2, round_trips_ms={1: 303})]
+    health = ClusterHealth(probes, None)
+    assert health.round_trips_ms == {(1, 2): 303, (1, 3): 450}
+    (problem,) = health.problems(0)
+    assert "nodes 1 and 3 is 450 ms, above the supported 300 ms" in problem
+
+
+@pytest.mark.parametrize(
+    ("settings", "preferred", "problems"),
+    [
+        ((2, 2, None), 2, []),
+        ((2,), None, []),
+        ((2, 2, 1), 2, ["The voters prefer different leaders"]),
+        ((2, None, None), None, ["Fewer than 2 voters prefer node 2 as leader"]),
+        ((7, 7, 7), None, ["The preferred leader, node 7, is not a voter"]),
+    ],
+)
+def test_preferences_that_have_no_effect_are_problems(settings, preferred, problems) -> None:
+    probes = [placed(raft_id, preferred_leader=each) for raft_id, each in enumerate(settings, 1)]
+    health = ClusterHealth(probes, None)
+    assert health.preferred_leader == preferred
+    assert [each.partition(".")[0] for each in health.problems(0)] == problems

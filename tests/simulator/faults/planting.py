@@ -27,12 +27,14 @@ class Fault:
         says: A regular expression for the message of the check that detects it.
         scene: The scene that finds it.
         seeds: Without a scene, the maximum number of random seeds needed to find it.
+        rtt_ms: The distance at which the scene finds it.
     """
 
     plant: Plant
     says: str
     scene: Scene | None
     seeds: int
+    rtt_ms: int
 
     @property
     def name(self) -> str:
@@ -42,11 +44,13 @@ class Fault:
 FAULTS: Final[list[Fault]] = []
 
 
-def planted(*, says: str, scene: Scene | None = None, seeds: int = 0) -> Callable[[Plant], Plant]:
+def planted(
+    *, says: str, scene: Scene | None = None, seeds: int = 0, rtt_ms: int = 0
+) -> Callable[[Plant], Plant]:
     """Registers the decorated function as a `Fault`."""
 
     def add(plant: Plant) -> Plant:
-        FAULTS.append(Fault(plant, says, scene, seeds))
+        FAULTS.append(Fault(plant, says, scene, seeds, rtt_ms))
         return plant
 
     return add

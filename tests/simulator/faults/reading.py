@@ -82,3 +82,24 @@ def a_watch_begins_anew_at_another_node(patch: pytest.MonkeyPatch) -> None:
         return follow(reader, node, asked, key)
 
     patch.setattr(Reader, "_stream_from_node", follow_from_now)
+
+
+@planted(says="was acknowledged before it asked", scene=reads.a_read_index_arrives_late)
+def a_late_response_completes_a_newer_read(patch: pytest.MonkeyPatch) -> None:
+    complete = ReadBatcher.complete_round
+
+    def complete_all(batcher: ReadBatcher, _: bytes, index: int) -> None:
+        complete(batcher, batcher._context, index)
+
+    patch.setattr(ReadBatcher, "complete_round", complete_all)
+
+
+@planted(says="the first read", scene=reads.a_read_index_arrives_late)
+def a_retry_discards_the_earlier_response(patch: pytest.MonkeyPatch) -> None:
+    complete = ReadBatcher.complete_round
+
+    def complete_latest(batcher: ReadBatcher, context: bytes, index: int) -> None:
+        if context == batcher._context:
+            complete(batcher, context, index)
+
+    patch.setattr(ReadBatcher, "complete_round", complete_latest)

@@ -29,6 +29,7 @@ async def a_hold_expires_while_nobody_pays(simulation: Simulation) -> None:
     """A hold expires on an idle ledger, and its payer gets the money back automatically."""
     payer, payee = simulation.customers.parties[:2]
     client = simulation.client(payer.signer)
+    await simulation.leader()
     await client.holds.reserve(payer.account, payee.account, 100, expires_in_s=5.0)
     await simulation.sleep(10.0)
     row = await client.accounts.get(payer.account)

@@ -131,7 +131,7 @@ async def a_candidate_hears_of_a_change(simulation: Simulation) -> None:
     simulation.network.later_s[3, 1] = 0.3
     simulation[1].machine.apply_s = 4.0
     await propose_change(simulation, leader, NodeRole.VOTER, 4, leader.membership.newest.number + 1)
-    await simulation.sleep(0.1)
+    await simulation.sleep(0.1 + simulation.network.round_trip_s)
     leader.do(lambda: order(leader, payment_of(simulation)))
     await simulation.sleep(15.0)
 

@@ -83,3 +83,31 @@ async def a_second_reader_comes(simulation: Simulation) -> None:
     simulation.network.repair()
     await first
     await second
+
+
+async def a_read_index_arrives_late(simulation: Simulation) -> None:
+    """The response for a first reader arrives after a payment, and after a second reader began."""
+    leader = await simulation.leader()
+    follower = (await simulation.followers())[0]
+    await simulation.customers.pay()
+    await simulation.sleep(1.0)
+    network, responses = simulation.network, []
+    network.client_round_trip_s = 0.0
+
+    def holds_back(_: int, to: int, frame: bytes) -> bool:
+        kind = RaftCore.peek(frame).msg_type if frame and to == follower.raft_id else None
+        if kind == RaftMessageType.READ_INDEX_RESPONSE:
+            responses.append(frame)
+        return kind in (RaftMessageType.READ_INDEX_RESPONSE, RaftMessageType.APPEND)
+
+    network.stops = holds_back
+    first = simulation.start(simulation.customers.look(at=follower))
+    await simulation.until(lambda: responses, "the leader's response")
+    await simulation.customers.pay()
+    second = simulation.start(simulation.customers.look(at=follower))
+    await simulation.sleep(0.3)
+    follower.do(lambda: follower.running.replica._deliver(leader.raft_id, responses[0]))
+    await simulation.until(first.done, "the first read", within_s=0.2)
+    await simulation.sleep(0.1)
+    network.repair()
+    await second

@@ -85,6 +85,7 @@ def _refund(simulation: Simulation, payment: Payment, *others: Transfer) -> Stor
 
 async def _refund_within(simulation: Simulation, payment: Payment, seconds: float) -> None:
     customers = simulation.customers
+    seconds += simulation.network.leader_change_s
     try:
         await customers.client_of(payment.payee).submit(
             _refund(simulation, payment), deadline_s=seconds
@@ -423,12 +424,14 @@ async def the_horizon_passes_an_envelope_in_flight(simulation: Simulation) -> No
     leader = await simulation.leader()
     due_ns = (first.told.timestamp_ns // hour_ns + 1) * hour_ns + 91 * DAY_NS
     await archive.pass_days((due_ns - 30 * 10**9 - leader.machine.clock_ns()) / DAY_NS)
+    await simulation.sleep(3.0)  # a health probe that spans the jump can move the leadership
+    leader = await simulation.leader()
     payee = customers.parties[2]
     stored = _refund(simulation, first, Transfer(first.payee.account, payee.account, 1))
     simulation.network.cut(leader.raft_id, CLIENT)
-    before = leader.running.reads.next_sequence
+    after = leader.running.reads.next_sequence + stored.record_count  # more than a tick adds
     leader.do(lambda: simulation.loop.create_task(leader.running.pipeline.submit(stored.envelope)))
-    await simulation.until(lambda: leader.running.reads.next_sequence > before, "it is committed")
+    await simulation.until(lambda: leader.running.reads.next_sequence >= after, "it is committed")
     customers.got[2] += 1
     simulation.network.repair()
     await archive.pass_days(60 / 86_400)

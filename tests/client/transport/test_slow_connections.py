@@ -1,0 +1,45 @@
+"""A node whose handshake never ends delays no call that another node can serve.
+
+The connect timeout exceeds every deadline here, so a call that waits for that node fails.
+"""
+
+import asyncio
+import socket
+
+import pytest
+from tests.client.conftest import populate
+from tests.client.fake_node import FakeCluster
+
+from tallystick import AsyncClient, errors, limits
+
+
+@pytest.mark.parametrize("position", [0, 1])
+@pytest.mark.parametrize("call", ["payment", "refusal", "read", "membership"])
+async def test_a_silent_node_is_skipped(call, position, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "CONNECT_TIMEOUT_S", 100)
+    async with FakeCluster(3) as cluster:
+        market = await populate(cluster)
+        await market.client.close()
+        accounts = market.payer_account, market.payee_account
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            endpoints = [node.address for node in cluster.nodes]
+            endpoints.insert(position, f"127.0.0.1:{silent.getsockname()[1]}")
+            client = AsyncClient(
+                endpoints,
+                cluster.genesis,
+                tls=None,
+                signer=market.payer,
+                attempt_timeout_s=100,
+                surroundings=market.surroundings,
+            )
+            async with asyncio.timeout(20), client:
+                if call == "payment":
+                    assert (await client.payments.transfer(*accounts, 1)).sequence
+                elif call == "refusal":
+                    with pytest.raises(errors.InsufficientFunds) as refusal:
+                        await client.payments.transfer(*accounts, 10**30)
+                    assert not isinstance(refusal.value, errors.OutcomeUnknown)
+                elif call == "read":
+                    assert await client.accounts.balance(market.payer_account) > 0
+                else:
+                    assert not (await client.proofs.members()).steps
