@@ -438,7 +438,7 @@ STREAM_IDLE_S: Final = 300.0
 BARRED_DELAY_S: Final = 1.0
 # Messages of the maximum size per stream that may await a response, and the small messages that
 # count as much (clients/stream_window.py). Beyond this, the stream is not read. The small messages
-# allow a client that does not batch about 800 payments a second at 300 ms.
+# allow a client that does not batch about 700 payments a second at 300 ms.
 STREAM_WINDOW: Final = 8
 STREAM_WINDOW_SMALL_MESSAGES: Final = 256
 # Rows per read. The largest responses, GetCards (3.1 MiB) and GetHolds with terms (2.7 MiB), fit

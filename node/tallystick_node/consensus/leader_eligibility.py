@@ -46,6 +46,7 @@ from tallystick_node.limits import (
     ALONE_NS,
     CLOCK_LEAP_NS,
     LASTING_ALARM_S,
+    LISTEN_NS,
     LOG_TIME_AHEAD_NS,
     ROUNDS_TO_KEEP_UP,
     VITALS_INTERVAL_S,
@@ -389,6 +390,7 @@ class LeaderEligibility:
 
         if (
             candidate.role is Role.LEADER
+            and successor
             and self.is_caught_up(successor)
             and reports[successor].applied_index >= earlier_index
         ):
@@ -489,7 +491,8 @@ class LeaderEligibility:
         is_leader = self._candidate.role is Role.LEADER
         is_reluctant = bool(off_ns) or is_slow
         reached = len(self._clocks.round_trips_ns(self._other_voters, now))
-        self._is_fit = not is_reluctant and 2 * (reached + 1) > len(self._voters)
+        has_settled = now.monotonic_ns - self._began_ns >= LISTEN_NS  # so peers see each restart
+        self._is_fit = has_settled and not is_reluctant and 2 * (reached + 1) > len(self._voters)
         self._candidate.defer_campaigns(is_reluctant)
         if leap_ns > CLOCK_LEAP_NS and not self._any_clock:
             self._raise_alarm(AlarmKind.CLOCK_LEAP, _clock_jump_message(own))
