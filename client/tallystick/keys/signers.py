@@ -1,7 +1,10 @@
 """Chooses the key that signs each envelope or read request."""
 
+from collections import OrderedDict
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from tallystick import limits
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick_ledger.genesis import Genesis
@@ -14,6 +17,9 @@ if TYPE_CHECKING:
 
 class Signers:
     """A client's default signer, read key and other known keys.
+
+    A key is known while it is among the most recently used, or while the program or a pending
+    envelope still refers to it.
 
     Attributes:
         read_principal: The read key's principal, if known.
@@ -34,9 +40,10 @@ class Signers:
         """
         self._ledger_id = ledger_id
         self._operators = () if genesis is None else tuple(genesis.operators)
-        self._principals: dict[PublicKey, PrincipalId] = {}
-        self._keys: dict[PrincipalId, SigningKey] = {}
-        self._by_public_key: dict[PublicKey, SigningKey] = {}
+        self._principals: WeakKeyDictionary[SigningKey, PrincipalId] = WeakKeyDictionary()
+        self._keys: WeakValueDictionary[PrincipalId, SigningKey] = WeakValueDictionary()
+        self._by_public_key: WeakValueDictionary[PublicKey, SigningKey] = WeakValueDictionary()
+        self._recent: OrderedDict[PublicKey, SigningKey] = OrderedDict()
         self._read_key = read_key.key if isinstance(read_key, Signer) else read_key
         self.read_principal = read_key.principal if isinstance(read_key, Signer) else None
         self.choose: Callable[[], Signer] | None = None
@@ -73,9 +80,7 @@ class Signers:
         if signer is None:
             return self.default
         if isinstance(signer, Signer):
-            public_key = signer.public_key
-            self._principals.setdefault(public_key, signer.principal)
-            self._keys[signer.principal] = self._by_public_key[public_key] = signer.key
+            self._remember(signer.key, signer.principal)
             return signer
         principal = self.operator_of(signer.public_key)
         if principal is None:
@@ -85,6 +90,22 @@ class Signers:
                 advice="Pass Signer(key, principal).",
             )
         return self.get(Signer(signer, principal, "operator"))
+
+    def _remember(self, key: SigningKey, principal: PrincipalId) -> None:
+        public_key = key.public_key
+        if self._keys.get(principal) is not key:
+            self._principals[key] = self.principal_of(public_key) or principal
+            self._keys[principal] = self._by_public_key[public_key] = key
+        self._recent.pop(public_key, None)  # unlike `move_to_end`, this is safe among threads
+        self._recent[public_key] = key
+        if len(self._recent) > limits.MAX_RECENT_KEYS:
+            self._recent.popitem(last=False)
+
+    def recall(self, key: SigningKey, principal: PrincipalId) -> None:
+        """Remembers a pending envelope's key, if a later key has replaced it and is forgotten."""
+        self._principals.setdefault(key, principal)
+        self._keys.setdefault(principal, key)
+        self._by_public_key.setdefault(key.public_key, key)
 
     def operator_of(self, public_key: PublicKey) -> PrincipalId | None:
         """Returns the principal of a key that the genesis lists as an operator's, or None for other
@@ -102,7 +123,8 @@ class Signers:
             self._default = self.get(Signer(key, old.principal, old.name))
 
     def principal_of(self, public_key: PublicKey) -> PrincipalId | None:
-        return self._principals.get(public_key)
+        key = self.key_of(public_key)
+        return None if key is None else self._principals.get(key)
 
     def key_of(self, public_key: PublicKey) -> SigningKey | None:
         return self._by_public_key.get(public_key)

@@ -34,7 +34,7 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.building.envelopes import Sendable
+from tallystick.building.envelopes import Sendable, Unsigned
 from tallystick.errors import (
     AccessDenied,
     ConfigurationError,
@@ -196,6 +196,8 @@ class Confirmer:
     async def _confirm_verdict(
         self, stored: Sendable, verdict: Verdict | None, source: str
     ) -> Verdict | None:
+        if isinstance(stored, Unsigned):
+            self._signers.recall(stored.wanted[0], stored.principal)
         signer = PublicKey(stored.envelope[_SIGNER])
         whose = stored.principal if any(stored.principal) else self._signers.principal_of(signer)
         if isinstance(verdict, Receipt) and not verdict.sequence:

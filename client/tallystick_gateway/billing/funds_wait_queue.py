@@ -12,6 +12,7 @@ Nor is it notified by its other workers, so with several of them a call also ret
 """
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from functools import partial
@@ -22,6 +23,7 @@ from typing import Final, TypeVar
 from tallystick import (
     AccountId,
     CapExceeded,
+    CardNotFound,
     CardRefused,
     FundsHeld,
     LimitExceeded,
@@ -35,19 +37,20 @@ from tallystick_gateway.errors import FundsBusy
 _T = TypeVar("_T")
 MANDATE_EXCEEDED: Final = "MANDATE_EXCEEDED"
 # These may concern one model only, so they are not cached for the customer.
-_ABOUT_PRICES: Final = (CardRefused, QuoteRefused, CapExceeded)
+_ABOUT_PRICES: Final = (CardNotFound, CardRefused, QuoteRefused, CapExceeded)
 
 
 class _AccountQueue:
     """The queue of calls that are waiting for one paying account's funds.
 
     `active` counts open holds and RESERVEs in flight, and `ended` the holds that have ended.
-    `refusal` is the latest for lack of money.
+    `calls` counts the calls that want a hold. `refusal` is the latest for lack of money.
     """
 
     def __init__(self) -> None:
         self.active = 0
         self.ended = 0
+        self.calls = 0
         self.refusal: RecordRefused | None = None
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
 
@@ -83,12 +86,13 @@ class _AccountQueue:
 
 @dataclass(frozen=True, slots=True)
 class _CachedRefusal:
-    """A cached rejection of a hold, with its event loop time. `ended` is how many of the account's
-    holds had closed by that time.
+    """A cached rejection of a hold, with its event loop time. `ended` is how many of the holds
+    of `queue` had closed by that time.
     """
 
     error: RecordRefused
     amount: int
+    queue: _AccountQueue
     ended: int
     refused_at: float
 
@@ -99,7 +103,7 @@ class WaitQueue:
         errors say if open holds are the cause. `is_shared` is whether other workers create holds.
         """
         self._accounts: dict[bytes, _AccountQueue] = {}  # by account or by SPEND key
-        self._refusals: dict[Hashable, _CachedRefusal] = {}
+        self._refusals: OrderedDict[Hashable, _CachedRefusal] = OrderedDict()
         self._positions = count()
         self._limits_report_holds = limits_report_holds
         self._is_shared = is_shared
@@ -129,9 +133,17 @@ class WaitQueue:
         """
         turn = next(self._positions), asyncio.get_running_loop().time() + timeout_s
         shared = partial(self._reserve_in, account, reserve, turn, spender, amount, is_key=False)
-        if key is None:
-            return await shared()
-        return await self._reserve_in(key, shared, turn, (spender, key), amount, is_key=True)
+        names = [each for each in (account, key) if each]
+        for name in names:
+            self._accounts.setdefault(name, _AccountQueue()).calls += 1
+        try:
+            if key is None:
+                return await shared()
+            return await self._reserve_in(key, shared, turn, (spender, key), amount, is_key=True)
+        finally:
+            for name in names:
+                self._accounts[name].calls -= 1
+                self._forget_if_idle(name)
 
     async def _reserve_in(
         self,
@@ -143,11 +155,12 @@ class WaitQueue:
         *,
         is_key: bool,
     ) -> _T:
-        queue = self._accounts.get(name) or self._accounts.setdefault(name, _AccountQueue())
+        queue = self._accounts[name]
         loop, (position, deadline) = asyncio.get_running_loop(), turn
         cached = self._cached_refusal(spender, amount, queue)
         if cached is not None and not (queue.active and self._may_pass(cached)):
             raise cached.with_traceback(None)
+        queue.refusal = queue.refusal or cached
         must_wait, wake_first = cached is not None or queue.waiting > 0, False
         while True:
             if must_wait:
@@ -164,7 +177,7 @@ class WaitQueue:
                 is_ours = _is_about_key(error) == is_key and not isinstance(error, _ABOUT_PRICES)
                 if isinstance(error, RecordRefused) and is_ours:
                     queue.refusal = error
-                    self._cache(spender, _CachedRefusal(error, amount, ended, loop.time()))
+                    self._cache(spender, _CachedRefusal(error, amount, queue, ended, loop.time()))
                     is_held = isinstance(error, FundsHeld) or getattr(error, "by_holds", False)
                     if self._is_shared and is_held and not queue.active:
                         queue.active += 1  # stands for the other workers' holds
@@ -183,22 +196,35 @@ class WaitQueue:
 
     def hold_ended(self, account: bytes, key: bytes | None = None) -> None:
         """Records that a hold has closed, and lets the account's next waiting call retry."""
-        for queue in (self._accounts[each] for each in (account, key) if each):
+        for name in filter(None, (account, key)):
+            queue = self._accounts[name]
             queue.active -= 1
             queue.ended += 1
             queue.wake_next()
+            self._forget_if_idle(name)
+
+    def _forget_if_idle(self, name: bytes) -> None:
+        if not (self._accounts[name].active or self._accounts[name].calls):
+            del self._accounts[name]
 
     def _cache(self, spender: Hashable, refusal: _CachedRefusal) -> None:
-        if len(self._refusals) >= limits.MAX_CACHE_ENTRIES:
-            self._refusals.clear()
-        self._refusals[spender] = refusal
+        refusals, expired_at = self._refusals, refusal.refused_at - limits.REFUSAL_CACHE_S
+        refusals[spender] = refusal
+        refusals.move_to_end(spender)
+        while (
+            len(refusals) > limits.MAX_CACHE_ENTRIES
+            or next(iter(refusals.values())).refused_at < expired_at
+        ):
+            refusals.popitem(last=False)
 
     def _cached_refusal(
         self, spender: Hashable, amount: int, queue: _AccountQueue
     ) -> RecordRefused | None:
         last = self._refusals.get(spender)
-        if last is None or amount < last.amount or queue.ended != last.ended:
+        if last is None or amount < last.amount:
             return None
+        if last.queue.ended != last.ended or (queue is not last.queue and queue.ended):
+            return None  # a hold has ended since
         age_s = asyncio.get_running_loop().time() - last.refused_at
         return last.error if age_s < limits.REFUSAL_CACHE_S else None
 

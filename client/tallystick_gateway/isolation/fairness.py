@@ -85,6 +85,7 @@ class CpuBudget:
 
     def __init__(self) -> None:
         self._ready_at: dict[str, float] = {}
+        self._swept_at = 0.0
         self._queues: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._latest_caller: str | None = None
         self._shared_until = 0.0
@@ -126,6 +127,9 @@ class CpuBudget:
 
     def charge(self, caller: str, busy_s: float) -> None:
         earliest = time.monotonic() - limits.PARSE_BURST_S
+        if self._swept_at < earliest:  # a party with its whole burst left needs no entry
+            self._ready_at = {party: at for party, at in self._ready_at.items() if at > earliest}
+            self._swept_at = time.monotonic()
         parties = len(self._queues) + (caller not in self._queues)
         cost_s = busy_s / min(limits.PARSE_SHARE, limits.TOTAL_PARSE_SHARE / parties)
         self._ready_at[caller] = max(self._ready_at.get(caller, 0.0), earliest) + cost_s

@@ -21,7 +21,7 @@ POSSESSION_DOMAIN: Final = b"tallystick/possession/v1\0"
 
 
 class SigningKey:
-    __slots__ = ("_public_key", "_sealer", "_secret")
+    __slots__ = ("__weakref__", "_public_key", "_sealer", "_secret")
 
     def __init__(self, seed: bytes) -> None:
         """Derives the key pair from a 32-byte seed.
