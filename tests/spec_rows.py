@@ -69,6 +69,10 @@ class SpecRows:
             absent if row is None else self._seen(row, reader, in_part) or absent for row in parts
         )
 
+    def unit_id(self, symbol: bytes) -> bytes | None:
+        units, text = self._rows(Table.UNIT).values(), symbol.rstrip(b"\0").decode()
+        return next((row.unit for row in units if row.symbol == text), None)
+
     def page(
         self,
         table: int,

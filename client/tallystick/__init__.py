@@ -101,7 +101,8 @@ _NAMES: Final = {
     "tallystick_ledger.results": "Cause",
     "tallystick_ledger.state_rows": """
         AccountFlags AccountRow CardRow ChannelRow ClaimRow CorrectionRow DestinationRow DisputeRow
-        HoldRow HoldStatus KeyRow KeyStatus LimitRow MandateRow RecoveryRow TermsRow UnitRow ZoneRow
+        HoldRow HoldStatus KeyRow KeyStatus LimitRow MandateRow PriceLineRow RecoveryRow TermsRow
+        UnitRow ZoneRow
     """,
     "tallystick_ledger.time_zones": "ZoneTable",
 }

@@ -229,6 +229,7 @@ from tallystick_ledger.state_rows import KeyRow as KeyRow
 from tallystick_ledger.state_rows import KeyStatus as KeyStatus
 from tallystick_ledger.state_rows import LimitRow as LimitRow
 from tallystick_ledger.state_rows import MandateRow as MandateRow
+from tallystick_ledger.state_rows import PriceLineRow as PriceLineRow
 from tallystick_ledger.state_rows import RecoveryRow as RecoveryRow
 from tallystick_ledger.state_rows import TermsRow as TermsRow
 from tallystick_ledger.state_rows import UnitRow as UnitRow

@@ -10,6 +10,7 @@ from tallystick.building.draft import build
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.results import Created, Receipt
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.limits import MAX_RECORDS
@@ -41,7 +42,7 @@ class Accounts(Resource):
             UnitNotFound: The unit does not exist.
             CapExceeded: The principal has too many accounts.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         (created,) = await self.open_many(unit, 1, signer=signer, deadline_s=deadline_s)
         return created
 
@@ -54,7 +55,7 @@ class Accounts(Resource):
         deadline_s: float | None = None,
     ) -> list[Created[AccountId]]:
         """Opens 1 to 8,190 accounts atomically. See `open` for details."""
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         if not 1 <= count <= MAX_RECORDS:
             raise InvalidArgument(f"Invalid account count: {count}. Expected 1 to 8,190.")
         record = build(Account, AccountOperation.OPEN, unit)

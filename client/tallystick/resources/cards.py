@@ -24,6 +24,7 @@ from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.price_comparison import WITHDRAWN, ListedCard, Listing, offers_of
 from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.resources.names import Names
 from tallystick.results import Created
 from tallystick.texts.id_resolution import Party
@@ -41,7 +42,8 @@ from tallystick_proto.v1 import ledger_pb2
 DEFAULT_NOTICE_S: Final = 90.0
 _NO_CARD = CardId(bytes(16))
 _RECORDS_A_LINE: Final = 2
-_ENDING_METER: Final = "request"
+# The model and the meter of the one line on a card that withdraws another.
+WITHDRAWAL_NAMES: Final = ((NameKind.MODEL, WITHDRAWN), (NameKind.METER, "request"))
 # The lines that fit alongside a CARD with its length meters (up to 4 records) and CARD_PUBLISH.
 LINES_PER_ENVELOPE: Final = (MAX_RECORDS - 5) // _RECORDS_A_LINE
 
@@ -294,7 +296,8 @@ class Cards(Resource):
                 superseded.
             CapExceeded: The provider has too many cards or lines.
         """
-        unit, supersedes = self._ids.unit(unit), self._ids.plain(CardId, supersedes)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
+        supersedes = self._ids.plain(CardId, supersedes)
         if not lines:
             raise InvalidArgument("A rate card must have at least one line.")
         if len(lines) > MAX_CARD_LINES:
@@ -371,9 +374,8 @@ class Cards(Resource):
         (row,) = await self.get([card], signer=signer, deadline_s=deadline_s)
         if row is None:
             raise LookupError(f"rate card {card.hex()} not found, or not visible to this key")
-        wanted = [(NameKind.MODEL, WITHDRAWN), (NameKind.METER, _ENDING_METER)]
-        names = await self._names.ensure(wanted, signer=signer, deadline_s=deadline_s)
-        model, meter = (names[each] for each in wanted)
+        names = await self._names.ensure(WITHDRAWAL_NAMES, signer=signer, deadline_s=deadline_s)
+        model, meter = (names[each] for each in WITHDRAWAL_NAMES)
         return await self.publish(
             row.unit,
             [build(Price, _NO_CARD, model, meter, 0, free=True)],
@@ -405,7 +407,7 @@ class Cards(Resource):
             signer: The provider's signer.
             deadline_s: Timeout in seconds for each request.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         whose = self._connection.signers.default if signer is None else signer
         meters = tuple(sorted(length_meters))
         for row in await self(owner=whose.principal, signer=signer, deadline_s=deadline_s):

@@ -15,18 +15,21 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from tallystick.base.connection import Connection
-from tallystick.errors import ConnectionFailed, ProtocolError
+from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.read_requests import decode_envelope, envelope_request
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import decode_rows, pages_of_keys
+from tallystick.texts.address_book import UnitEntry
 from tallystick.transport.nodes import GET_ENVELOPE, GET_ROWS, Answer, ReadMethod
 from tallystick.transport.retry import Backoff, TimeLeft
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import UnitId
 from tallystick_ledger.records import Raw, Record, decode
+from tallystick_ledger.records.unit import is_symbol
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.state_rows import Row
+from tallystick_ledger.state_rows import Row, UnitRow
 from tallystick_proto.v1 import ledger_pb2
 
 _Row = TypeVar("_Row", bound=Row)
@@ -95,6 +98,42 @@ class Confirmed(Resource):
                 except LedgerError as error:
                     raise ProtocolError(f"Failed to decode record {sequence}: {error}.") from error
         return [found.get(sequence) for sequence in sequences]
+
+
+async def _learn_unit(
+    connection: Connection,
+    symbol: str,
+    signer: Signer | SigningKey | None,
+    deadline_s: float | None,
+) -> None:
+    """Looks up a unit by its symbol, and lets the client use that symbol from now on.
+
+    Does nothing if there is no such unit, the key cannot read, or the nodes are too old.
+    """
+    request = ledger_pb2.GetRowsRequest(table=UnitRow.TABLE, symbol=symbol)
+    try:
+        rows = await agreed(connection, GET_ROWS, request, lambda x: x.rows, signer, deadline_s)
+    except (AccessDenied, ConfigurationError, ProtocolError):
+        return
+    for row in filter(None, decode_rows(UnitRow, ledger_pb2.GetRowsResponse(rows=rows))):
+        connection.ids.learn_units({row.symbol: UnitEntry(row.unit, row.exponent)})
+
+
+async def resolve_unit(
+    connection: Connection,
+    unit: UnitId | str,
+    signer: Signer | SigningKey | None,
+    deadline_s: float | None,
+) -> UnitId:
+    """Returns a unit's ID. The ledger is asked for a symbol that the address book lacks.
+
+    Raises:
+        InvalidArgument: The unit is unknown.
+        ConnectionFailed: The read failed.
+    """
+    if isinstance(unit, str) and is_symbol(unit) and unit not in connection.ids.book.units:
+        await _learn_unit(connection, unit, signer, deadline_s)
+    return connection.ids.unit(unit)
 
 
 async def agreed(

@@ -13,6 +13,7 @@ from typing import Self, TypeVar
 from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.results import Receipt
 from tallystick.texts.id_resolution import NamedIds
 from tallystick_ledger.ids import NO_ID, AccountId, PrincipalId, PublicKey, UnitId, ZoneId
@@ -182,7 +183,8 @@ class Limits(Resource):
             LimitWidened: A SPEND key tried to raise the limit.
             CapExceeded: The principal has too many limits.
         """
-        of, unit = of.resolve(self._ids), self._ids.unit(unit)
+        of = of.resolve(self._ids)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         where = ZoneId(NO_ID) if zone == UTC else zone_id(self._connection.ledger_id, zone)
         record = build(Limit, of.target, window, of.subject, unit, require_amount(amount), where)
         return await self._connection.send(record, signer, deadline_s)
@@ -209,7 +211,8 @@ class Limits(Resource):
             KeyNotFound, AccountNotFound, UnitNotFound: See `set`.
             LimitWidened: The signer is a SPEND key.
         """
-        of, unit = of.resolve(self._ids), self._ids.unit(unit)
+        of = of.resolve(self._ids)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         operation = LimitOperation.END
         record = build(Limit, of.target, window, of.subject, unit, operation=operation)
         return await self._connection.send(record, signer, deadline_s)

@@ -15,6 +15,7 @@ from tallystick.errors import InvalidArgument, NettingRefused
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.netting_state import NettingState
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.results import Receipt
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, UnitId
@@ -56,7 +57,7 @@ class Netting(Resource):
             AccountNotFound: The account does not exist.
             AccountRefused: The account is closed, in a different unit, or an issuance account.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(maximum_debit))
         try:
             return await self._connection.send(record, signer, deadline_s)
@@ -123,7 +124,7 @@ class Netting(Resource):
             NettingRefused: The unit is not deferred, `window` is not the open window, or another
                 window still awaits settlement.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         if window is None:
             window = (await self._require(unit, signer, deadline_s)).unit.open_window
         return await self._connection.send(build(WindowClose, unit, window), signer, deadline_s)
@@ -152,7 +153,7 @@ class Netting(Resource):
                 paid. `detail` is its index in `closed`. See `fail_member`.
             NettingRefused: The positions or the window have changed.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         state = expected or await self._require(unit, signer, deadline_s)
         waiting = state.waiting
         if waiting is None:
@@ -189,7 +190,7 @@ class Netting(Resource):
             AccountNotFound: The account does not exist in this unit.
             NettingRefused: The account is not a member, or is able to settle.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         account = self._ids.account(account)
         if window is None:
             window = (await self._require(unit, signer, deadline_s)).unit.open_window - 1
@@ -222,7 +223,7 @@ class Netting(Resource):
             AccessDenied: The key is not registered, not active, or not allowed to read accounts.
             ConnectionFailed, ProtocolError: The read failed.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         if account is not None:
             account = self._ids.account(account)
         request = ledger_pb2.GetNettingRequest(

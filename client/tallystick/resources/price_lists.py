@@ -29,6 +29,7 @@ from tallystick.prices.ledger_records import (
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard
 from tallystick.resources.base import Resource
 from tallystick.resources.cards import DEFAULT_NOTICE_S, LINES_PER_ENVELOPE, Cards
+from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.resources.names import Names
 from tallystick.texts.id_resolution import Party
 from tallystick.texts.name_validation import each_text
@@ -92,7 +93,7 @@ class PriceLists(Resource):
             book: The price catalog, or its path. See `tallystick.prices`.
             provider: The provider's name in the catalog. For your own price table, your name.
             models: The models to publish, by their catalog names. Defaults to all.
-            unit: The cards' unit, which must be in the address book.
+            unit: The cards' unit.
             rate: If the catalog uses another unit, the value of one of its units in yours, such as
                 `0.92`.
             sold_as: The provider name to publish under. Defaults to `provider`.
@@ -114,6 +115,7 @@ class PriceLists(Resource):
             PriceError: The catalog cannot be read, or does not list the provider.
             CardRefused: The notice is too short.
         """
+        unit_id = await resolve_unit(self._connection, unit, signer, deadline_s)
         symbol, exponent = self._ids.decimals(unit)
         if not isinstance(book, PriceCatalog):
             book = open_book(Path(book), seller=Seller(provider, symbol))
@@ -137,7 +139,7 @@ class PriceLists(Resource):
             )
         publisher = _PriceListPublisher(
             self._connection,
-            self._ids.unit(unit),
+            unit_id,
             exponent,
             sold_as or provider,
             effective_in_s,

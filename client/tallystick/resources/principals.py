@@ -18,7 +18,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, RecordRefused, T
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, read_key_file, write_key_file
 from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
-from tallystick.resources.confirmed_reads import agreed
+from tallystick.resources.confirmed_reads import agreed, resolve_unit
 from tallystick.resources.keys import Keys
 from tallystick.results import Created
 from tallystick.texts.address_book import require_name
@@ -251,7 +251,7 @@ class Principals(Resource):
         """
         if name:
             require_name(name)
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         limit = None if daily_limit is None else require_amount(daily_limit)
         operator = self._connection.signers.default if signer is None else signer
         home = _CustomerDirectory(Path(directory))

@@ -10,7 +10,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
 from tallystick.resources.base import Resource
-from tallystick.resources.confirmed_reads import Confirmed
+from tallystick.resources.confirmed_reads import Confirmed, resolve_unit
 from tallystick.resources.rows import Rows, decode_rows
 from tallystick.results import Created, Receipt
 from tallystick.texts.address_book import AddressBook, UnitEntry
@@ -61,10 +61,14 @@ class Units(Resource):
         """
         issuer = self._ids.principal(issuer)
         if settlement_unit is not None:
-            settlement_unit = self._ids.unit(settlement_unit)
-        return await self._connection.create(
+            settlement_unit = await resolve_unit(
+                self._connection, settlement_unit, signer, deadline_s
+            )
+        created = await self._connection.create(
             UnitId, build(Unit, symbol, exponent, issuer, settlement_unit), signer, deadline_s
         )
+        self._ids.created_units[symbol] = UnitEntry(created.id, exponent)
+        return created
 
     async def issue(
         self,
@@ -98,7 +102,7 @@ class Units(Resource):
             ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         credit_account = self._ids.account(credit_account)
         record = build(
             Issue, unit, credit_account, require_amount(amount), reference_number(reference), unique
@@ -139,7 +143,7 @@ class Units(Resource):
             ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         debit_account = self._ids.account(debit_account)
         record = build(
             Burn, unit, debit_account, require_amount(amount), reference_number(reference), unique
@@ -170,7 +174,7 @@ class Units(Resource):
             AccountRefused: The account is closed, in a different unit, or an issuance account.
             CreditInUse: The account already uses more credit than `limit`.
         """
-        unit = self._ids.unit(unit)
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(limit))
         return await self._connection.send(record, signer, deadline_s)
 
@@ -184,9 +188,13 @@ class Units(Resource):
         """Returns a unit's symbol, decimals and issuer, or None if it does not exist.
 
         Any active key can read them. Two nodes must agree, unless the client knows only one.
+
+        Raises:
+            InvalidArgument: Neither the address book nor the ledger has this symbol.
         """
-        ids, confirmed = [self._ids.unit(unit)], Confirmed(self._connection)
-        return (await confirmed.rows(UnitRow, ids, signer=signer, deadline_s=deadline_s))[0]
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
+        confirmed = Confirmed(self._connection)
+        return (await confirmed.rows(UnitRow, [unit], signer=signer, deadline_s=deadline_s))[0]
 
     async def load(
         self,
@@ -265,7 +273,7 @@ class Units(Resource):
             The record, or None if the key cannot read it or no two nodes agree.
         """
         request = ledger_pb2.ListRecordsRequest(
-            account=issuance_account(self._ids.unit(unit)),
+            account=issuance_account(await resolve_unit(self._connection, unit, signer, None)),
             filter=HistoryFilter(kinds=(Kind.UNIT,)).message(),
             oldest_first=True,
             page_size=1,

@@ -56,6 +56,9 @@ class Source(Protocol):
     def load_units(self, *units: UnitId, with_own: bool = False) -> None:
         """Checks the known units, and adds these and optionally those of the signer's accounts."""
 
+    def find_unit(self, symbol: str) -> None:
+        """Adds the ledger's unit with this symbol, unless the symbol is known."""
+
     def own_account(self, name: str) -> AccountId | None:
         """Returns the signer's account for a name such as `alice.USD`."""
 
@@ -86,6 +89,7 @@ class AddressBook:
     def unit(self, text: str) -> UnitId:
         if self.source and not _HEX_ID.fullmatch(digits_of(text)):
             self.source.load_units(with_own=text not in self.units)
+            self.source.find_unit(text)
         entry = self.units.get(text)
         return UnitId(_parse_id(text, "unit", self.units)) if entry is None else entry.id
 

@@ -100,6 +100,12 @@ def parse_amount(
     return _to_minor_units(meaning, meaning.symbol or unit, exponents, shown)
 
 
+def symbols_in(text: str) -> list[str]:
+    """Returns the unit symbols that an amount's text can mean."""
+    plain = " ".join(text[:_MAX_CHARACTERS].translate(_SAME_AS).split())
+    return sorted({x.symbol for x in _interpretations(plain) if _SYMBOL.fullmatch(x.symbol)})
+
+
 def format_amount(steps: int, symbol: str, exponent: int) -> str:
     """Formats an amount in minor units, such as `12.50 USD`.
 

@@ -10,7 +10,7 @@ from typing import Protocol, TypeAlias, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.address_book import AccountEntry, AddressBook, UnitEntry, load_book
-from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick.texts.amounts import format_amount, parse_amount, symbols_in
 from tallystick.texts.hexadecimal import bytes_of, digits_of
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 
@@ -35,6 +35,7 @@ class NamedIds:
         self._book = AddressBook(Path() if directory is None else directory)
         self._directory = directory
         self._stamp: _Stamp | None = None
+        self.created_units: dict[str, UnitEntry] = {}
         self._learned: dict[str, UnitEntry] = {}
 
     @property
@@ -63,6 +64,11 @@ class NamedIds:
         for book in filter(None, (self._book, self._book.before)):
             book.units = self._learned | book.units
 
+    def _learn_created(self, text: str) -> None:
+        """Adds the units that this client has created, once a text names them."""
+        if self.created_units and (named := self.created_units.keys() & {text, *symbols_in(text)}):
+            self.learn_units({each: self.created_units[each] for each in named})
+
     @property
     def known(self) -> AddressBook:
         """The address book to use in error messages. It is empty if the file is corrupt."""
@@ -83,7 +89,10 @@ class NamedIds:
         return [self.account(account) for account in accounts]
 
     def unit(self, unit: UnitId | str) -> UnitId:
-        return self.book.unit(unit) if isinstance(unit, str) else unit
+        if not isinstance(unit, str):
+            return unit
+        self._learn_created(unit)
+        return self.book.unit(unit)
 
     def principal(self, principal: Party) -> PrincipalId:
         if isinstance(principal, str):
@@ -149,6 +158,7 @@ class NamedIds:
         Raises:
             InvalidArgument: The text is malformed, or its unit is not in the address book.
         """
+        self._learn_created(text)
         return parse_amount(text, self.book.exponents).steps
 
     def write_amount(self, steps: int, unit: UnitId | str) -> str:
@@ -162,6 +172,7 @@ class NamedIds:
             InvalidArgument: The unit is not in the address book.
         """
         book, text = self.book, unit if isinstance(unit, str) else unit.hex()
+        self._learn_created(text)
         symbol = text if text in book.units else book.symbol(UnitId(bytes_of(text)))
         if not symbol:
             raise InvalidArgument(

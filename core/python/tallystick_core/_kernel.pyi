@@ -225,6 +225,9 @@ class Kernel:
             gets only the first part.
         """
 
+    def unit_id(self, symbol: bytes) -> bytes | None:
+        """Returns the ID of the unit whose symbol, padded with zeros to 16 bytes, is `symbol`."""
+
     def operators(self) -> bytes:
         """Returns the 16-byte principal ID of each operator, including those added later."""
 

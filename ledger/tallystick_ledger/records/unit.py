@@ -24,6 +24,11 @@ from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, s
 _SYMBOL_BYTES: Final = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_")
 
 
+def is_symbol(text: str) -> bool:
+    """Whether a text is a valid unit symbol."""
+    return 1 <= len(text) <= limits.MAX_SYMBOL_BYTES and _SYMBOL_BYTES.issuperset(map(ord, text))
+
+
 def encode_symbol(symbol: str) -> bytes:
     """Validates a unit symbol and encodes it as a zero-padded field.
 
@@ -33,13 +38,12 @@ def encode_symbol(symbol: str) -> bytes:
     """
     if not isinstance(symbol, str):
         raise FieldError(f"symbol must be str, not {type(symbol).__name__}")
-    raw = symbol.encode("utf-8", "surrogatepass")
-    if not 1 <= len(raw) <= limits.MAX_SYMBOL_BYTES or not _SYMBOL_BYTES.issuperset(raw):
+    if not is_symbol(symbol):
         raise RecordError(
             Code.BAD_FIELD,
             f"invalid symbol {symbol!r}: expected 1 to 16 characters from A-Z 0-9 . - _",
         )
-    return raw.ljust(limits.MAX_SYMBOL_BYTES, b"\0")
+    return symbol.encode().ljust(limits.MAX_SYMBOL_BYTES, b"\0")
 
 
 def decode_symbol(field: bytes) -> str:

@@ -4,8 +4,8 @@ A principal may read the rows that refer to it, directly or through other rows. 
 references: `payer_account.owner` is the owner of the account in the field `payer_account`. AUDIT
 keys can read all rows of the listed tables. Unlisted tables cannot be read.
 
-Rows that are public to all active keys can be looked up only by id. A key can list only its own
-principal's rows.
+Rows that are public to all active keys can be looked up only by id, and units also by symbol. A key
+can list only its own principal's rows.
 
 `make layouts` generates the kernel's access filter and the table in docs/operations/security.md
 from this module.

@@ -12,8 +12,10 @@ from typing import Final, TypeAlias
 import grpc
 from google.protobuf.message import Message
 
+from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import LimitTarget
+from tallystick_ledger.records.unit import encode_symbol, is_symbol
 from tallystick_ledger.state_rows import (
     ROW_TYPES,
     AccountRow,
@@ -66,6 +68,8 @@ class RowService(ReadService):
         self, request: pb.GetRowsRequest, caller: Caller, context: RawContext
     ) -> pb.GetRowsResponse:
         """Returns rows of any table, by key or as a page of one owner's rows."""
+        if request.symbol:
+            return await self._get_unit(request, caller, context)
         row = ROW_TYPES.get(Table(request.table)) if request.table in set(Table) else None
         size = 0 if row is None else row.key_size()
         if row is None or not size:
@@ -99,6 +103,23 @@ class RowService(ReadService):
         except ValueError as error:
             await abort(context, _INVALID, str(error))
         return pb.GetRowsResponse(rows=rows, next=behind, next_sequence=before)
+
+    async def _get_unit(
+        self, request: pb.GetRowsRequest, caller: Caller, context: RawContext
+    ) -> pb.GetRowsResponse:
+        """Returns the row of the unit with the request's symbol, or zeros if there is none."""
+        if request.table != Table.UNIT or request.keys:
+            await abort(context, _INVALID, "invalid lookup by symbol: expected table 5 and no keys")
+        if not is_symbol(request.symbol):
+            why = "invalid symbol: expected 1 to 16 characters from A-Z 0-9 . - _"
+            await abort(context, _INVALID, why)
+
+        def read(sight: ReaderView) -> bytes:
+            unit = self.kernel.unit_id(encode_symbol(request.symbol))
+            return sight.rows(Table.UNIT, unit or NO_ID)
+
+        rows, before = await self.read(request.options, caller, context, 1, read)
+        return pb.GetRowsResponse(rows=rows, next_sequence=before)
 
     async def get_holds(
         self, request: pb.GetHoldsRequest, caller: Caller, context: RawContext

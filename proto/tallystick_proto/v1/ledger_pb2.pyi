@@ -46,7 +46,7 @@ class ReadOptions(_message.Message):
     def __init__(self, stale: _Optional[bool] = ..., at_least_sequence: _Optional[int] = ...) -> None: ...
 
 class GetRowsRequest(_message.Message):
-    __slots__ = ("table", "keys", "of", "id", "after", "limit", "options")
+    __slots__ = ("table", "keys", "of", "id", "after", "limit", "options", "symbol")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     OF_FIELD_NUMBER: _ClassVar[int]
@@ -54,6 +54,7 @@ class GetRowsRequest(_message.Message):
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    SYMBOL_FIELD_NUMBER: _ClassVar[int]
     table: int
     keys: bytes
     of: int
@@ -61,7 +62,8 @@ class GetRowsRequest(_message.Message):
     after: bytes
     limit: int
     options: ReadOptions
-    def __init__(self, table: _Optional[int] = ..., keys: _Optional[bytes] = ..., of: _Optional[int] = ..., id: _Optional[bytes] = ..., after: _Optional[bytes] = ..., limit: _Optional[int] = ..., options: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+    symbol: str
+    def __init__(self, table: _Optional[int] = ..., keys: _Optional[bytes] = ..., of: _Optional[int] = ..., id: _Optional[bytes] = ..., after: _Optional[bytes] = ..., limit: _Optional[int] = ..., options: _Optional[_Union[ReadOptions, _Mapping]] = ..., symbol: _Optional[str] = ...) -> None: ...
 
 class GetRowsResponse(_message.Message):
     __slots__ = ("rows", "next", "next_sequence")

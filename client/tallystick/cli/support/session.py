@@ -28,9 +28,10 @@ from tallystick.errors import (
     ProtocolError,
 )
 from tallystick.keys.keyfile import Signer
-from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount
+from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount, symbols_in
 from tallystick.texts.escaping import for_terminal
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
+from tallystick_ledger.records.unit import is_symbol
 from tallystick_ledger.state_rows import AccountFlags, AccountRow, ChannelRow, ClaimRow, HoldRow
 
 # Warning threshold. A principal can have 1,000 keys at a time, unless the genesis sets another
@@ -94,6 +95,32 @@ class Session:
         except ConnectionFailed:
             self._loaded.add("offline")
 
+    def find_unit(self, symbol: str) -> None:
+        """Adds the ledger's unit for an unknown symbol, without saving it.
+
+        Prints the issuer, because any operator can register any symbol that is still free.
+        """
+        if symbol in self.book.units or {symbol, "offline"} & self._loaded or not is_symbol(symbol):
+            return
+        self._loaded.add(symbol)
+        try:
+            row = self.client.units.get(symbol, signer=next(_signers(self), None))
+        except InvalidArgument:
+            return
+        if row is not None:
+            self.load_units(row.unit, deadline_s=None)
+            issuer, name = row.issuer.hex(), self.book.principal_name(row.issuer)
+            notice = (
+                f"{symbol} is not in the address book. Using the ledger's unit {row.unit.hex()}, "
+                f"whose issuer is {issuer if name == issuer else f'{name} ({issuer})'}."
+            )
+            typer.echo(for_terminal(notice), err=True)
+
+    def _find_units_in(self, amount: str) -> None:
+        for symbol in symbols_in(amount):
+            self.load_units(with_own=symbol not in self.book.units)
+            self.find_unit(symbol)
+
     def own_accounts(self) -> list[AccountRow]:
         """Returns up to 1,000 accounts of the signer, or none if its key cannot read accounts."""
         with suppress(AccessDenied, ConfigurationError, ProtocolError):
@@ -141,7 +168,10 @@ class Session:
         """
         measure = None if unit is None else self.unit_format(unit)
         example = "USD" if measure is None else measure.symbol
-        amount = parse_amount(_without_repeated_unit(words), self.book.exponents, example=example)
+        text = _without_repeated_unit(words)
+        if unit is None:
+            self._find_units_in(text)
+        amount = parse_amount(text, self.book.exponents, example=example)
         if amount.symbol and unit is not None and amount.symbol != self.book.symbol(unit):
             held = unit.hex() if measure is None else measure.symbol
             raise InvalidArgument(
@@ -159,6 +189,7 @@ class Session:
         """
         text = _without_repeated_unit(words)
         self.load_units(with_own=not self.book.units.keys() & text.split())
+        self._find_units_in(text)
         parsed = parse_amount(text, self.book.exponents)
         if not parsed.symbol:
             raise InvalidArgument(

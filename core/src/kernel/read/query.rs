@@ -119,6 +119,12 @@ impl Kernel {
         self.state.verify_invariants()
     }
 
+    /// Returns the ID of the unit with a zero-padded symbol.
+    pub fn unit_id(&self, symbol: &[u8; 16]) -> Option<Id16> {
+        let slot = *self.state.symbols.get(symbol)?;
+        Some(self.state.units.get(slot).id)
+    }
+
     pub fn live_id_row(&self, principal: Id16, envelope_id: Id16) -> Option<Vec<u8>> {
         let principal = self.state.principals.find(principal)?;
         let row = self.state.live_ids.find((principal, envelope_id))?;

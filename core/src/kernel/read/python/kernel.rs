@@ -334,6 +334,15 @@ impl PyKernel {
         self.bytes_of(py, Kernel::order_rows)
     }
 
+    fn unit_id<'py>(
+        &self,
+        py: Python<'py>,
+        symbol: PyBackedBytes,
+    ) -> PyResult<Option<Bound<'py, PyBytes>>> {
+        let symbol = array(&symbol, "a symbol")?;
+        self.row_of(py, |kernel| kernel.unit_id(&symbol).map(Vec::from))
+    }
+
     fn live_id<'py>(
         &self,
         py: Python<'py>,
