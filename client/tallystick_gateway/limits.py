@@ -42,14 +42,23 @@ JOURNAL_BYTES: Final = 16 << 20
 # The ledger accepts this many prices in one quote, and in one rate card.
 QUOTE_LINES: Final = 16
 CARD_LINES: Final = 4_096
+# The ledger keeps this many rate cards of one provider, with this many prices in all.
+MAX_CARDS: Final = 64
+MAX_PRICE_LINES: Final = 16_384
 # This many tokens must cost at least one minor unit, or small calls would be free.
 MAX_TOKENS_PER_MINOR_UNIT: Final = 1_000
 
 # A customer can have 64 quotes, and each is kept for three weeks. A gateway that would sign more
 # than this many for one customer publishes rate cards instead.
 MAX_QUOTES_PER_WEEK: Final = 8
-# How often a worker looks for those rate cards until it has them.
+# How soon changed prices are published.
 CARD_CHECK_S: Final = 5.0
+# How often a worker reads its providers' rate cards. A change needs at least 60 s of notice.
+CARD_READ_S: Final = 30
+# A refused card is a record in the log, so the same prices are tried again only after this long.
+CARD_RETRY_S: Final = 3_600
+# Of a provider's 64 rate cards, these are left for withdrawals and for its other uses.
+SPARE_CARDS: Final = 8
 # How long it is remembered that no rate card prices a model.
 UNPRICED_CACHE_S: Final = 1.0
 

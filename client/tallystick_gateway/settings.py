@@ -24,7 +24,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
 from urllib.parse import urlsplit
-from zoneinfo import ZoneInfo
 
 import tomlkit
 from pydantic import (
@@ -42,6 +41,7 @@ from tallystick import InvalidArgument, Meter, NameKind
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
+from tallystick_gateway import validators
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.oidc_settings import Oidc
 from tallystick_gateway.webhook_settings import Webhook
@@ -56,25 +56,6 @@ def _price(value: object) -> object:
     if isinstance(value, float):
         raise ValueError('must be quoted to stay exact, as in "0.15"')  # noqa: TRY004 - pydantic's
     return FREE if value == _LEGACY_FREE else str(value) if isinstance(value, int) else value
-
-
-def _decimal(text: str) -> str:
-    if not re.fullmatch(r"[0-9]{1,30}(\.[0-9]{1,30})?", text):
-        raise ValueError('must be a number such as "0.15"')
-    return text
-
-
-def _name(text: str) -> str:
-    if not re.fullmatch("[A-Za-z0-9][A-Za-z0-9._-]{0,63}", text):
-        raise ValueError("must be at most 64 letters, digits, dots, dashes and underscores")
-    return text
-
-
-def _order(value: object) -> object:
-    is_list = isinstance(value, list | tuple) and value and all(type(x) is str for x in value)
-    if not is_list and value not in ("price", "latency", "priority"):
-        raise ValueError('must be "price", "latency", "priority" or a list of providers')
-    return value
 
 
 def commission_rate(percent: str) -> int:
@@ -97,31 +78,10 @@ def _percent(text: str) -> str:
     return text
 
 
-def _origin(text: str) -> str:
-    host = r"([a-z0-9.-]+|\[[0-9a-f:]+\])"
-    path = r"((?:/[\w~-][\w.~-]*)*)/?"
-    found = re.fullmatch(rf"(?ai)(https?)://{host}(:[0-9]{{1,5}})?{path}", text)
-    if found is None:
-        raise ValueError(
-            "must be an address such as https://ai.example.com or https://example.com/ai"
-        )
-    scheme, host, port = (each.lower() for each in found.groups("")[:3])
-    is_default = (scheme, port) in {("http", ":80"), ("https", ":443")}  # browsers omit these
-    return f"{scheme}://{host}{'' if is_default else port}{found[4]}"
-
-
-def _zone(name: str) -> str:
-    try:
-        ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
-        raise ValueError("must be a time zone such as Asia/Shanghai") from None
-    return name
-
-
 _Price = Annotated[str, BeforeValidator(_price)]
-_Amount = Annotated[str, BeforeValidator(_price), AfterValidator(_decimal)]
+_Amount = Annotated[str, BeforeValidator(_price), AfterValidator(validators.decimal)]
 # The name of a provider or a region. It is safe in a header.
-Name = Annotated[str, AfterValidator(_name)]
+Name = Annotated[str, AfterValidator(validators.name)]
 # Settings that belong to one server or to the whole model, and those that belong to one provider.
 _NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
 # A route without an upstream needs one of these.
@@ -150,8 +110,8 @@ class Route(Section):
             sizes holds. 0 for an embedding or reranking model.
         model: The model's name on the server; None for the route's name.
         sold_as: Its name on the provider's rate card; None for the route's name.
-        prices: Per million tokens of each meter, in the gateway's unit, or `free`. The gateway then
-            signs a quote for each customer. None: the provider's published rate card applies.
+        prices: Per million tokens of each meter, in the gateway's unit, or `free`. None: the
+            provider's published rate card applies.
         secret_variable: The environment variable with the server's API key; empty for none.
         running_usage: Whether the server can report usage in each chunk (`continuous_usage_stats`
             of vLLM and SGLang).
@@ -218,7 +178,7 @@ class Route(Section):
     first_token_timeout_s: float = Field(default=30, gt=0, le=86_400)
     provider: Name | None = None
     region: Name | None = None
-    order: Annotated[str | tuple[str, ...], BeforeValidator(_order)] = "price"
+    order: Annotated[str | tuple[str, ...], BeforeValidator(validators.order)] = "price"
     upstreams: tuple["Route", ...] = ()
     _secret: str = PrivateAttr(default="")
     _joined: JoinedLimits | None = PrivateAttr(default=None)
@@ -327,9 +287,9 @@ class Console(Section):
         oidc: Single sign-on; None for none.
     """
 
-    url: Annotated[str, AfterValidator(_origin)] | None = None
+    url: Annotated[str, AfterValidator(validators.origin)] | None = None
     title: str = Field(default="Tallystick", min_length=1, max_length=60)
-    time_zone: Annotated[str, AfterValidator(_zone)] = "UTC"
+    time_zone: Annotated[str, AfterValidator(validators.zone)] = "UTC"
     keep_days: int = Field(default=100, ge=92, le=36_500)
     notice: str = Field(default="", max_length=300)
     node_metrics: tuple[Address, ...] = ()
@@ -436,6 +396,8 @@ class Settings(Section):
         console: The web console; None for no console.
         top_up: The float that credits outside payments; None for no top-ups.
         webhook: The receiver of alerts; None for no webhook.
+        publish_prices: Whether to publish the routes' `prices` as rate cards, which everybody on
+            the ledger can read. None: only if the list is long, or is already published.
     """
 
     directory: Path
@@ -468,6 +430,7 @@ class Settings(Section):
     console: Console | None = None
     top_up: TopUp | None = None
     webhook: Webhook | None = None
+    publish_prices: bool | None = None
 
     @model_validator(mode="after")
     def _is_complete(self) -> Self:

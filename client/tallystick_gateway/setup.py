@@ -26,6 +26,7 @@ from tallystick import (
     write_key_file,
 )
 from tallystick.environment import MACHINE
+from tallystick.resources.cards import WITHDRAWAL_NAMES
 from tallystick.texts.address_book import AccountEntry
 from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
@@ -60,6 +61,9 @@ def open_gateway(
     console: Console | None = None,
 ) -> Settings:
     """Creates the directory of a new gateway, with its account, its keys and `gateway.toml`.
+
+    When it runs, the gateway publishes the routes' prices as rate cards, which everybody on the
+    ledger can read. See the setting `publish_prices`.
 
     Args:
         client: A client of the ledger.
@@ -110,6 +114,7 @@ def open_gateway(
         name=name,
         commission=commission,
         console=console,
+        publish_prices=True,
     )
     publish_fee_card(client, unit, commission or "0", owner=owner)
     register_names(client, settings, owner)
@@ -130,13 +135,14 @@ def note_account(book: Book, settings: Settings) -> None:
 
 
 def register_names(client: Client, settings: Settings, owner: Signer) -> None:
-    """Registers the model and meter names that the gateway needs in order to sign quotes with the
-    given settings.
+    """Registers the model and meter names that the gateway needs in order to sign quotes and to
+    publish and withdraw rate cards with the given settings.
 
     Call it again with the provider's OWNER key after a route with prices was added.
     """
     if settings.quoted_names:
-        client.names.ensure(settings.quoted_names, signer=owner)
+        withdrawal = WITHDRAWAL_NAMES if settings.publish_prices is not None else ()
+        client.names.ensure([*settings.quoted_names, *withdrawal], signer=owner)
 
 
 def issue_api_key(

@@ -62,6 +62,7 @@ async def test_the_first_gateway_upgrades_the_database_of_0_4_0(
         await shop.create()
         limited = copy_key(ApiKeys(shop.directory), "limited", "acme", Restrictions(rate_limit=3))
         make_old(ApiKeys(shop.directory).database)
+    shop.edit("publish_prices = true\n", "")  # unknown to 0.4.0
     shop.edit("unit =", "x402 = true\nunit =")
     shop.edit("[routes", "[console]\n[routes")
     await command(old_program, shop.directory, "restore", shop.directory / SQLITE_FILE)

@@ -98,7 +98,7 @@ CLIENT_LAYERS: Final = {
         client statements marketplace cli
     """,
     "tallystick_gateway": """
-        limits errors refusals oidc_settings
+        limits errors refusals validators oidc_settings
         webhook_settings settings background price_lists isolation billing
         metrics apis asgi upstreams store api_keys hub routing customers top_up revocations calls
         monitoring setup http runtime litellm_hook demo_model log_proxy cli

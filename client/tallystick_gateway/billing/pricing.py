@@ -2,9 +2,8 @@
 
 - **A rate card** applies to everybody. The SDK caches it, so a new card needs no restart.
 - **A quote** is for one customer. The gateway signs it from a route's prices, once a week and
-  whenever they change. Quotes need no notice period, so they apply at once. A customer can have
-  only 64, so a long price list is also published as rate cards, which take over once they are in
-  effect.
+  whenever they change. Quotes need no notice period, so they apply at once. A rate card with
+  exactly a route's prices takes over once it is in effect: see `hub/card_sync.py`.
 
 Servers report finer meters than most price lists have. A meter without a price of its own costs
 what the nearest coarser one costs (`Pricing.fit`), so no count is free and none is refused.
@@ -12,14 +11,16 @@ what the nearest coarser one costs (`Pricing.fit`), so no count is free and none
 
 import hmac
 import time
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import product
 from typing import Final, NamedTuple
 
 from tallystick import (
     AsyncClient,
     CardId,
+    CardRow,
     CardTerms,
     ListedCard,
     Meter,
@@ -27,10 +28,10 @@ from tallystick import (
     NameKind,
     Overrun,
     Price,
+    PriceLineRow,
     PrincipalId,
     Quote,
     QuoteLine,
-    RecordRefused,
     ServedUsage,
     Signer,
     TimestampNs,
@@ -164,6 +165,22 @@ def pricing_from_card(card: ListedCard, model: str, now_ns: Callable[[], int]) -
     return Pricing(terms, meters, now_ns, card=card)
 
 
+def split_by_model(card: ListedCard | None) -> dict[str, ListedCard]:
+    if card is None:
+        return {}
+    lines = {model: list(card.lines[:0]) for model in card.models}
+    for line in card.lines:
+        lines[line.model].append(line)
+    return {card.text(x): ListedCard(card.row, tuple(y), card.names) for x, y in lines.items()}
+
+
+def price_terms(lines: Iterable[Price | PriceLineRow]) -> set[tuple[object, ...]]:
+    """Returns all that decides a charge, for comparing price lines."""
+    return {
+        (x.model, x.meter, x.price, x.tier, x.region, x.same_as, x.above, x.window) for x in lines
+    }
+
+
 def discounted(price: int, discount: int) -> int:
     """Applies a discount in basis points to a price. The result is rounded half up and is at least
     1.
@@ -231,7 +248,12 @@ class QuoteSigner:
     card.
 
     Several routes share a quote, so that a customer can use all models of a long price list.
-    `count` is how many quotes that takes. `has_cards` is None until `use_cards` has finished.
+
+    Attributes:
+        count: How many quotes that takes.
+        revision: Counts the changes of the routes.
+        sold_by_card: The models of the provider's routes without prices.
+        own_cards: The rate cards that the gateway has published.
     """
 
     def __init__(self, client: AsyncClient, signer: Signer, unit: UnitId, symbol: str) -> None:
@@ -239,17 +261,26 @@ class QuoteSigner:
         the unit's symbol.
         """
         self.count = 0
-        self.has_cards: bool | None = None
+        self.revision = 0
+        self.sold_by_card: frozenset[str] = frozenset()
+        self.own_cards: Collection[CardId] = ()
+        self.signer = signer
+        self.unit = unit
         self._client = client
-        self._signer = signer
-        self._unit = unit
         self._symbol = symbol
         self._names: dict[tuple[NameKind, str], NameId] = {}
         self._tables: dict[RoutePrices, _PriceTable] = {}
-        self._cards: dict[RoutePrices, ListedCard | Pricing] = {}
-        self._cache: dict[tuple[PrincipalId, RoutePrices, int, bool, int], Pricing] = {}
+        self._cards: list[ListedCard] = []
+        self._cards_by_model: dict[str, list[ListedCard]] = {}
+        self._matching: dict[RoutePrices, list[tuple[CardRow, Pricing]]] = {}
+        self._cache: OrderedDict[tuple[PrincipalId, RoutePrices, int, bool, int], Pricing]
+        self._cache = OrderedDict()
 
-    async def load(self, routes: Iterable[RoutePrices]) -> None:
+    @property
+    def routes(self) -> list[RoutePrices]:
+        return [*self._tables]
+
+    async def load(self, routes: Iterable[RoutePrices], sold_by_card: frozenset[str]) -> None:
         """Replaces all prices. After an error, the old prices still apply.
 
         Raises:
@@ -257,7 +288,7 @@ class QuoteSigner:
             ConfigurationError: A name is not registered, or the unit has too few decimals.
         """
         routes = [*dict.fromkeys(routes)]
-        if routes == [*self._tables]:
+        if (routes, sold_by_card) == (self.routes, self.sold_by_card):
             return
         tables: dict[RoutePrices, _PriceTable] = {}
         table: _PriceTable = {}
@@ -270,9 +301,10 @@ class QuoteSigner:
                 table, count = {}, count + 1
             table[route.model] = prices
             tables[route] = table
-        await self._find_names(sorted(names - self._names.keys()))
-        self._tables, self._cache, self._cards = tables, {}, {}
-        self.count, self.has_cards = count, None
+        await self.find_names(sorted(names - self._names.keys()))
+        self._tables, self._cache, self._matching = tables, OrderedDict(), {}
+        self.count, self.sold_by_card = count, sold_by_card
+        self.revision += 1
 
     def pricing(
         self,
@@ -298,22 +330,34 @@ class QuoteSigner:
             terms = quote.terms(self._names[NameKind.MODEL, model], overrun=Overrun.CAP)
             meters = {meter: self._names[NameKind.METER, meter.label] for meter in table[model]}
             if len(self._cache) >= limits.MAX_CACHE_ENTRIES:
-                self._cache.clear()
+                self._cache.popitem(last=False)
             self._cache[key] = Pricing(terms, meters, self._client.now_ns, quote=quote)
+        self._cache.move_to_end(key)
         return self._cache[key]
 
     def card_pricing(self, route: RoutePrices) -> Pricing | None:
-        """Returns the same prices by a rate card, if one is in effect."""
-        found = self._cards.get(route)
-        if isinstance(found, ListedCard):
-            if not found.row.is_effective(TimestampNs(self._client.now_ns() - _CLOCK_MARGIN_NS)):
-                return None
-            model = self._names[NameKind.MODEL, route.model]
-            lines = tuple(each for each in found.lines if each.model == model)
-            found = self._cards[route] = pricing_from_card(
-                replace(found, lines=lines), route.model, self._client.now_ns
-            )
-        return found
+        """Returns exactly the same prices by a rate card, if one is in effect."""
+        if route.model not in self._cards_by_model:
+            return None
+        if route not in self._matching:
+            wanted = price_terms(self.lines(route))
+            self._matching[route] = [
+                (card.row, pricing_from_card(card, route.model, self._client.now_ns))
+                for card in self._cards_by_model[route.model]
+                if price_terms(card.lines) == wanted
+            ]
+        now_ns = self._client.now_ns()
+        earliest, latest = (TimestampNs(now_ns + x) for x in (-_CLOCK_MARGIN_NS, _CLOCK_MARGIN_NS))
+        for row, pricing in self._matching[route]:
+            if row.is_effective(earliest) and row.is_effective(latest):
+                return pricing
+        return None
+
+    def is_misleading(self, pricing: Pricing, route: RoutePrices) -> bool:
+        """Whether these are prices that the gateway has published, but that are not the route's."""
+        if pricing.card is None or pricing.card.row.card not in self.own_cards:
+            return False
+        return price_terms(pricing.card.lines) != price_terms(self.lines(route))
 
     def list_prices(self, route: RoutePrices, discount: int = 0) -> dict[Meter, int]:
         """Returns a model's prices per million tokens without signing a quote. A price of 0 means
@@ -326,56 +370,26 @@ class QuoteSigner:
             for meter, price in prices.items()
         }
 
-    async def use_cards(self, published: list[CardId], *, is_needed: bool, publishes: bool) -> None:
-        """Finds the rate cards with exactly the current prices, if they are needed.
+    def lines(self, route: RoutePrices) -> list[Price]:
+        """Returns a route's prices as the lines of a rate card."""
+        model = self._names[NameKind.MODEL, route.model]
+        return [
+            Price(NO_CARD, model, self._names[NameKind.METER, meter.label], price or _NEARLY_FREE)
+            for meter, price in self.list_prices(route).items()
+        ]
 
-        With `publishes`, missing cards are published. They replace those in `published`, which is
-        updated.
-        """
-        tables, cards, signer = self._tables, self._client.cards, self._signer
-        found: dict[RoutePrices, ListedCard | Pricing] = {}
-        parts = self._card_lines() if is_needed else []
-        try:
-            for index, part in enumerate(parts):
-                lines = [line for each in part.values() for line in each]
-                row = await cards.find(self._unit, lines, signer=signer)
-                if row is None and not publishes:
-                    return
-                card = row.card if row else await self._publish(lines, published[index : index + 1])
-                if publishes:
-                    published[index : index + 1] = [card]
-                if listed := await cards.read(card):
-                    found |= dict.fromkeys(part, listed)
-            while publishes and len(published) > len(parts):
-                await cards.end(published.pop(), signer=signer)
-        except RecordRefused:
-            self.has_cards = False  # a refusal is a record, so it is not repeated
-            raise
-        if tables is self._tables:
-            self._cards, self.has_cards = found, bool(found)
+    def use_cards(self, cards: list[ListedCard], own: Collection[CardId]) -> None:
+        """Sets the rate cards that can take over from quotes, and `own_cards`."""
+        self.own_cards = own
+        if [each.row for each in cards] != [each.row for each in self._cards]:
+            self._cards, self._cards_by_model, self._matching = cards, {}, {}
+            for card in cards:
+                for model, part in split_by_model(card).items():
+                    self._cards_by_model.setdefault(model, []).append(part)
 
-    async def _publish(self, lines: list[Price], replaced: list[CardId]) -> CardId:
-        cards = self._client.cards
-        rows = await cards.get(replaced) if replaced else []
-        old = next((row.card for row in rows if row and not row.superseded_from_ns), NO_CARD)
-        return (await cards.publish(self._unit, lines, supersedes=old, signer=self._signer)).id
-
-    def _card_lines(self) -> list[dict[RoutePrices, list[Price]]]:
-        """Splits the prices into rate cards. A model's second set of prices stays with quotes."""
-        parts: list[dict[RoutePrices, list[Price]]] = []
-        size = limits.CARD_LINES
-        for route in reversed({each.model: each for each in reversed(self._tables)}.values()):
-            model = self._names[NameKind.MODEL, route.model]
-            lines = [
-                Price(NO_CARD, model, self._names[NameKind.METER, meter.label], price)
-                for meter, price in self._tables[route][route.model].items()
-            ]
-            size += len(lines)
-            if size > limits.CARD_LINES:
-                parts.append({})
-                size = len(lines)
-            parts[-1][route] = lines
-        return parts
+    def forget_card(self, card: CardId) -> None:
+        """Stops using a rate card that the ledger has refused, until the next `use_cards`."""
+        self.use_cards([each for each in self._cards if each.row.card != card], self.own_cards)
 
     def _sign(self, table: _PriceTable, customer: PrincipalId, discount: int, period: int) -> Quote:
         lines = [
@@ -389,23 +403,24 @@ class QuoteSigner:
         ]
         # The nonce is derived, so a restart or another gateway signs the same quote, not a new one.
         content = f"quote {period} {customer.hex()} {lines}"
-        nonce = hmac.digest(self._signer.key.seed, content.encode(), "sha256")
+        nonce = hmac.digest(self.signer.key.seed, content.encode(), "sha256")
         return make_quote(
-            self._signer,
+            self.signer,
             self._client.ledger_id,
             customer,
-            self._unit,
+            self.unit,
             lines,
             cap=max(line.price for line in lines) * _QUOTE_CAP_PRICES,
             not_after_ns=TimestampNs((period + 2) * QUOTE_PERIOD_NS),
             environment=Environment(random_bytes=lambda count: nonce[:count]),
         )
 
-    async def _find_names(self, names: list[tuple[NameKind, str]]) -> None:
+    async def find_names(self, names: Sequence[tuple[NameKind, str]]) -> list[NameId]:
+        """Returns the IDs of the provider's names, or raises ConfigurationError."""
         for kind in {kind for kind, _ in names}:
             texts = [text for each, text in names if each is kind]
-            found = await self._client.names.find(kind, texts, signer=self._signer)
-            own = [each for each in found if each.owner == self._signer.principal]
+            found = await self._client.names.find(kind, texts, signer=self.signer)
+            own = [each for each in found if each.owner == self.signer.principal]
             self._names |= {(kind, each.text): each.id for each in own}
         missing = sorted({text for kind, text in names if (kind, text) not in self._names})
         if missing:
@@ -413,6 +428,7 @@ class QuoteSigner:
                 f"The provider has not registered the names {', '.join(missing)}.",
                 advice="Run `tallystick gateway names` with the provider's OWNER key.",
             )
+        return [self._names[each] for each in names]
 
     def _parse(self, prices: Mapping[str, str]) -> dict[Meter, int]:
         parsed = {

@@ -4,7 +4,14 @@ import asyncio
 from functools import partial
 from weakref import WeakValueDictionary
 
-from tallystick import CardRefused, FundsRefused, RecordRefused, TallystickError, UnknownKey
+from tallystick import (
+    CardNotFound,
+    CardRefused,
+    FundsRefused,
+    RecordRefused,
+    TallystickError,
+    UnknownKey,
+)
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.bounded_usage import BoundedTracker, max_prompt_tokens
@@ -111,12 +118,14 @@ class Reserver:
             raise refusals.no_provider()
         if caller.payer is None and caller.payment is None and upstream.max_cost is None:
             raise _missing_payment_error()  # without waiting for a price
+        pricing = await caller.pricing_at(upstream)
         try:
-            return await self._hold_at(plan, await caller.pricing_at(upstream), prompt_tokens)
-        except CardRefused as error:  # the cached card has ended
-            if caller.payer is None:
+            return await self._hold_at(plan, pricing, prompt_tokens)
+        except (CardRefused, CardNotFound) as error:  # the card has ended, or a restore lost it
+            if caller.payer is None or pricing.card is None:
                 raise
             if upstream.prices is not None and upstream.provider.quotes is not None:
+                upstream.provider.quotes.forget_card(pricing.card.row.card)
                 pricing = upstream.provider.quotes.pricing(upstream.prices, caller.principal)
             else:
                 at_ns = error.receipt.timestamp_ns

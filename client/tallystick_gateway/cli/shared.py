@@ -242,3 +242,13 @@ def serve_customer(options: Options, directory: Path, name: str, work: CustomerW
         with options.session(sends=True) as opened:
             owner = opened.client.signer
     return serve_customers(directory, lambda each: work(each, customer), owner)
+
+
+def public_prices_notice(settings: Settings) -> str:
+    """Returns lines that say who can read a gateway's prices, or "" if it publishes none."""
+    if not (settings.publish_prices and settings.quoted_names):
+        return ""
+    return (
+        "\n\nThe prices are published as rate cards, which everybody on the ledger can read."
+        f"\nTo turn that off, set publish_prices = false in {settings.directory / FILE_NAME}."
+    )

@@ -1,5 +1,5 @@
 """A running gateway's periodic work for its providers: noticing that one has left, collecting the
-commission, and publishing rate cards for long price lists.
+commission, and publishing list prices as rate cards.
 """
 
 import asyncio
@@ -26,10 +26,12 @@ from tallystick_gateway import background, limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.errors import DatabaseUnavailable, NotFound, log_bug
+from tallystick_gateway.hub.card_sync import CardSync
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
 from tallystick_gateway.store.status import write_removal
@@ -49,6 +51,7 @@ class ProviderMonitor:
         amounts: AmountFormat,
         metrics: Metrics,
         max_arrears: int,
+        settings: Settings,
     ) -> None:
         self._client = client
         self._database = database
@@ -56,13 +59,16 @@ class ProviderMonitor:
         self._amounts = amounts
         self._metrics = metrics
         self._max_arrears = max_arrears
+        self._publish_prices = settings.publish_prices
+        self._syncs: dict[Provider, CardSync] = {}
         self._members = ProviderStore(database.blocking)
         self._collecting: set[AccountId] = set()
         self._problems: dict[tuple[str, object], str] = {}
 
     async def start(self) -> None:
-        """Finds the providers that have left, before any call is routed."""
-        await asyncio.gather(*(self._run_job(self._check_key, each) for each in self._providers))
+        """Finds the providers that have left, and the rate cards, before any call is routed."""
+        for job in (self._check_key, self._read_rate_cards):
+            await asyncio.gather(*(self._run_job(job, each) for each in self._providers))
 
     async def run(self, *, collects: bool, publishes: bool) -> None:
         """`collects` is for one worker of each replica, and `publishes` for one of them all."""
@@ -93,9 +99,11 @@ class ProviderMonitor:
         except Exception as error:  # noqa: BLE001 - the next round must still come
             log_bug(error)
 
-    def _log_problem(self, provider: Provider, topic: object, problem: str) -> None:
+    def _log_problem(
+        self, provider: Provider, topic: object, problem: str, level: int = logging.ERROR
+    ) -> None:
         if problem and self._problems.get((provider.name, topic)) != problem:
-            _LOG.error("Provider %s: %s", provider.name, problem)
+            _LOG.log(level, "Provider %s: %s", provider.name, problem)
         self._problems[provider.name, topic] = problem
 
     async def _check_key(self, provider: Provider) -> None:
@@ -237,17 +245,30 @@ class ProviderMonitor:
             await asyncio.sleep(time.monotonic() - started_at)  # calls get half of the time
         return at, is_current
 
-    async def _sync_rate_cards(self, provider: Provider, *, publishes: bool) -> None:
-        quotes, database = provider.quotes, self._database.blocking
-        if quotes is None or quotes.has_cards is not None or not provider.is_selling:
-            return
+    def _card_sync(self, provider: Provider) -> CardSync | None:
+        if provider.quotes is None or not provider.is_selling:
+            return None
+        if provider not in self._syncs or self._syncs[provider].quotes is not provider.quotes:
+            account = provider.payee.account
+            self._syncs[provider] = CardSync(self._client, self._database, provider.quotes, account)
+        return self._syncs[provider]
+
+    def _card_setting(self, provider: Provider) -> bool | None:
+        """A provider that shares its PRICE key has chosen quotes, whatever the hub publishes."""
+        return self._publish_prices if provider.payee.is_own else None
+
+    @property
+    def _has_long_price_list(self) -> bool:
         count = sum(each.quotes.count for each in self._providers if each.quotes)
-        is_needed = count > limits.MAX_QUOTES_PER_WEEK
-        name = f"cards {provider.payee.account.hex()}"
-        stored = await self._database.run(partial(database.read_document, name)) or []
-        cards = [CardId(bytes.fromhex(each)) for each in stored]
-        try:
-            await quotes.use_cards(cards, is_needed=is_needed, publishes=publishes)
-        finally:
-            if (changed := [each.hex() for each in cards]) != stored:
-                await self._database.run(partial(database.write_document, name, changed))
+        return count > limits.MAX_QUOTES_PER_WEEK
+
+    async def _read_rate_cards(self, provider: Provider) -> None:
+        if sync := self._card_sync(provider):
+            await sync.read(self._card_setting(provider), is_long=self._has_long_price_list)
+
+    async def _sync_rate_cards(self, provider: Provider, *, publishes: bool) -> None:
+        if (sync := self._card_sync(provider)) and sync.is_due:
+            notice = await sync.run(
+                self._card_setting(provider), is_long=self._has_long_price_list, publishes=publishes
+            )
+            self._log_problem(provider, "cards", notice, logging.WARNING)

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Self
 
-from tallystick import AccountId, AsyncClient, UnitId, read_key_file
+from tallystick import AccountId, AsyncClient, InvalidArgument, UnitId, read_key_file
 from tallystick_gateway.billing.payer import Payee, ProviderState
 from tallystick_gateway.billing.pricing import QuoteSigner, RateCards
 from tallystick_gateway.errors import ConfigurationError
@@ -62,6 +62,10 @@ class ProviderRegistry:
                 f"The key {settings.key} does not belong to the owner of {settings.account}.",
                 advice="Run `tallystick gateway init`, which creates an account and a key for it.",
             )
+        try:
+            client.write_amount(0, row.unit)
+        except InvalidArgument:  # the address book lacks the unit
+            await client.units.load(row.unit)
         cards = RateCards(client, client.principal, row.unit)
         own = Provider(settings.name, Payee(row.account, client.signer), cards)
         if (key := settings.price_key) and (settings.quoted_names or settings.file(key).exists()):

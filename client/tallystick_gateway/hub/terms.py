@@ -5,12 +5,12 @@ from collections.abc import Mapping
 from typing import Final, Self
 from urllib.parse import urlsplit
 
-from tallystick import AsyncClient, ListedCard, Meter, TallystickError, UnitId
+from tallystick import AsyncClient, Meter, TallystickError, UnitId
 from tallystick.prices.meters import BY_LABEL, SAME_AS, Group
 from tallystick.texts.settings_files import Section
 from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.billing.pricing import Pricing, pricing_from_card
+from tallystick_gateway.billing.pricing import Pricing, pricing_from_card, split_by_model
 from tallystick_gateway.settings import FREE
 from tallystick_gateway.store.providers import JoinedProvider, ProviderFile
 from tallystick_gateway.upstreams.networks import NETWORKS, PUBLIC, networks_of
@@ -62,7 +62,7 @@ async def read_offer(
     for row in await client.cards(owner=file.signer(file.meter_key).principal):
         is_over = 0 < row.superseded_from_ns <= client.now_ns()
         if row.is_published and row.unit == unit and not is_over:
-            for model, card in _split_by_model(await client.cards.read(row.card)).items():
+            for model, card in split_by_model(await client.cards.read(row.card)).items():
                 try:
                     bands = bands_of(pricing_from_card(card, model, client.now_ns))
                 except TallystickError:  # no call could be priced either
@@ -151,15 +151,6 @@ class AcceptedPrices:
 
 def _host(url: str) -> str:
     return urlsplit(url).hostname or ""
-
-
-def _split_by_model(card: ListedCard | None) -> dict[str, ListedCard]:
-    if card is None:
-        return {}
-    lines = {model: list(card.lines[:0]) for model in card.models}
-    for line in card.lines:
-        lines[line.model].append(line)
-    return {card.text(x): ListedCard(card.row, tuple(y), card.names) for x, y in lines.items()}
 
 
 def _band_at(bands: Bands, length: int) -> Mapping[str, int]:

@@ -47,6 +47,13 @@ class Upstream:
     max_cost: int | None = None
     ratio: CountRatio = field(default_factory=CountRatio)
 
+    async def card_pricing(self) -> Pricing:
+        """Returns the prices on the provider's newest rate card, or raises Unpriced."""
+        pricing, quotes = await self.provider.cards.pricing(self.sold_as), self.provider.quotes
+        if self.prices and quotes and quotes.is_misleading(pricing, self.prices):
+            raise Unpriced(self.provider.name, self.model, "a request", UnpricedReason.NO_CARD)
+        return self.require_accepted(pricing)
+
     def require_accepted(self, pricing: Pricing) -> Pricing:
         """Returns a rate card's prices, or raises Unpriced if they have risen too far."""
         if self.accepted is not None and self.accepted.problem(pricing):
@@ -186,9 +193,10 @@ def _pays_hidden_reasoning(own: Route, terms: Terms) -> dict[str, object]:
 
 async def _load_prices(provider: Provider, models: dict[str, Model]) -> None:
     upstreams = (each for model in models.values() for each in model.upstreams)
-    prices = [each.prices for each in upstreams if each.provider is provider and each.prices]
+    own = [each for each in upstreams if each.provider is provider]
+    prices = [each.prices for each in own if each.prices]
     if provider.quotes is not None:
-        await provider.quotes.load(prices)
+        await provider.quotes.load(prices, frozenset(x.sold_as for x in own if not x.prices))
     elif prices:
         raise ConfigurationError(
             "A route sets prices, but the gateway was started without a price_key of its provider.",

@@ -90,10 +90,10 @@ class Caller:
         route has none or the caller is anonymous.
         """
         prices, quotes = upstream.prices, upstream.provider.quotes
-        if prices is None or quotes is None or self.principal == ANONYMOUS:
-            return upstream.require_accepted(
-                await upstream.provider.cards.pricing(upstream.sold_as)
-            )
+        if prices is None or quotes is None:
+            return await upstream.card_pricing()
+        if self.principal == ANONYMOUS:
+            return quotes.card_pricing(prices) or await upstream.card_pricing()
         if self.payer is None:
             return quotes.pricing(prices, self.principal, is_single=True)
         discount = self.payer.discount

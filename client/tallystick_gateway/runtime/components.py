@@ -212,7 +212,7 @@ async def open_components(
     if settings.metrics is not None and worker.socket is None:
         stack.enter_context(metrics.serve_metrics(settings.metrics, parts.metrics.registry))
     monitor = ProviderMonitor(
-        client, database, providers, parts.amounts, parts.metrics, max_arrears
+        client, database, providers, parts.amounts, parts.metrics, max_arrears, settings
     )
     await monitor.start()
     publishes = is_main and not replicas.is_replica(settings.directory)

@@ -21,6 +21,7 @@ from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.layout import HOST, free_addresses
 from tallystick_cluster.port_reassignment import is_taken
 from tallystick_gateway import Route
+from tallystick_gateway.cli.shared import public_prices_notice
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import Console
 
@@ -153,6 +154,7 @@ def dev(
         words = _startup_message(
             facts, links, sold[first], directory, others, has_second=has_second
         )
+        words += public_prices_notice(settings)
         typer.echo(json.dumps({**facts, "login_links": links}) if as_json else words)
 
     if not as_json:

@@ -188,7 +188,7 @@ def _ready_message(place: DevMarket, settings: Settings) -> str:
     return _READY.format(
         url=f"{origin}/v1",
         unit=settings.unit,
-        prices="\n".join(prices),
+        prices="\n".join(prices) + shared.public_prices_notice(settings),
         link=link,
         gateway=place.gateway,
         offline=_offline_advice(place.directory),

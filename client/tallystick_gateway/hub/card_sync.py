@@ -1,0 +1,234 @@
+"""Keeps a provider's rate cards in line with the prices of its routes.
+
+Every worker reads the provider's cards, and one worker of all replicas also publishes. No charge
+depends on that worker: a call uses a card only if it has exactly the route's prices.
+
+The gateway replaces only the cards that it has published, which its database lists. It also leaves
+out the models on the provider's other cards, because buyers take the newest card for a model.
+"""
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import zip_longest
+from typing import Final
+
+from tallystick import (
+    AsyncClient,
+    CardId,
+    CardRow,
+    ListedCard,
+    Price,
+    PriceLineRow,
+    RecordRefused,
+    TimestampNs,
+)
+from tallystick.resources.cards import WITHDRAWAL_NAMES
+from tallystick.resources.price_lists import NO_CARD
+from tallystick_gateway import limits
+from tallystick_gateway.billing.pricing import QuoteSigner, price_terms, split_by_model
+from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.store.async_database import AsyncDatabase
+
+_NS_PER_S: Final = 1_000_000_000
+_NO_ROOM: Final = (
+    "The ledger's limit on rate cards or their prices is nearly reached, so quotes price the "
+    "calls until superseded cards expire."
+)
+_LinesByModel = Mapping[str, Sequence[Price]]
+
+
+class CardSync:
+    """The rate cards for one provider's routes. `account` is the provider's account."""
+
+    def __init__(
+        self, client: AsyncClient, database: AsyncDatabase, quotes: QuoteSigner, account: bytes
+    ) -> None:
+        self.quotes = quotes
+        self._client = client
+        self._database = database
+        self._own_document = f"cards {account.hex()}"
+        self._pending_document = f"pending card {account.hex()}"
+        self._rows: list[CardRow] = []
+        self._cards: dict[CardId, ListedCard] = {}  # in effect now or later
+        self._own: set[CardId] = set()
+        self._revision = -1
+        self._read_after_ns = self._publish_after_ns = 0
+
+    @property
+    def is_due(self) -> bool:
+        is_changed = self._revision != self.quotes.revision
+        return is_changed or self._client.now_ns() >= self._read_after_ns
+
+    async def read(self, setting: bool | None, *, is_long: bool) -> bool:
+        """Gives the provider's cards to the quote signer, and returns whether cards are wanted.
+
+        `setting` is `publish_prices`. `is_long` is whether the routes need too many quotes.
+        """
+        database = self._database
+        stored = await database.run(partial(database.blocking.read_document, self._own_document))
+        pending = await database.run(
+            partial(database.blocking.read_document, self._pending_document)
+        )
+        if stored or pending or (self.quotes.routes and (setting or is_long)):
+            await self._read_cards()
+        own = {CardId(bytes.fromhex(each)) for each in stored or ()}
+        own |= {x for x, card in self._cards.items() if pending and _digest(card.lines) == pending}
+        for row in sorted(self._rows, key=lambda each: -each.published_at_ns):
+            if row.card in own:
+                own.add(row.supersedes)
+        self._own = own
+        if setting is None:
+            setting = is_long or any(not each.is_end for each in self._latest_own())
+        self.quotes.use_cards([*self._cards.values()] if setting else [], own)
+        return setting
+
+    async def run(self, setting: bool | None, *, is_long: bool, publishes: bool) -> str:
+        """Reads the cards, and with `publishes` updates them. Returns a notice for the log, or "".
+
+        Raises:
+            TallystickError: A card cannot be published or withdrawn.
+        """
+        revision, now_ns = self.quotes.revision, self._client.now_ns()
+        is_wanted = await self.read(setting, is_long=is_long)
+        if revision != self._revision:
+            self._revision, self._publish_after_ns = revision, 0
+        self._read_after_ns = now_ns + limits.CARD_READ_S * _NS_PER_S
+        if not publishes or now_ns < self._publish_after_ns:
+            return ""
+        try:
+            return await self._update(is_wanted=is_wanted, is_long=is_long)
+        except RecordRefused:
+            self._publish_after_ns = now_ns + limits.CARD_RETRY_S * _NS_PER_S
+            raise
+        finally:
+            self.quotes.use_cards([*self._cards.values()] if is_wanted else [], self._own)
+
+    async def _read_cards(self) -> None:
+        rows, cards = await self._client.cards(owner=self.quotes.signer.principal), {}
+        ended_ns = self._client.now_ns() - int(limits.CLOCK_MARGIN_S) * _NS_PER_S
+        for row in sorted(rows, key=lambda each: each.published_at_ns):
+            is_over = 0 < row.superseded_from_ns <= ended_ns
+            if is_over or not row.is_published or row.unit != self.quotes.unit:
+                continue
+            if card := self._cards.get(row.card) or await self._client.cards.read(row.card):
+                cards[row.card] = replace(card, row=row)
+        self._rows, self._cards = rows, cards
+
+    def _latest_own(self) -> list[ListedCard]:
+        own = (card for each, card in self._cards.items() if each in self._own)
+        return [each for each in own if not each.row.superseded_from_ns]
+
+    async def _update(self, *, is_wanted: bool, is_long: bool) -> str:
+        """Replaces the gateway's cards if they have an outdated price, or lack a model."""
+        others = [card for each, card in self._cards.items() if each not in self._own]
+        published = {
+            model: [Price(NO_CARD, x.model, x.meter, x.price) for x in part.lines]
+            for card in self._latest_own()
+            if not card.is_end
+            for model, part in split_by_model(card).items()
+        }
+        correct = self._correct_prices(published, others) if is_wanted else {}
+        wanted, notice = dict(correct), ""
+        priced = {each.model for each in self.quotes.routes}
+        for card in others:
+            for model, part in split_by_model(card).items():
+                if model not in correct or model not in priced:
+                    continue
+                is_same = price_terms(part.lines) == price_terms(correct[model])
+                if is_same or not is_long:
+                    wanted.pop(model, None)
+                if not (is_same or is_long or model in published):
+                    notice = (
+                        f"Quotes price {model}, because a rate card with other prices has that "
+                        "model. To publish the route's prices, run `tallystick card end "
+                        f"{card.row.card.hex()}`."
+                    )
+        is_outdated = any({*lines} != {*correct.get(x, ())} for x, lines in published.items())
+        if is_outdated or wanted.keys() - published.keys():
+            return await self._replace(_split_into_cards(wanted)) or notice
+        return notice
+
+    def _correct_prices(self, published: _LinesByModel, others: list[ListedCard]) -> _LinesByModel:
+        """Returns the prices of each model's first route. A route that has lost its `prices` keeps
+        the published ones until another card applies.
+        """
+        now_ns = TimestampNs(self._client.now_ns())
+        effective = (each for each in others if each.row.is_effective(now_ns))
+        needed = self.quotes.sold_by_card - {x.text(y) for x in effective for y in x.models}
+        kept = {model: lines for model, lines in published.items() if model in needed}
+        return kept | {each.model: self.quotes.lines(each) for each in reversed(self.quotes.routes)}
+
+    async def _replace(self, parts: list[list[Price]]) -> str:
+        """Makes `parts` the gateway's cards. Without room for them, withdraws the outdated ones."""
+        new, old, notice = {_digest(lines): lines for lines in parts}, [], ""
+        for card in sorted(self._latest_own(), key=lambda each: each.is_end):
+            if (digest := _digest(card.lines)) in new:
+                del new[digest]
+            else:
+                old.append(card)
+        for lines, replaced in zip_longest(new.values(), old):
+            if lines and self._has_room(len(lines), spare=limits.SPARE_CARDS):
+                await self._publish(lines, replaced)
+                continue
+            if lines:
+                notice = _NO_ROOM
+            if replaced and not replaced.is_end:
+                await self._publish([await self._withdrawal_line(replaced)], replaced)
+        return notice
+
+    def _has_room(self, line_count: int, *, spare: int) -> bool:
+        line_count += sum(each.line_count for each in self._rows)
+        return (
+            len(self._rows) + spare < limits.MAX_CARDS
+            and line_count + spare <= limits.MAX_PRICE_LINES
+        )
+
+    async def _withdrawal_line(self, card: ListedCard) -> Price:
+        """Returns the line of a card that sells nothing. A PRICE key cannot register its names."""
+        problem = f"Cannot withdraw the outdated rate card {card.row.card.hex()}."
+        if not self._has_room(1, spare=0):
+            raise ConfigurationError(f"{problem} {_NO_ROOM}")
+        try:
+            model, meter = await self.quotes.find_names(WITHDRAWAL_NAMES)
+        except ConfigurationError:
+            command = f"tallystick card end {card.row.card.hex()}"
+            advice = f"Run `{command}` with the provider's OWNER key."
+            raise ConfigurationError(problem, advice=advice) from None
+        return Price(NO_CARD, model, meter, 0, free=True)
+
+    async def _publish(self, lines: list[Price], replaced: ListedCard | None) -> None:
+        """Stores the card's digest first, so that the card is recognized after a crash."""
+        await self._store(pending=_digest(lines))
+        created = await self._client.cards.publish(
+            self.quotes.unit,
+            lines,
+            supersedes=replaced.row.card if replaced else NO_CARD,
+            signer=self.quotes.signer,
+        )
+        self._own.add(created.id)
+        await self._read_cards()
+        await self._store(pending="")
+
+    async def _store(self, *, pending: str) -> None:
+        # Superseded cards stay listed, because a restore of the ledger can lose their successors.
+        rows = sorted(self._rows, key=lambda each: each.superseded_from_ns)
+        own = [each.card.hex() for each in rows if each.card in self._own]
+        write = self._database.blocking.write_document
+        await self._database.run(partial(write, self._own_document, own))
+        await self._database.run(partial(write, self._pending_document, pending))
+
+
+def _digest(lines: Iterable[Price | PriceLineRow]) -> str:
+    prices = sorted(f"{each.model.hex()} {each.meter.hex()} {each.price}" for each in lines)
+    return hashlib.sha256(" ".join(prices).encode()).hexdigest()
+
+
+def _split_into_cards(prices: _LinesByModel) -> list[list[Price]]:
+    parts: list[list[Price]] = []
+    for _, lines in sorted(prices.items()):
+        if not parts or len(parts[-1]) + len(lines) > limits.CARD_LINES:
+            parts.append([])
+        parts[-1] += lines
+    return parts
