@@ -73,12 +73,16 @@ _UNREADABLE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class KeyRequest:
-    """A founding node's public keys. `certificate` is self-signed, in PEM format."""
+    """A founding node's public keys. `certificate` is self-signed, in PEM format.
+
+    `operator_key` is the founder's key as an operator, if it wants to be one.
+    """
 
     raft_id: int
     certificate: bytes
     ledger_key: bytes
     cosigner_key: bytes
+    operator_key: PublicKey | None = None
 
     @classmethod
     def create(cls, directory: Path, raft_id: int, now_ns: int) -> Self:
@@ -96,17 +100,21 @@ class KeyRequest:
         """Reads a request file, or raises `InvalidArgument`."""
         content = read_json(path, error_type=InvalidArgument)
         try:
+            operator = content.get("operator_key")
             found = cls(
                 int(content["raft_id"]),
                 content["certificate"].encode("ascii"),
                 bytes.fromhex(content["ledger_key"]),
                 bytes.fromhex(content["cosigner_key"]),
+                None if operator is None else PublicKey(bytes.fromhex(operator)),
             )
             pem = found.certificate
             (certificate,) = x509.load_pem_x509_certificates(pem)
             is_own = pki.certificate_hosts(pem) == [pki.node_name(found.raft_id)]
-            is_sound = is_issued_by(certificate, certificate) and is_acceptable_key(
-                found.cosigner_key
+            is_sound = is_issued_by(certificate, certificate) and all(
+                is_acceptable_key(key)
+                for key in (found.cosigner_key, found.operator_key)
+                if key is not None
             )
             if content["format"] != _REQUEST_FORMAT or not (is_own and is_sound):
                 raise ValueError(path)
@@ -126,6 +134,8 @@ class KeyRequest:
             "ledger_key": self.ledger_key.hex(),
             "cosigner_key": self.cosigner_key.hex(),
         }
+        if self.operator_key is not None:
+            content["operator_key"] = self.operator_key.hex()
         return json.dumps(content, indent=1) + "\n"
 
     @property

@@ -159,6 +159,53 @@ def test_a_founder_sends_and_receives_no_secrets() -> None:
     assert "b.example" in pki.certificate_hosts(Path("keep/founder/identity/node.pem").read_bytes())
 
 
+def text_of(line: str) -> str:
+    return CliRunner().invoke(app, line.split(), catch_exceptions=False).stdout
+
+
+@pytest.mark.thorough
+def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
+    own, other = (run(f"key new {each}.key")["public_key"] for each in ("own", "other"))
+    run("node request node --raft-id 2 --operator own.key")
+    request = json.loads(Path("node/request.json").rename("sent.json").read_text())
+    Path("swapped.json").write_text(json.dumps(request | {"operator_key": other}))
+
+    def install(name: str, options: str) -> str:
+        node = run(f"prepare {name} {THREE} --quorum 2 {options}")["nodes"][1]
+        return f"node install {node['bundle']} node --fingerprint {node['fingerprint']}"
+
+    before = files_in("node")
+    assert f"--operator {own}" in error_of(install("taken", "--request swapped.json"))
+    assert files_in("node") == before
+    shown = text_of(install("ledger", f"--request sent.json --operator {other} --operator {own}"))
+    assert f"{own} (yours)" in shown
+    first = load_profile("ledger").read_signer().public_key.hex()
+    for text in (shown, text_of("genesis show node/genesis.bin")):
+        assert all(each in text for each in ("3; 2 must sign", first, own, other))
+    assert load_profile("node-profile").read_signer().public_key.hex() == own
+
+
+@pytest.mark.thorough
+def test_a_preparing_founder_gets_no_second_operator_key() -> None:
+    own = run("key new own.key")["public_key"]
+    run(f"node request node --raft-id 1 --operator {own}")
+    prepared = run("prepare ledger --host a --request node/request.json")
+    assert (prepared["operators"], load_profile("ledger").key) == ([own], None)
+    Path("node-profile").mkdir()  # somebody else's
+    digits = prepared["nodes"][0]["fingerprint"]
+    profile = run(f"node install ledger/node-1.zip node --fingerprint {digits}")["profile"]
+    assert (profile, load_profile(profile).endpoints) == ("node/profile", ("a:7401",))
+
+
+def test_an_invalid_operator_key_is_refused() -> None:
+    for key in ("missing.key", "00" * 32):
+        assert key in error_of(f"node request node --raft-id 1 --operator {key}")
+    request = json.loads(Path(run("node request node --raft-id 1")["file"]).read_text())
+    for key in ("", "ab", "00" * 32, 7):
+        Path("bad.json").write_text(json.dumps(request | {"operator_key": key}))
+        assert "is not a key request" in error_of("prepare ledger --host a --request bad.json")
+
+
 @pytest.mark.thorough
 def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     run("prepare ledger --host a")

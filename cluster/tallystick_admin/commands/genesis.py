@@ -1,7 +1,7 @@
 """`tallystick genesis`: creates and inspects a ledger's genesis file."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from enum import StrEnum
 from pathlib import Path
@@ -159,8 +159,7 @@ def _build_report(path: Path, genesis: Genesis) -> Report:
         "path": str(path),
         "ledger_id": genesis.ledger_id.hex(),
         "origin": genesis.origin,
-        "operators": [key.hex() for key in genesis.operators],
-        "operator_quorum": genesis.operator_quorum,
+        **operator_data(genesis),
         "rules_version": genesis.rules_version,
         "nodes": [
             {
@@ -180,7 +179,7 @@ def _build_report(path: Path, genesis: Genesis) -> Report:
     }
     facts = [
         ("origin", genesis.origin),
-        ("operators", f"{len(genesis.operators)}; {_describe_quorum(genesis)}"),
+        *operator_facts(genesis, {}),
         ("rules", f"version {genesis.rules_version} at genesis"),
         *((f"node {node.raft_id}", node.ledger_key.hex()) for node in genesis.nodes),
         (
@@ -192,6 +191,22 @@ def _build_report(path: Path, genesis: Genesis) -> Report:
         ("closed holds", f"kept for {format_duration(genesis.hold_retention_ns)}"),
     ]
     return Report(data, f"Ledger {genesis.ledger_id.hex()}", facts)
+
+
+def operator_data(genesis: Genesis) -> dict[str, object]:
+    return {
+        "operators": [key.hex() for key in genesis.operators],
+        "operator_quorum": genesis.operator_quorum,
+    }
+
+
+def operator_facts(genesis: Genesis, notes: Mapping[PublicKey, str]) -> list[tuple[str, str]]:
+    """Returns a report's lines for the quorum and all operator keys, with a note for some keys."""
+    keys = (f"{x.hex()} ({notes[x]})" if x in notes else x.hex() for x in genesis.operators)
+    return [
+        ("operators", f"{len(genesis.operators)}; {_describe_quorum(genesis)}"),
+        *(("operator key", each) for each in keys),
+    ]
 
 
 def _describe_quorum(genesis: Genesis) -> str:

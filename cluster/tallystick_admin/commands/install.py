@@ -1,7 +1,9 @@
 """The `node request`, `install` and `save-keys` commands, which run on a node's own host."""
 
+import shlex
 import time
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -13,7 +15,10 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
 from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.commands.genesis import operator_data, operator_facts, operator_key
+from tallystick_admin.founder_profile import OPERATOR_FILE, FounderOperator, write_founder_profile
 from tallystick_ledger.limits import MAX_NODES
+from tallystick_ledger.signing.keys import is_acceptable_key
 from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
 from tallystick_node.admin.key_backup import back_up_keys, backup_advice, try_back_up_keys
 from tallystick_node.config import NodeConfig
@@ -37,20 +42,44 @@ def request(
             min=1, max=MAX_NODES, help="Raft ID of the node: its position among the ledger's hosts."
         ),
     ],
+    operator: Annotated[
+        str | None,
+        typer.Option(
+            help="Key file or hex public key with which you will be an operator of the ledger. "
+            "`tallystick key new` creates a key file."
+        ),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Generate a founding node's keys on its own host, and a request for `tallystick prepare`."""
     path = directory / REQUEST_FILE
+    own = None if operator is None else _parse_operator(operator)
     with command_errors(directory):
         if not is_unused(directory):
             raise CommandFailed(f"{directory} is not empty: a node needs its own directory.")
-        write_text(path, KeyRequest.create(directory, raft_id, time.time_ns()).text)
+        created = KeyRequest.create(directory, raft_id, time.time_ns())
+        if own is not None:
+            own.write(directory)
+            created = replace(created, operator_key=own.public_key)
+        write_text(path, created.text)
     Report(
-        {"raft_id": raft_id, "file": str(path)},
+        {"raft_id": raft_id, "file": str(path), "operator_key": own and own.public_key.hex()},
         f"Send {path}, which contains no secrets, to whoever prepares the ledger. Install the "
         f"bundle that you get back: tallystick node install node-{raft_id}.zip {directory} "
         "--fingerprint DIGITS",
+        [("operator key", own.public_key.hex())] if own else [],
     ).print(as_json=as_json)
+
+
+def _parse_operator(text: str) -> FounderOperator:
+    key = operator_key(text)
+    if not is_acceptable_key(key):
+        raise InvalidArgument(
+            f"Invalid --operator value: {text} is not an Ed25519 public key.",
+            advice="Pass the file that `tallystick key new` wrote, or the key that it printed.",
+        )
+    file = Path(text).expanduser()
+    return FounderOperator(key, str(file.absolute()) if file.is_file() else None)
 
 
 def install(
@@ -65,16 +94,20 @@ def install(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Create a founding node from its bundle, and delete the bundle.
+    """Create a founding node and a client profile from a bundle, and delete the bundle.
 
     Install a bundle only once. To replace a node's lost directory, use `node recover`.
     """
     with command_errors(directory):
         bundle = Bundle.read(file)
         _check_fingerprint(bundle, fingerprint)
+        if own := FounderOperator.read(directory):
+            own.require_in(bundle.genesis)
         bundle.install(directory)
-        (directory / REQUEST_FILE).unlink(missing_ok=True)
-    kept, warning = try_back_up_keys(directory)
+        kept, warning = try_back_up_keys(directory)
+        profile = write_founder_profile(bundle, directory, own.file if own else None)
+        for name in (REQUEST_FILE, OPERATOR_FILE):
+            (directory / name).unlink(missing_ok=True)
     if file.is_file() and not file.is_symlink():  # not a pipe, or /dev/stdin
         with suppress(OSError):
             file.unlink()
@@ -86,12 +119,22 @@ def install(
         "ledger_id": bundle.genesis.ledger_id.hex(),
         "fingerprint": bundle.fingerprint,
         "kept": kept and str(kept),
+        "profile": str(profile),
+        **operator_data(bundle.genesis),
     }
+    facts = [
+        ("ledger", bundle.genesis.ledger_id.hex()),
+        ("fingerprint", bundle.fingerprint),
+        *operator_facts(bundle.genesis, {own.public_key: "yours"} if own else {}),
+        ("profile", f"tallystick status --profile {shlex.quote(str(profile))}"),
+    ]
+    check = "" if bundle.has_keys else " once you know who holds each operator key"
     Report(
         data,
-        f"{directory} is node {bundle.raft_id}; run it. The ledger starts once all its nodes run. "
-        "Never install this bundle again: if the directory is lost, use `tallystick node recover`.",
-        [("ledger", bundle.genesis.ledger_id.hex()), ("fingerprint", bundle.fingerprint)],
+        f"{directory} is node {bundle.raft_id}; run it{check}. The ledger starts once all its "
+        "nodes run. Never install this bundle again: if the directory is lost, use "
+        "`tallystick node recover`.",
+        facts,
     ).print(as_json=as_json)
     if kept is None or not (as_json or bundle.has_keys):
         typer.echo(warning, err=True)

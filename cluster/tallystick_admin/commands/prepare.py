@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -42,11 +42,12 @@ from tallystick_admin.commands.addresses import (
     settings,
 )
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.genesis import ORIGIN, operator_key
+from tallystick_admin.commands.genesis import ORIGIN, operator_data, operator_facts, operator_key
 from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
 from tallystick_admin.genesis_parameters import DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.rules import NEWEST
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES
 from tallystick_node.config import CONFIG_FILE
@@ -85,7 +86,8 @@ _Requests = Annotated[
     list[Path] | None,
     typer.Option(
         "--request",
-        help="File from `tallystick node request`, for a node that has its own keys. Repeatable.",
+        help="File from `tallystick node request`, for a node that has its own keys. An "
+        "operator key in it becomes an operator of the ledger. Repeatable.",
     ),
 ]
 _Operators = Annotated[
@@ -105,6 +107,17 @@ class _ValidatedOptions:
     requests: Mapping[int, KeyRequest]
     metrics_host: str
     terms: GenesisParameters
+
+    @property
+    def requested_operators(self) -> dict[PublicKey, int]:
+        """The operator keys that the requests name, each with the ID of its founder's node."""
+        requests = sorted(self.requests.items())
+        return {each.operator_key: raft_id for raft_id, each in requests if each.operator_key}
+
+    @property
+    def needs_operator_key(self) -> bool:
+        """False if every founder has its own, because the preparing founder would then have two."""
+        return sum(bool(each.operator_key) for each in self.requests.values()) < len(self.places)
 
 
 @app.command()
@@ -262,9 +275,12 @@ def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
         each: plan.requests.get(each) or KeyRequest.create(backups[each], each, now_ns)
         for each in plan.places
     }
-    operator = existing_or_new(directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE, "operator")
+    key_file = f"{KEYS_DIRECTORY}/{OPERATOR_KEY_FILE}" if plan.needs_operator_key else None
+    own = existing_or_new(directory / key_file, "operator").key.public_key if key_file else None
+    requested = (each for each in plan.requested_operators if each not in plan.terms.operators)
+    terms = replace(plan.terms, operators=(*plan.terms.operators, *requested))
     nodes = [each.genesis_node for each in requests.values()]
-    genesis = plan.terms.genesis(os.urandom(32), nodes, operator.key.public_key).encode()
+    genesis = terms.genesis(os.urandom(32), nodes, own).encode()
     ca = pki.make_ca(now_ns=now_ns)
     pki.write_ca(directory / AUTHORITY_DIRECTORY, ca)
     bundles = {}
@@ -293,9 +309,7 @@ def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
         replace_file(each / GENESIS_FILE, genesis)
         replace_file(each / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
     inside = tuple(place.client for place in plan.places.values())
-    write_profile(
-        directory / FILE_NAME, endpoints=inside, key=f"{KEYS_DIRECTORY}/{OPERATOR_KEY_FILE}"
-    )
+    write_profile(directory / FILE_NAME, endpoints=inside, key=key_file)
     write_profile(client / FILE_NAME, endpoints=tuple(dict.fromkeys(plan.public.values())))
     write_text(directory / _PORTS_FILE, _port_list(plan))
     return bundles
@@ -323,7 +337,11 @@ def _port_list(plan: _ValidatedOptions) -> str:
 def _build_report(
     directory: Path, plan: _ValidatedOptions, bundles: Mapping[int, Bundle]
 ) -> Report:
-    ports, ledger_id = node_ports(plan.places), bundles[1].genesis.ledger_id.hex()
+    genesis = bundles[1].genesis
+    ports, ledger_id = node_ports(plan.places), genesis.ledger_id.hex()
+    notes = {key: f"request of node {each}" for key, each in plan.requested_operators.items()}
+    if plan.needs_operator_key:
+        notes[genesis.operators[0]] = "yours"
     nodes = [
         {
             "raft_id": raft_id,
@@ -339,10 +357,11 @@ def _build_report(
         [str(node[key]) for key in ("raft_id", "host", "bundle", "fingerprint")] for node in nodes
     ]
     return Report(
-        {"directory": str(directory), "ledger_id": ledger_id, "nodes": nodes},
+        {"directory": str(directory), "ledger_id": ledger_id, "nodes": nodes}
+        | operator_data(genesis),
         f"Open the ports in {directory / _PORTS_FILE}. Move each bundle to its host over a secure "
         "channel, and run `tallystick node install BUNDLE DIRECTORY` there. Keep everything in "
         f"{directory} secret except {_CLIENT_DIRECTORY}/, which is the profile for clients.",
-        [("ledger", ledger_id)],
+        [("ledger", ledger_id), *operator_facts(genesis, notes)],
         table=Table(("node", "host", "bundle", "fingerprint"), rows),
     )
