@@ -16,7 +16,7 @@ from typing import Final
 
 from aiohttp import web
 
-from tallystick import ConnectionFailed, SignedReceipt, TallystickError
+from tallystick import SignedReceipt, TallystickError
 from tallystick.cross_ledger.route_offers import RouteOffer, sign_offers
 from tallystick_bridge import limits, payee_transfers
 from tallystick_bridge.routes import Route
@@ -60,8 +60,7 @@ class _RequestHandlers:
 
         async def offer(route: Route) -> RouteOffer | None:
             with suppress(TallystickError, TimeoutError):  # the other routes still have offers
-                async with asyncio.timeout(limits.ALL_NODES_S):
-                    return await route.offer()
+                return await route.offer()
             return None
 
         offers = [each for each in await asyncio.gather(*map(offer, routes)) if each is not None]
@@ -100,8 +99,4 @@ class _RequestHandlers:
 async def _fetch_signed_receipt(route: Route, sequence: int) -> SignedReceipt | None:
     """Returns a transfer's receipt, signed by all nodes or else by a majority."""
     client, account = route.target.ledger.client, route.target.account
-    try:
-        return await client.proofs.receipt(account, sequence, deadline_s=limits.ALL_NODES_S)
-    except ConnectionFailed:
-        majority = client.node_history.newest.majority
-        return await client.proofs.receipt(account, sequence, quorum=majority)
+    return await client.proofs.receipt(account, sequence, majority_after_s=limits.ALL_NODES_S)

@@ -46,6 +46,9 @@ STUCK_AFTER_S: Final = 60
 # polled.
 POSITION_AGE_S: Final = 0.2
 POSITION_EVERY_S: Final = 5.0
+# A payer waits 3 s for offers, including its connection. If the ledgers take longer than this, an
+# offer uses the previous poll, unless a later poll has failed or is overdue.
+OFFER_WAIT_S: Final = 1.5
 # Long enough for a person to read and accept an offer.
 OFFER_LIFE_S: Final = 120
 # The arrival estimate in offers until the first payment has been measured.
@@ -54,6 +57,7 @@ FIRST_ARRIVAL_S: Final = 1.0
 MAX_CONNECTIONS: Final = 256
 # Each receipt costs a request to every node. Further requests wait, and get a 503 at the deadline.
 RECEIPTS_AT_ONCE: Final = 16
-RECEIPT_DEADLINE_S: Final = 5.0
+# A receipt takes four consecutive requests to nodes that may be distant. A payer waits 15 s.
+RECEIPT_DEADLINE_S: Final = 14.0
 # How long to wait for all nodes to sign a receipt before accepting a majority.
 ALL_NODES_S: Final = 1.5

@@ -116,6 +116,7 @@ class Route:
         own = self._own = settings.routes[name]
         self.name, self.source, self.target = name, source, target
         self.arrival_s = limits.FIRST_ARRIVAL_S
+        self._last_read: tuple[float, RouteBalances] | None = None  # with its monotonic time
         self._position: asyncio.Task[RouteBalances] | None = None
         self._position_s = -math.inf
 
@@ -200,8 +201,12 @@ class Route:
         return ReturnReason.TOO_LATE if is_late else None
 
     async def offer(self) -> RouteOffer | None:
-        """Returns the route's current offer, or None if the route is closed."""
-        position, now_ns = await self.position(), self.source.ledger.client.now_ns()
+        """Returns the route's current offer, or None if the route is closed.
+
+        Raises:
+            TallystickError, TimeoutError: A ledger is unreachable.
+        """
+        position, now_ns = await self._recent_position(), self.source.ledger.client.now_ns()
         if self.obstacle(position):
             return None
         until_ns = min(now_ns + limits.OFFER_LIFE_S * limits.NS_PER_S, self._rate_until_ns)
@@ -211,6 +216,16 @@ class Route:
             arrival_ms=math.ceil(self.arrival_s * 1_000),
             valid_until_ns=int(until_ns),
         )
+
+    async def _recent_position(self) -> RouteBalances:
+        try:
+            return await asyncio.wait_for(self.position(), limits.OFFER_WAIT_S)
+        except TimeoutError:
+            if self._last_read is not None:
+                read_s, position = self._last_read
+                if time.monotonic() - read_s < 2 * limits.POSITION_EVERY_S:
+                    return position
+            raise
 
     async def position(self, age_s: float = limits.POSITION_AGE_S) -> RouteBalances:
         """Returns the route's balances and remaining capacity, cached for up to `age_s` seconds.
@@ -222,9 +237,13 @@ class Route:
             age_s = limits.POSITION_AGE_S
         if last is None or (last.done() and time.monotonic() - self._position_s > age_s):
             last = self._position = asyncio.create_task(self._read_position())
-            last.add_done_callback(lambda task: task.cancelled() or task.exception())
+            last.add_done_callback(self._remember_position)
             self._position_s = time.monotonic()
         return await asyncio.shield(last)
+
+    def _remember_position(self, read: asyncio.Task[RouteBalances]) -> None:
+        has_failed = read.cancelled() or read.exception()
+        self._last_read = None if has_failed else (time.monotonic(), read.result())
 
     async def _read_position(self) -> RouteBalances:
         there = self.target.ledger

@@ -1,6 +1,9 @@
 """Requests each node's status over gRPC, without needing a key."""
 
-from collections.abc import Sequence
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from queue import Empty, SimpleQueue
 from typing import Final
 
 import grpc
@@ -12,6 +15,8 @@ from tallystick_proto.v1 import ledger_pb2
 POLL_S: Final = 0.05
 STATUS_METHOD: Final = f"/{wire.SERVICE}/GetStatus"
 STATUS_TIMEOUT_S: Final = 2.0
+# A request on a new connection takes up to five round trips, and a node may be 600 ms away.
+_FARTHEST_TIMEOUT_S: Final = 5.0
 # Connect directly, ignoring any proxy in the environment.
 DIRECT: Final = (("grpc.enable_http_proxy", 0),)
 
@@ -22,8 +27,20 @@ def all_statuses(ca_pem: bytes, endpoints: Sequence[str]) -> list[ledger_pb2.Get
     Each status includes the membership table.
     """
     request = ledger_pb2.GetStatusRequest(with_nodes=True).SerializeToString()
-    answers = [request_status(ca_pem, each, request, STATUS_TIMEOUT_S) for each in endpoints]
-    found = [each for each in answers if each is not None]
+    started_s, within_s = time.monotonic(), _FARTHEST_TIMEOUT_S
+    finished: SimpleQueue[grpc.Future[ledger_pb2.GetStatusResponse]] = SimpleQueue()
+    with ExitStack() as channels:
+        methods = [channels.enter_context(_status_method(ca_pem, each)) for each in endpoints]
+        calls = [ask.future(request, timeout=within_s) for ask in methods]
+        for call in calls:
+            call.add_done_callback(finished.put)
+        with suppress(Empty):
+            for _ in calls:
+                left_s = max(0.0, started_s + within_s - time.monotonic())
+                if finished.get(timeout=left_s).exception() is None:
+                    # The other nodes are at most one supported distance farther than the nearest.
+                    within_s = min(within_s, time.monotonic() - started_s + STATUS_TIMEOUT_S)
+        found = [call.result() for call in calls if call.done() and call.exception() is None]
     return sorted(found, key=lambda each: each.applied_index, reverse=True)
 
 
@@ -39,13 +56,20 @@ def request_status(
 
     `metadata` is a read token, for requests that need authorization.
     """
-    credentials = grpc.ssl_channel_credentials(ca_pem)
-    with grpc.secure_channel(address, credentials, options=DIRECT) as channel:
-        ask: grpc.UnaryUnaryMultiCallable[bytes, ledger_pb2.GetStatusResponse]
-        ask = channel.unary_unary(
-            STATUS_METHOD, response_deserializer=ledger_pb2.GetStatusResponse.FromString
-        )
+    with _status_method(ca_pem, address) as ask:
         try:
             return ask(request, timeout=timeout_s, metadata=metadata)
         except grpc.RpcError:
             return None
+
+
+@contextmanager
+def _status_method(
+    ca_pem: bytes, address: str
+) -> "Iterator[grpc.UnaryUnaryMultiCallable[bytes, ledger_pb2.GetStatusResponse]]":
+    """Opens a channel. Leaving the block cancels the calls that are still running."""
+    credentials = grpc.ssl_channel_credentials(ca_pem)
+    with grpc.secure_channel(address, credentials, options=DIRECT) as channel:
+        yield channel.unary_unary(
+            STATUS_METHOD, response_deserializer=ledger_pb2.GetStatusResponse.FromString
+        )

@@ -44,6 +44,24 @@ async def offers(scene: Scene, agent: Relayer):
     return read_offers(text, scene.inbox.signer.public_key)
 
 
+async def test_a_slow_ledger_has_offers_while_the_last_poll_is_recent(scene, monkeypatch):
+    async with scene.agent() as agent:
+        await until(lambda: offers(scene, agent))
+        is_reading = asyncio.Event()
+
+        async def slow_read(_):
+            is_reading.set()
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr("tallystick_bridge.routes.Route._read_position", slow_read)
+        await is_reading.wait()
+        monkeypatch.setattr(limits, "OFFER_WAIT_S", 0.01)
+        monkeypatch.setattr(limits, "POSITION_EVERY_S", 600)
+        assert len(await offers(scene, agent)) == 1
+        monkeypatch.setattr(limits, "POSITION_EVERY_S", 0.001)
+        assert await offers(scene, agent) == []
+
+
 async def test_the_payee_is_paid_and_the_hold_captured(scene):
     before = await scene.send(700)
     async with scene.agent(fee_percent="1") as agent:

@@ -7,6 +7,7 @@ that a caller never mistakes a failed read for a payment that was not made.
 import asyncio
 import math
 from contextlib import suppress
+from typing import Final
 
 from tallystick import limits
 from tallystick.base.connection import Connection
@@ -17,7 +18,6 @@ from tallystick.cross_ledger.introductions import Introduction
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment
 from tallystick.cross_ledger.relayer_client import RelayerClient
 from tallystick.errors import (
-    ConnectionFailed,
     InvalidArgument,
     PaymentExpired,
     PaymentReturned,
@@ -36,6 +36,9 @@ from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Raw, Record, Release, ReturnReason
 from tallystick_ledger.results import Cause
 from tallystick_ledger.signing.keys import SigningKey
+
+# Consecutive requests for a receipt: the record, its proof, the membership and the signatures.
+_REQUESTS_FOR_PROOF: Final = 4
 
 
 class OutcomeTracker:
@@ -82,7 +85,8 @@ class OutcomeTracker:
                 payment, f"may be in progress ({error.details.rstrip('.')})"
             ) from error
         if isinstance(record, Capture):
-            until_s = max(until_s, self.loop.time() + limits.PROOF_GRACE_S)
+            distance_s = _REQUESTS_FOR_PROOF * self._connection.pool.nearby_connect_s
+            until_s = max(until_s, self.loop.time() + limits.PROOF_GRACE_S + distance_s)
             return await self._collect_receipts(payment, end, record, signer, until_s)
         self.agents.forget_offers()  # the price may have changed, or the route is closed
         raise _returned_error(payment, record if isinstance(record, Release) else None)
@@ -137,22 +141,17 @@ class OutcomeTracker:
         """Returns a receipt for the hold's capture, signed by all nodes if possible, or else by a
         majority.
         """
-        found = None
         async with self._turns:
-            if self.loop.time() - self._node_missed_s > limits.SILENT_AGENT_S:
-                try:
-                    found = await self._proofs.receipt(
-                        payment.account, sequence, signer=signer, deadline_s=limits.ALL_SIGN_S
-                    )
-                except ConnectionFailed:
-                    self._node_missed_s = self.loop.time()
-            if found is None:
-                quorum = self._connection.members.history.newest.majority
-                found = await self._proofs.receipt(
-                    payment.account, sequence, quorum=quorum, signer=signer
-                )
+            waits_for_all = self.loop.time() - self._node_missed_s > limits.SILENT_AGENT_S
+            wait_s = limits.ALL_SIGN_S if waits_for_all else 0
+            found = await self._proofs.receipt(
+                payment.account, sequence, majority_after_s=wait_s, signer=signer
+            )
         if found is None:
             raise ProtocolError(f"No node has a receipt for record {sequence}.")
+        signed = self._connection.members.history.check(found.checkpoint)
+        if waits_for_all and len(signed.cosigners) < signed.node_count:
+            self._node_missed_s = self.loop.time()
         return found
 
     async def _transfer_receipt(self, payment: BegunPayment, sequence: int) -> SignedReceipt:

@@ -32,6 +32,7 @@ from tallystick.transport.nodes import (
     GET_RECEIPT,
     REPORT_BACKUP,
 )
+from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore
@@ -62,6 +63,7 @@ class Proofs(Resource):
         sequence: SequenceNumber | int,
         *,
         quorum: int | None = None,
+        majority_after_s: float | None = None,
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> SignedReceipt | None:
@@ -73,6 +75,8 @@ class Proofs(Resource):
             account: An account whose history contains the record. The effects on it are proved too.
             sequence: The record's sequence number.
             quorum: The number of node signatures required. Defaults to all members at that time.
+            majority_after_s: Once a majority has signed, how long to wait for `quorum` signatures
+                before returning the receipt with fewer. By default, fewer are an error.
             signer: A key of the account's owner, or an AUDIT key.
             deadline_s: Timeout in seconds.
 
@@ -107,7 +111,9 @@ class Proofs(Resource):
                 f"A node returned the receipt of a different record, {receipt.sequence}."
             )
         within_s = self._connection.within_s(deadline_s)
-        note = await self._collect_signatures(receipt.checkpoint, history, quorum, within_s)
+        note = await self._collect_signatures(
+            receipt.checkpoint, history, quorum, within_s, majority_after_s
+        )
         return receipt.with_checkpoint(note)
 
     async def labeled(
@@ -439,13 +445,19 @@ class Proofs(Resource):
         return self._connection.genesis
 
     async def _collect_signatures(
-        self, note: Note, history: History, quorum: int | None, within_s: float
+        self,
+        note: Note,
+        history: History,
+        quorum: int | None,
+        within_s: float,
+        majority_after_s: float | None = None,
     ) -> Note:
         """Collects nodes' signatures on a checkpoint until it has `quorum` signatures."""
         note = history.without_strangers(note)
         endorsement = history.check(note)
-        needed = endorsement.node_count if quorum is None else quorum
+        wanted = endorsement.node_count if quorum is None else quorum
         size = endorsement.checkpoint.size
+        needed = wanted if majority_after_s is None else min(wanted, history.at(size).majority)
         request = ledger_pb2.GetCheckpointRequest(size=size)
         waiting = {
             asyncio.create_task(
@@ -454,9 +466,18 @@ class Proofs(Resource):
             for address in self._connection.pool.addresses
         }
         cosigners, cause = endorsement.cosigners, ""
+        grace: TimeLeft | None = None
         try:
-            while waiting and len(cosigners) < needed:
-                done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            while waiting and len(cosigners) < wanted:
+                if grace is None and len(cosigners) >= needed:
+                    grace = TimeLeft(majority_after_s)
+                done, waiting = await asyncio.wait(
+                    waiting,
+                    timeout=None if grace is None else grace.left_s,
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
+                if not done:
+                    break
                 for answered in done:
                     try:
                         other, tree = _read(answered.result(), history)
