@@ -28,19 +28,24 @@ def ledger(directory: Path, nodes: int) -> Iterator[ClusterLayout]:
     layout = make_cluster(directory, nodes, GenesisParameters())
     try:
         start_all(layout, 60)
-        with Client.from_profile(directory) as client:
-            shop, acme = (Signer(key, client.principals.register(key).id) for key in (SHOP, ACME))
-            unit = client.units.create("USD", exponent=9, issuer=shop.principal).id
-            account = client.accounts.open(unit, signer=acme).id
-            client.units.issue(unit, account, MONEY, signer=shop)
-        book = load_book(directory)
-        book.units["USD"] = UnitEntry(unit, 9)
-        book.accounts["acme.usd"] = AccountEntry(account, "USD")
-        book.principals |= {"shop": shop.principal, "acme": acme.principal}
-        book.save()
+        add_parties(directory)
         yield layout
     finally:
         stop_nodes(layout)
+
+
+def add_parties(directory: Path) -> None:
+    """Registers the shop and acme on a running ledger, and gives acme 1 USD."""
+    with Client.from_profile(directory) as client:
+        shop, acme = (Signer(key, client.principals.register(key).id) for key in (SHOP, ACME))
+        unit = client.units.create("USD", exponent=9, issuer=shop.principal).id
+        account = client.accounts.open(unit, signer=acme).id
+        client.units.issue(unit, account, MONEY, signer=shop)
+    book = load_book(directory)
+    book.units["USD"] = UnitEntry(unit, 9)
+    book.accounts["acme.usd"] = AccountEntry(account, "USD")
+    book.principals |= {"shop": shop.principal, "acme": acme.principal}
+    book.save()
 
 
 @contextmanager
