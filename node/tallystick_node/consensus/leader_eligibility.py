@@ -183,6 +183,7 @@ class LeaderEligibility:
         self.preferred_leader = preferred_leader
         self._is_disk_low = is_disk_low
         self._is_fit = False
+        self._reached_voters = 0
         self._preferred = PreferredLeader()
         self._preferences: dict[int, LeaderPreference] = {}  # from the current round of probes
         self._lost = frozenset(lost)
@@ -216,10 +217,11 @@ class LeaderEligibility:
             self._is_fit
             and self.is_known_current()
             and not self._candidate.sits_out_elections
-            and not self._unknown_to & self._other_voters
             and not self._is_disk_low()
         )
-        return LeaderPreference(self.preferred_leader, is_fit, self._candidate.applied_index)
+        return LeaderPreference(
+            self.preferred_leader, is_fit, self._candidate.applied_index, self._reached_voters
+        )
 
     def round_trips_ns(self) -> dict[int, int]:
         """Returns the round trip to each peer that has responded recently."""
@@ -372,9 +374,11 @@ class LeaderEligibility:
         """Transfers leadership to the preferred node once that node has caught up.
 
         Payments wait until a new leader has applied its log. So the node must have applied
-        `earlier_index`, where this node's log ended in the last round.
+        `earlier_index`, where this node's log ended in the last round. It must also reach as many
+        voters as this node, or a follower would be cut off.
         """
         candidate, now_s = self._candidate, self._monotonic_s()
+        self._reached_voters = len(self._other_voters & self._preferences.keys())
         self._preferences[self._raft_id] = self._own_preference()
         reports = {
             each: self._preferences[each] for each in self._voters & self._preferences.keys()
@@ -393,6 +397,7 @@ class LeaderEligibility:
             and successor
             and self.is_caught_up(successor)
             and reports[successor].applied_index >= earlier_index
+            and reports[successor].reached_voters >= self._reached_voters
         ):
             self._act(transfer)
 
@@ -490,9 +495,8 @@ class LeaderEligibility:
             self._raise_alarm(AlarmKind.SLOW_DISK, detail)
         is_leader = self._candidate.role is Role.LEADER
         is_reluctant = bool(off_ns) or is_slow
-        reached = len(self._clocks.round_trips_ns(self._other_voters, now))
         has_settled = now.monotonic_ns - self._began_ns >= LISTEN_NS  # so peers see each restart
-        self._is_fit = has_settled and not is_reluctant and 2 * (reached + 1) > len(self._voters)
+        self._is_fit = has_settled and not is_reluctant
         self._candidate.defer_campaigns(is_reluctant)
         if leap_ns > CLOCK_LEAP_NS and not self._any_clock:
             self._raise_alarm(AlarmKind.CLOCK_LEAP, _clock_jump_message(own))

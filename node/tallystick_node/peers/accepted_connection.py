@@ -7,7 +7,6 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 
 from tallystick_node.peers.direct_connections import DirectConnection
-from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks, InboundStreams
 from tallystick_node.peers.wire import (
     ADDRESS_REQUEST,
@@ -40,12 +39,13 @@ class AcceptedConnection:
         self,
         open_lanes: InboundStreams,
         inlet: InboundCallbacks,
-        vitals: Callable[[], HealthProbe],
+        vitals: Callable[[], tuple[bytes, bytes]],
         signed: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Creates the handler for a connection that is about to open.
 
-        `vitals` answers a health probe, and `signed` returns a signed checkpoint for a tree size.
+        `vitals` returns the response to a health probe and its leader preference, both encoded.
+        `signed` returns a signed checkpoint for a tree size.
         """
         self.link = DirectConnection(self._on_message)
         self.admitted = asyncio.Event()
@@ -67,9 +67,9 @@ class AcceptedConnection:
                     Refusal.BAD_FRAME, "received a frame before the handshake was complete"
                 )
         elif not message:
-            probe = self._vitals()
-            self.link.send(PREFERENCE + probe.preference.encode())
-            self.link.send(VITALS_ANSWER + probe.encode())
+            probe, preference = self._vitals()
+            self.link.send(PREFERENCE + preference)
+            self.link.send(VITALS_ANSWER + probe)
         elif len(message) == SIZE_BYTES:
             # a correct peer sends one request at a time
             if self._signing is None or self._signing.done():

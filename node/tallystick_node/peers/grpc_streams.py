@@ -15,6 +15,7 @@ from tallystick_node.peers.certificates import current_certificate, trusted_auth
 from tallystick_node.peers.identity import NodeIdentity, node_name
 from tallystick_node.peers.wire import (
     DIAL_OPTIONS,
+    PREFERENCE_KEY,
     REFUSAL_KEY,
     SERVICE,
     VITALS,
@@ -80,7 +81,10 @@ class GrpcStream:
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]
         call = self._channel.unary_unary(f"/{SERVICE}/{VITALS}")
         try:
-            return await call(b"", metadata=self._hello.metadata())
+            probing = call(b"", metadata=self._hello.metadata())
+            response = await probing
+            preference = dict(await probing.trailing_metadata() or ()).get(PREFERENCE_KEY)
+            return response + preference if isinstance(preference, bytes) else response
         except BROKEN:
             return None
         except asyncio.CancelledError:

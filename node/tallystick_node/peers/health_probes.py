@@ -36,7 +36,7 @@ from tallystick_node.limits import (
 _VITALS: Final = struct.Struct("<9Q")
 # The size sent by older releases, which lack the draft and commit index fields.
 _FORMER_BYTES: Final = 7 * 8
-_PREFERENCE: Final = struct.Struct("<H?Q")
+_PREFERENCE: Final = struct.Struct("<H?QH")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,13 +45,15 @@ class LeaderPreference:
 
     Attributes:
         preferred: The Raft id in its `preferred_leader` setting, or 0.
-        is_fit: Whether its clock, disk and connections allow it to lead.
+        is_fit: Whether its clock, disk and log allow it to lead.
         applied_index: The index of its last applied entry.
+        reached_voters: The number of other voters that respond to it.
     """
 
     preferred: int = 0
     is_fit: bool = False
     applied_index: int = 0
+    reached_voters: int = 0
 
     def encode(self) -> bytes:
         return _PREFERENCE.pack(*astuple(self))

@@ -34,6 +34,7 @@ from tallystick_node.peers.wire import (
     CONTROL,
     ENTRY,
     LISTEN_OPTIONS,
+    PREFERENCE_KEY,
     RECOVER,
     REFUSAL_KEY,
     SERVICE,
@@ -125,7 +126,7 @@ class PeerServer:
             await self._server.stop(grace=None)
 
     def _make_connection(self) -> AcceptedConnection:
-        return AcceptedConnection(self._open_lanes, self._inlet, self._vitals_of, self._signed)
+        return AcceptedConnection(self._open_lanes, self._inlet, self._encode_probe, self._signed)
 
     async def _serve_bulk(self, _requests: object, context: Context) -> bytes:
         return await self._read(BULK, context)
@@ -164,7 +165,13 @@ class PeerServer:
 
     async def _serve_health_probe(self, _request: bytes, context: Context) -> bytes:
         await self._authenticate(context)
-        return self._vitals_of().encode()
+        probe, preference = self._encode_probe()
+        context.set_trailing_metadata(((PREFERENCE_KEY, preference),))
+        return probe
+
+    def _encode_probe(self) -> tuple[bytes, bytes]:
+        probe = self._vitals_of()
+        return probe.encode(), probe.preference.encode()
 
     async def _recover(self, request: bytes, context: Context) -> bytes:
         """Handles Recover, which checks the caller's certificate but not its incarnation."""

@@ -295,11 +295,8 @@ class PeerStream:
 
     async def _serve(self) -> None:
         """Runs one connection, using direct TLS if possible and gRPC otherwise."""
-        try:
-            async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
-                link = await self._dial()
-        except DirectConnectionRejectedError:
-            await self._serve_over_grpc()
+        link = await self._try_direct() or await self._serve_over_grpc()
+        if link is None:
             return
         try:
             await self._exchange_hello(
@@ -308,6 +305,12 @@ class PeerStream:
             await self._use_connection(link)
         finally:
             link.close()
+
+    async def _try_direct(self) -> OutboundConnection | None:
+        with suppress(DirectConnectionRejectedError):
+            async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
+                return await self._dial()
+        return None
 
     async def _dial(self) -> OutboundConnection:
         """Opens a direct connection, retrying with the peer's next key if it has one."""
@@ -319,14 +322,21 @@ class PeerStream:
                 raise
         return await dial(*to, self._proofs.create_proof(self.peer, is_next=True))
 
-    async def _serve_over_grpc(self) -> None:
+    async def _serve_over_grpc(self) -> OutboundConnection | None:
+        """Runs a gRPC stream, or returns a direct connection if the peer accepts one after all.
+
+        A peer that was paused, or still starting behind a proxy, only seemed to reject it.
+        """
         channel = open_peer_channel(self._identity, self.peer, self.address)
         stream = GrpcStream(channel, self.name, self._hello)
         try:
             await self._exchange_hello(stream, stream.exchange_hello())
-            await self._use_connection(stream)
+            link = await self._try_direct()
+            if link is None:
+                await self._use_connection(stream)
         finally:
             await stream.close()
+        return link
 
     def _has_expected_key(self, way: OutboundConnection | GrpcStream) -> bool:
         return self._listed is None or way.identity in self._listed

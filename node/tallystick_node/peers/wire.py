@@ -78,6 +78,7 @@ _HELLO: Final = struct.Struct("<32s16sH")
 LEDGER_ID_KEY: Final = "tallystick-ledger-id-bin"
 RAFT_ID_KEY: Final = "tallystick-raft-id"
 INCARNATION_KEY: Final = "tallystick-incarnation-bin"
+PREFERENCE_KEY: Final = "tallystick-preference-bin"
 REFUSAL_KEY: Final = "tallystick-refusal"
 
 PEER_OPTIONS: Final[tuple[tuple[str, int], ...]] = (

@@ -38,10 +38,12 @@ from tallystick_node.peers.direct_connections import (
     DirectConnectionRejectedError,
     OutboundConnection,
 )
+from tallystick_node.peers.grpc_streams import GrpcStream
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.peer_listener import PeerPort
+from tallystick_node.peers.transport import PeerStream
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_proto.transport import tls as secure_transport
 
@@ -135,7 +137,8 @@ async def test_older_peer_falls_back_to_grpc_streams(cluster, monkeypatch):
     )
     leader = await cluster.leader()
     other = cluster.followers()[0].raft_id
-    assert await leader.running.links.probe_health(other)
+    probe = HealthProbe.decode(await leader.running.links.probe_health(other))
+    assert probe.preference.applied_index, "the report for the choice of a leader is missing"
     # The nodes are upgraded one at a time, and each reconnects.
     monkeypatch.undo()
     late = cluster.followers()[0]
@@ -491,3 +494,22 @@ async def test_connection_closes_at_tls_key_data_limit(cluster, monkeypatch):
     assert "the connection reached the data limit for its TLS keys" in {
         each.get("why") for each in logs
     }
+
+
+async def test_peer_that_missed_a_direct_connection_does_not_stay_on_grpc(cluster, monkeypatch):
+    dial, exchange_hello, greeted = PeerStream._dial, PeerStream._exchange_hello, set()
+
+    async def dial_once_greeted(stream):
+        if stream not in greeted:
+            raise DirectConnectionRejectedError
+        return await dial(stream)
+
+    async def greet(stream, *arguments):
+        await exchange_hello(stream, *arguments)
+        greeted.add(stream)
+
+    monkeypatch.setattr(PeerStream, "_dial", dial_once_greeted)
+    monkeypatch.setattr(PeerStream, "_exchange_hello", greet)
+    await cluster.start()
+    await cluster.until(lambda: sum(stream.is_open for stream in greeted) == 12)
+    assert not any(isinstance(stream._way, GrpcStream) for stream in greeted)

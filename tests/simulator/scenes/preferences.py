@@ -93,3 +93,13 @@ async def transfers_to_the_preferred_node_fail(simulation: Simulation) -> None:
     await simulation.sleep(60.0)
     if not 2 <= len(tried_s) <= 5:
         simulation.checks.fail(f"the leader tried {len(tried_s)} transfers in a minute")
+
+
+async def the_preferred_node_cannot_reach_a_voter(simulation: Simulation) -> None:
+    """It would cut that voter off, so it leads only once the voter is down anyway."""
+    await _prefer(simulation, 3, 3, 3)
+    await lead(simulation, 1)
+    simulation.network.isolate(3, [2])
+    await _require_stable_leader(simulation)
+    simulation[2].kill()
+    await _until_it_leads(simulation, 3)
