@@ -59,8 +59,10 @@ LATE_RESPONSE_S: Final = 10.0
 DEFAULT_READ_DEADLINE_S: Final = 15.0
 # A connection takes up to four round trips, and the farthest node may be 600 ms away.
 CONNECT_TIMEOUT_S: Final = 3.0
+# How much longer than the nearest node any other node may take to accept a connection.
+DISTANT_CONNECT_S: Final = 5 * SUPPORTED_ROUND_TRIP_S
 # How long a client connects only to its first choice, before it tries the other nodes as well.
-CONNECT_HEAD_START_S: Final = 0.05
+CONNECT_HEAD_START_S: Final = 0.1
 # Idle connections are pinged, and closed if there is no reply. Nodes disconnect clients that ping
 # more often than every 10 s.
 KEEPALIVE_MS: Final = 12_000

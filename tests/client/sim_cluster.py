@@ -80,6 +80,14 @@ class SimNode:
 
     # -- what the SDK calls ------------------------------------------------------------------------
 
+    is_connecting = False
+
+    def start_read(self, *arguments: Any) -> asyncio.Task[Any]:
+        return asyncio.ensure_future(self.ask(*arguments))
+
+    def replace_if_silent(self) -> None:
+        """Does nothing, because these connections never die silently."""
+
     async def connect(self, timeout_s: float, *, patient: bool = False) -> None:
         del timeout_s, patient
         if not self.is_up:

@@ -88,6 +88,7 @@ class MembershipTracker:
         self._path = path
         self._looked_s = -math.inf
         self._fetched_s = -math.inf  # the last unverified fetch
+        self._unreached: set[str] = set()  # addresses that failed despite the full timeout
         self._configured_tls = pool.tls or b""
         self._known: _MembershipUpdate | None = None
         if genesis is not None:
@@ -131,9 +132,12 @@ class MembershipTracker:
             return
         is_due = self._path is not None and now_s - self._looked_s >= limits.MEMBERS_EVERY_S
         if self._known is not None and (is_due or self._pool.has_news):
-            is_quick = self._looked_s == -math.inf and not self._pool.has_news
+            is_first = self._looked_s == -math.inf
+            refresh = self.refresh(
+                is_quick=is_first and not self._pool.has_news, is_periodic=is_due and not is_first
+            )
             self._looked_s, self._pool.has_news = now_s, False
-            finisher.start(self.refresh(is_quick=is_quick), "Refreshing the membership")
+            finisher.start(refresh, "Refreshing the membership")
 
     def start_ca_search(self, finisher: BackgroundTasks) -> None:
         """Starts a background search for a new CA after a failed handshake, if one is due."""
@@ -174,11 +178,12 @@ class MembershipTracker:
                 )
         return None
 
-    async def refresh(self, *, is_quick: bool = False) -> History:
+    async def refresh(self, *, is_quick: bool = False, is_periodic: bool = False) -> History:
         """Fetches membership changes from the nodes and returns the updated history.
 
         `is_quick` skips new addresses that are slow to connect. Every command waits for its
-        client's first refresh, which must therefore not wait for an unreachable node.
+        client's first refresh, which must therefore not wait for an unreachable node. No call
+        waits for a periodic refresh, so `is_periodic` gives every node the full connect timeout.
 
         Raises:
             ConfigurationError: The client was not given the genesis.
@@ -186,13 +191,14 @@ class MembershipTracker:
         before, addresses = self._current_update, self._pool.addresses
         by_chance = addresses[int(self._environment.jitter() * len(addresses))]
         asked = {self._pool.target.address, by_chance}
-        heard = await self._query_all(asked, alternatives=addresses)
+        if is_periodic:
+            self._unreached.clear()
+        heard = await self._query_all(asked, alternatives=() if is_periodic else addresses)
         heard = heard or await self._query_all(addresses, alternatives=addresses)
         heard = heard or await self._query_all(addresses, alternatives=())
         newest = max(heard, key=_history_length, default=before)
         if newest.file.steps and not self._has_known(newest):
-            quick_s = max(limits.QUICK_CONNECT_S, self._pool.nearby_connect_s)
-            await self._verify_addresses(newest, quick_s if is_quick else limits.CONNECT_TIMEOUT_S)
+            await self._verify_addresses(newest, is_quick=is_quick)
         return self.history
 
     async def _query_all(
@@ -216,7 +222,7 @@ class MembershipTracker:
             and all(each[0] in said.get(raft_id, ()) for raft_id, each in known.items())
         )
 
-    async def _verify_addresses(self, news: _MembershipUpdate, within_s: float) -> None:
+    async def _verify_addresses(self, news: _MembershipUpdate, *, is_quick: bool) -> None:
         """Verifies the node addresses in a membership update by connecting to them, then applies
         and saves the update.
         """
@@ -224,7 +230,7 @@ class MembershipTracker:
             (raft_id, each) for raft_id, few in _voter_addresses(news).items() for each in few
         ]
         heard = await asyncio.gather(
-            *(self._fetch_from_member(*place, within_s) for place in places)
+            *(self._fetch_from_member(*place, is_quick=is_quick) for place in places)
         )
         met = {place: each for place, each in zip(places, heard, strict=True) if each}
         newest = max((news, *met.values()), key=_history_length)
@@ -260,7 +266,7 @@ class MembershipTracker:
             self._pool.update_cas(lambda tls: authorities(tls, self.file, self.history))
 
     async def _fetch_from_member(
-        self, raft_id: int, address: str, within_s: float
+        self, raft_id: int, address: str, *, is_quick: bool
     ) -> _MembershipUpdate | None:
         """Fetches the membership from a node, verifying its TLS identity, or returns None."""
         try:
@@ -268,12 +274,17 @@ class MembershipTracker:
         except ConfigurationError:
             return None
         is_urgent = len(_voter_addresses(self._current_update)) < self.history.newest.majority
+        is_patient = (is_urgent or not is_quick) and address not in self._unreached
+        quick_s = max(limits.QUICK_CONNECT_S, self._pool.nearby_connect_s)
         try:
-            return await self._fetch_history(
-                node, limits.CONNECT_TIMEOUT_S if is_urgent else within_s
+            update = await self._fetch_history(
+                node, limits.CONNECT_TIMEOUT_S if is_patient else quick_s
             )
         finally:
             await node.close()
+        if update is None and is_patient:
+            self._unreached.add(address)
+        return update
 
     async def _fetch_history(
         self, node: Node, within_s: float, alternatives: Sequence[str] = ()

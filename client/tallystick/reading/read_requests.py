@@ -344,7 +344,11 @@ class Reader:
         sent = request.SerializeToString()
         node = self._pool.node(address)
         try:
-            await node.connect(min(timeout_s, limits.CONNECT_TIMEOUT_S), patient=patient)
+            connect_s = min(timeout_s, limits.CONNECT_TIMEOUT_S)
+            if node.is_connecting:
+                await self._pool.connect(node, connect_s, extra_s=limits.DISTANT_CONNECT_S)
+            else:
+                await node.connect(connect_s, patient=patient)
             token = self._read_token(method.path, sent, key, now_ns)
             return await asyncio.shield(node.start_read(method, sent, token, timeout_s))
         except NotConnected as error:
@@ -458,10 +462,11 @@ class Reader:
             if address is None:
                 self._pool.on_failure(node)
             delay_s = backoff.next_delay_s()
-            if loop.time() + delay_s >= give_up_at:
-                raise failure
-            if late_response := await attempts.wait(delay_s):
+            left_s = give_up_at - loop.time()
+            if late_response := await attempts.wait(min(delay_s, left_s)):
                 return late_response
+            if delay_s >= left_s:
+                raise failure
 
 
 def id_batches(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:

@@ -338,13 +338,13 @@ class Confirmer:
     async def _nearest_first(self, addresses: Sequence[str]) -> AsyncIterator[str]:
         """Yields the addresses, but a node that is slow to connect only after the others."""
         left = sorted(addresses, key=lambda each: each != self._helpful)
-        slow = []
+        slow: list[str] = []
         while left:
             address = left.pop(0)
             try:
-                if left:
+                if left or slow:
                     node = self._pool.node(address)
-                    await self._pool.connect(node, limits.CONNECT_TIMEOUT_S, left)
+                    await self._pool.connect(node, limits.CONNECT_TIMEOUT_S, left + slow)
             except NotConnected:
                 slow.append(address)
             else:

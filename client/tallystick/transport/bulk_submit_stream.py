@@ -261,8 +261,8 @@ class SubmitStream(Delivery[MessageOutcome]):
                 self._judged[task] = sent
                 task.add_done_callback(self._judged.pop)
             return None
-        # The node responded, so this attempt leaves no doubt unless the code is UNAVAILABLE.
-        sent.under_way = Code.UNAVAILABLE in again
+        # The node responded, so this attempt leaves doubt only if it may have committed a part.
+        sent.under_way = Code.UNAVAILABLE in again or bool(codes - again)
         names = ", ".join(Code(code).name for code in sorted(again))
         why = names or ("a rejection that does not rule out an earlier attempt")
         _record_stream_failure(self._unanswered, FULL if response.storage_full else why)

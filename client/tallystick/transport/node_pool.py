@@ -111,9 +111,16 @@ class NodePool:
         )
 
     async def connect(
-        self, node: Node, timeout_s: float, alternatives: Sequence[str] | None = None
+        self,
+        node: Node,
+        timeout_s: float,
+        alternatives: Sequence[str] | None = None,
+        *,
+        extra_s: float = 0.0,
     ) -> None:
         """Connects to `node`, unless one of `alternatives` (by default, any node) is much faster.
+
+        `extra_s` extends the head start of `node`.
 
         Raises:
             NotConnected: The connection failed, or the caller should try another node first.
@@ -124,7 +131,7 @@ class NodePool:
         if alternatives is None:
             alternatives = self.addresses_after(node.address)
         connecting = asyncio.create_task(node.connect(timeout_s))
-        overtaken = asyncio.create_task(self._wait_until_overtaken(node, alternatives))
+        overtaken = asyncio.create_task(self._wait_until_overtaken(node, alternatives, extra_s))
         try:
             await asyncio.wait((connecting, overtaken), return_when=asyncio.FIRST_COMPLETED)
             if not connecting.done() and overtaken.result() and node.is_connecting:
@@ -133,7 +140,9 @@ class NodePool:
         finally:
             _discard([connecting, overtaken])
 
-    async def _wait_until_overtaken(self, node: Node, alternatives: Sequence[str]) -> bool:
+    async def _wait_until_overtaken(
+        self, node: Node, alternatives: Sequence[str], extra_s: float
+    ) -> bool:
         """Waits until another node is connected, and `node` has had twice as long to connect.
 
         Returns False if no other node accepts a connection.
@@ -143,7 +152,7 @@ class NodePool:
             # The other nodes will probably name this node again, so ask them less and less often.
             await asyncio.sleep(min(head_start_s + node.connecting_s, limits.QUICK_CONNECT_S))
         else:
-            await asyncio.sleep(head_start_s - node.connecting_s)
+            await asyncio.sleep(head_start_s + extra_s - node.connecting_s)
         others = [
             asyncio.create_task(self.node(each).connect(limits.CONNECT_TIMEOUT_S))
             for each in alternatives
@@ -153,7 +162,7 @@ class NodePool:
             while pending:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                 if any(each.exception() is None for each in done):
-                    await asyncio.sleep(self.nearby_connect_s - node.connecting_s)
+                    await asyncio.sleep(self.nearby_connect_s + extra_s - node.connecting_s)
                     return True
             return False
         finally:

@@ -95,7 +95,8 @@ class Delivery(ABC, Generic[Outcome]):
             node = self._pool.target
             was_hinted = self._pool.is_target_hinted
             step = await self._try_attempt(node, batch)
-            if step.needs_second_node and not (step.node_failed or step.not_leader):
+            is_leaving = step.node_failed or step.not_leader
+            if step.needs_second_node and not is_leaving and drop_finished(batch):
                 node, step = await self._try_second_node(node, batch, step)
             if not drop_finished(batch):
                 return
@@ -117,18 +118,20 @@ class Delivery(ABC, Generic[Outcome]):
     ) -> tuple[Node, Step]:
         """Sends a batch that `first` has rejected to the next node that responds.
 
-        Other batches keep going to `first`, unless that node does not name it as the leader.
+        Other batches keep going to `first`, unless that node leads or names another known leader.
         """
+        other_witnesses = set(self._pool.witnesses) - {first.address}
         for address in self._pool.addresses_after(first.address):
-            if not drop_finished(batch):
-                break
             node = self._pool.node(address)
             step = await self._try_attempt(node, batch)
-            if step.not_leader and step.leader and step.leader.address == first.address:
+            if not drop_finished(batch) and not step.answered_at_ns:  # nothing was sent
                 break
-            if not step.node_failed:
-                self._pool.switch(first, node)
-                return node, step
+            if step.node_failed or (step.not_leader and step.leader is None):
+                continue
+            if step.not_leader and step.leader and step.leader.address not in other_witnesses:
+                break
+            self._pool.switch(first, node)
+            return node, step
         return first, rejection
 
     async def _try_attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> Step:

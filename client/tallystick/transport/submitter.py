@@ -197,9 +197,12 @@ class Submitter(Delivery[Receipt]):
         # a direct connection can be closed outside a running loop
         loop = batch[0].future.get_loop()
         task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter)))
+        self._sent_s = loop.time()
+        self._track(task, batch)
+
+    def _track(self, task: asyncio.Task[None], batch: list[PendingEnvelope[Receipt]]) -> None:
         self._deliveries[task] = batch
         self._window.add(task, _size_bytes(batch))
-        self._sent_s = loop.time()
         task.add_done_callback(self._on_delivered)
 
     def _on_delivered(self, delivery: asyncio.Future[Any]) -> None:
@@ -236,25 +239,38 @@ class Submitter(Delivery[Receipt]):
         for waiting in batch:
             waiting.under_way = waiting in in_doubt
         if in_doubt.issuperset(batch):
-            self._park(batch)
-            await asyncio.gather(
-                *(self._confirm_outcome(*each, node.address, step) for each in step.in_doubt)
-            )
+            await self._confirm_all(batch, step, node.address)
             return step
         if in_doubt:
-            self._deliver_separately([waiting for waiting, _ in step.in_doubt])
+            self._confirm_separately(step, node.address)
             batch[:] = [waiting for waiting in batch if waiting not in in_doubt]
         if step.needs_second_node or self._is_overloaded(batch):
             self._park(batch)
         return step
 
-    def _deliver_separately(self, in_doubt: list[PendingEnvelope[Receipt]]) -> None:
-        """Resends envelopes in their own message, so that their confirmation does not delay the
-        retry of the other envelopes.
-        """
-        for waiting in in_doubt:
-            waiting.doubt = True
-        self._start(in_doubt)
+    def _confirm_separately(self, step: Step, source: str) -> None:
+        """Gives the envelopes in doubt their own delivery, so that the others can be retried."""
+        batch = [waiting for waiting, _ in step.in_doubt]
+
+        async def deliver() -> None:
+            await self._confirm_all(batch, Step(in_doubt=step.in_doubt), source)
+            await self._deliver(batch, Backoff(self._environment.jitter))
+
+        def give_up(_: object) -> None:
+            for waiting in batch:
+                waiting.give_up("its confirmation was interrupted")
+
+        task = asyncio.create_task(deliver())
+        task.add_done_callback(give_up)
+        self._track(task, batch)
+
+    async def _confirm_all(
+        self, batch: list[PendingEnvelope[Receipt]], step: Step, source: str
+    ) -> None:
+        self._park(batch)
+        await asyncio.gather(
+            *(self._confirm_outcome(*each, source, step) for each in step.in_doubt)
+        )
 
     async def _confirm_outcome(
         self, waiting: PendingEnvelope[Receipt], verdict: Verdict | None, source: str, step: Step

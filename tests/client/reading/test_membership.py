@@ -14,6 +14,7 @@ from grpc import aio
 from tests.differential.builders.raw_proposals import LEARNER, authority
 from tests.ledger.governance.test_members_file import CERTIFICATE, OPERATORS, Ledger, Story, story
 
+from tallystick import limits
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
 from tallystick.reading.membership import MembershipTracker
@@ -277,3 +278,23 @@ async def test_a_change_that_is_proved_by_a_later_checkpoint_is_rejected() -> No
             pool, members = client_of(ledger.genesis, node.place)
             assert (await members.refresh()).newest.number == number
             await pool.close()
+
+
+async def test_an_unreachable_voter_gets_the_full_timeout_once(story: Story) -> None:
+    ledger, file, *_ = story
+    teller, timeouts_s = Teller(3, file.steps), []
+    async with telling(teller):
+        teller.addresses[4] = f"peer:1 {DEAD}"
+        pool, members = client_of(ledger.genesis, teller.place)
+        connect = pool.connect
+
+        async def record(node, timeout_s, alternatives) -> None:
+            if node.address == DEAD:
+                timeouts_s.append(timeout_s)
+            await connect(node, timeout_s, alternatives)
+
+        pool.connect = record
+        for is_periodic in (False, False, True):
+            await members.refresh(is_periodic=is_periodic)
+        assert [each == limits.CONNECT_TIMEOUT_S for each in timeouts_s] == [True, False, True]
+        await pool.close()

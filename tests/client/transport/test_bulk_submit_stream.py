@@ -210,3 +210,16 @@ async def test_a_message_that_was_cancelled_in_the_queue_is_not_sent(market: Mar
         _, cancelled, _ = [await stream.send(message(market, each)) for each in (10, 100, 1_000)]
         cancelled.cancel()
     assert await balance(market) == 1_011
+
+
+async def test_partly_paid_message_ends_with_an_unknown_outcome(market: Market) -> None:
+    market.cluster.nodes[0].manners.extend([Manner.OVERLOADED_LATER] * 1_000)
+    async with market.client.stream() as stream:
+        stream._backoff.first_s = stream._backoff.max_s = 600
+        outcome = await stream.send(message(market, 1, 2))
+        while not stream._unanswered[0].cause:  # noqa: ASYNC110 - there is no event for it
+            await asyncio.sleep(0.01)
+        stream._expire_overdue(float("inf"))
+        with pytest.raises(OutcomeUnknown):
+            await outcome
+    assert await balance(market) == 1

@@ -268,7 +268,7 @@ async def test_connection_error_names_the_proxy_variable(
 
 async def _refused(node: Node, timeout_s: float, *, patient: bool = False) -> None:
     del timeout_s, patient
-    raise node._not_connected_error("does not accept connections")
+    raise node.not_connected_error("does not accept connections")
 
 
 class Server:

@@ -409,3 +409,21 @@ async def test_lookup_of_a_foreign_envelope_requires_its_principal(
             stored.envelope_id, principal=PrincipalId(market.payee.principal)
         )
         assert other.presence is Presence.NOT_YET
+
+
+async def test_retry_does_not_wait_for_a_refusal_in_the_same_message(market: Market) -> None:
+    submitter, paid = market.client._connection.submitter, asyncio.Event()
+    lookup = submitter._lookup
+
+    async def confirm_later(*arguments: object) -> object:
+        await paid.wait()
+        return await lookup(*arguments)
+
+    submitter._lookup = confirm_later
+    market.cluster.nodes[0].manners.append(Manner.OVERLOADED_LATER)
+    refusal = asyncio.ensure_future(pay(market, 10**30))
+    await asyncio.ensure_future(pay(market))
+    paid.set()
+    with pytest.raises(errors.InsufficientFunds):
+        await refusal
+    assert len(market.cluster.nodes[0].messages) == 2, "the refused envelope is sent once"

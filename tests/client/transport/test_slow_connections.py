@@ -43,3 +43,24 @@ async def test_a_silent_node_is_skipped(call, position, monkeypatch) -> None:
                     assert await client.accounts.balance(market.payer_account) > 0
                 else:
                     assert not (await client.proofs.members()).steps
+
+
+async def test_a_response_that_arrives_during_the_next_handshake_counts(market) -> None:
+    connection, is_retrying = market.client._connection, asyncio.Event()
+    await market.client.status()
+    first = connection.pool.target
+    ask = first.ask
+
+    async def ask_slowly(*arguments):
+        await is_retrying.wait()
+        return await ask(*arguments)
+
+    async def connect(node, timeout_s) -> None:
+        if node is not first:
+            is_retrying.set()
+            await asyncio.gather(*first._reads, asyncio.sleep(timeout_s))
+            raise node.not_connected_error("did not accept a connection in time")
+
+    first.ask, connection.pool.connect = ask_slowly, connect
+    connection.reader._attempt_timeout_s = 0.01
+    assert (await market.client.status(deadline_s=1.5)).address == first.address

@@ -1,4 +1,4 @@
-"""Scenes in which nothing fails, so every request must succeed in a few round trips."""
+"""Scenes in which the leader works, so every request must succeed in a few round trips."""
 
 import asyncio
 from statistics import median
@@ -90,3 +90,25 @@ async def a_read_takes_longer_than_an_attempt(simulation: Simulation) -> None:
     simulation.network.client_round_trip_s = before_s
     if not simulation.seen["reads"]:
         simulation.checks.fail("the late response was discarded")
+
+
+async def a_refusal_meets_a_follower_without_a_leader(simulation: Simulation) -> None:
+    """The follower cannot confirm it, and the client still sends its payments to the leader."""
+    await _warm_up(simulation)
+    leader = await simulation.leader()
+    simulation.network.isolate(leader.raft_id % 3 + 1, list(simulation.nodes))
+    await simulation.sleep(3.0)
+    payer, payee = simulation.customers.parties[:2]
+    client = simulation.customers.client_of(payer)
+    unknown = Signer(SigningKey(bytes(range(32))), payee.signer.principal)
+    pool = client._connection.pool
+    target = pool.target
+    refusal = simulation.start(
+        client.payments.transfer(payer.account, payee.account, 1, signer=unknown)
+    )
+    while not refusal.done():
+        if pool.target is not target:
+            simulation.checks.fail("a refusal diverted the other payments")
+        await simulation.sleep(0.001)
+    if not isinstance(refusal.exception(), errors.Refused):
+        simulation.checks.fail("an unknown key was not refused")
