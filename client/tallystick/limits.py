@@ -18,6 +18,10 @@ SUPPORTED_ROUND_TRIP_S: Final = 0.3
 # and 8 give 0.65, 1.1 and 1.1 M transfers per second). A distant ledger gets more small messages
 # (transport/send_window.py), within the bytes of three full messages and a little more.
 MESSAGES_IN_FLIGHT: Final = 3
+# The messages among which concurrent callers of a distant ledger are divided, and the size below
+# which a message's fixed cost outweighs the gain: 16 single transfers.
+DISTANT_PARTS: Final = 4
+MIN_PART_BYTES: Final = 6 * 1024
 STREAM_WINDOW: Final = 3
 MAX_IN_FLIGHT_BYTES: Final = MESSAGES_IN_FLIGHT * MAX_MESSAGE_BYTES + (256 << 10)
 # Small messages waiting to retry after OVERLOADED do not count as in flight, up to this number and

@@ -53,3 +53,13 @@ def test_stream_window_is_wide_only_for_small_signed_messages(size_bytes, is_kno
     assert count == expected
     window.remove_oldest()
     assert window.has_room
+
+
+@pytest.mark.parametrize(
+    ("commit_s", "queued_bytes", "expected"),
+    [(0.012, 128 * 384, MIB), (0.03, 128 * 384, 32 * 384), (0.03, 384, 16 * 384), (0.03, MIB, MIB)],
+)
+def test_only_many_callers_of_a_distant_ledger_are_split(commit_s, queued_bytes, expected):
+    window = SendWindow(limits.MESSAGES_IN_FLIGHT)
+    window._pacer.record(commit_s, 0.0)
+    assert window.next_message_bytes(queued_bytes) == expected

@@ -39,6 +39,17 @@ class SendWindow:
         """The time to leave between the last message and the next, for a sender that batches."""
         return self._pacer.interval_s if len(self._in_flight) >= self._min_messages else 0.0
 
+    def next_message_bytes(self, queued_bytes: int) -> int:
+        """Returns the maximum size of the next message, for a sender that batches.
+
+        Callers that share a message return together, so the work for all of them would add to each
+        round trip. A distant ledger works on one part of them while the other parts travel.
+        """
+        part_bytes = (self._in_flight_bytes + queued_bytes) // limits.DISTANT_PARTS
+        if self._pacer.depth < 2 * limits.DISTANT_PARTS or part_bytes > wire.MAX_LINK_MESSAGE_BYTES:
+            return limits.MAX_MESSAGE_BYTES
+        return max(part_bytes, limits.MIN_PART_BYTES)
+
     def has_room(self, size_bytes: int) -> bool:
         return (
             len(self._in_flight) < self._min_messages * self._pacer.depth

@@ -214,10 +214,10 @@ class Submitter(Delivery[Receipt]):
     def _next_batch(self) -> list[PendingEnvelope[Receipt]]:
         batch: list[PendingEnvelope[Receipt]] = []
         size = 0
-        queue = self._queue
+        queue, max_bytes = self._queue, self._window.next_message_bytes(self._queued_bytes)
         while queue:
             length = queue[0].stored.size_bytes
-            if size + length > limits.MAX_MESSAGE_BYTES and size:
+            if size + length > max_bytes and size:
                 break
             waiting = queue.popleft()
             self._queued_bytes -= length
