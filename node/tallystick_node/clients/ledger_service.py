@@ -11,33 +11,24 @@ codes inside the response. gRPC status codes describe only the call itself:
 - RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED: see grpc_server.py, which wraps every call.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 import grpc
-from grpc import aio
 
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Scope
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, Handler, RawContext, abort
 from tallystick_node.clients.direct_connections import DirectConnections
-from tallystick_node.clients.grpc_server import write
 from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
-from tallystick_node.clients.stream_window import StreamWindow
-from tallystick_node.limits import MAX_BLOCK_BODY_BYTES, STREAM_IDLE_S
+from tallystick_node.clients.submit_stream import SubmitContext, SubmitStream
 from tallystick_node.reading.reads import FoundEnvelope
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests, StatusSource
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_proto.transport import wire
-from tallystick_proto.transport.wire import WireError
 from tallystick_proto.v1 import ledger_pb2 as pb
-
-# This type is generic only for the type checker.
-SubmitContext: TypeAlias = "aio.ServicerContext[bytes, wire.SubmitResponse]"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,70 +56,10 @@ class LedgerService(ReadService):
         return await self.pipeline.submit(message, context.peer())
 
     async def submit_stream(self, messages: AsyncIterator[bytes], context: SubmitContext) -> None:
-        """Submits a stream of envelopes and writes the responses in request order.
-
-        Reading pauses while the window is full, so HTTP/2 flow control applies backpressure. Every
-        accepted request gets its response before the call ends, even with an error status.
-        """
         del messages
         if self.links.port:
             await context.send_initial_metadata(self.links.metadata)
-        connection = context.peer()
-        window = StreamWindow(MAX_BLOCK_BODY_BYTES, self.pipeline.connections, connection)
-        responses: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None] = asyncio.Queue()
-        progress = asyncio.Event()
-        writer = asyncio.create_task(self._write_responses(responses, window, progress, context))
-        writer.add_done_callback(lambda _: progress.set())
-        no_message: WireError | None = None
-        try:
-            try:
-                while (message := await self._next_message(context)) is not None:
-                    if self.pipeline.is_blocked(connection):
-                        break
-                    answer = asyncio.create_task(self.pipeline.submit(message, connection))
-                    responses.put_nowait(answer)
-                    window.add(len(message))
-                    while not (window.has_room or writer.done()):
-                        progress.clear()
-                        await progress.wait()
-                    if writer.done():
-                        await writer  # raises the reason
-            except WireError as error:
-                message, no_message = None, error
-            responses.put_nowait(None)
-            await writer
-        finally:
-            writer.cancel()
-        if no_message is not None:
-            raise no_message
-        if message is not None:
-            await abort(
-                context,
-                grpc.StatusCode.PERMISSION_DENIED,
-                "this connection is blocked because it sent too many invalid signatures",
-            )
-
-    @staticmethod
-    async def _next_message(context: SubmitContext) -> bytes | None:
-        """Returns the next request, or None if the stream has ended or gone idle."""
-        try:
-            async with asyncio.timeout(STREAM_IDLE_S):
-                message: object = await context.read()
-        except TimeoutError:
-            return None
-        return message if isinstance(message, bytes) else None
-
-    @staticmethod
-    async def _write_responses(
-        responses: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None],
-        window: StreamWindow,
-        progress: asyncio.Event,
-        context: SubmitContext,
-    ) -> None:
-        while (response := await responses.get()) is not None:
-            await write(context, await response)
-            window.remove_oldest()
-            progress.set()
+        await SubmitStream(self.pipeline, context).serve()
 
     # -- reads -----------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_node.consensus.replica import ChainTip
 from tallystick_node.writing.responses import reject_message
+from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport.wire import SubmitResponse
 
 _YEAR_NS: Final = 365 * 86_400 * 1_000_000_000
@@ -18,13 +19,17 @@ _YEAR_NS: Final = 365 * 86_400 * 1_000_000_000
 async def a_leader_lies(simulation: Simulation) -> None:
     """The leader reports a payment as too late, but commits it."""
     pipeline = (await simulation.leader()).running.pipeline
-    submit = pipeline.submit
+    enqueue = pipeline.enqueue
 
-    async def lie(message: bytes, connection: str = "") -> SubmitResponse:
-        await submit(message, connection)
-        return reject_message(message, Code.TOO_LATE)
+    def lie(message: bytes, connection: str, **_: bool) -> Submission | SubmitResponse:
+        taken, refusal = enqueue(message, connection), reject_message(message, Code.TOO_LATE)
+        if isinstance(taken, SubmitResponse):
+            return refusal
+        reply = taken.reply.get_loop().create_future()
+        taken.reply.add_done_callback(lambda _: reply.set_result(refusal))
+        return Submission(message, connection, reply, taken.arrived_s)
 
-    pipeline.submit = lie  # type: ignore[method-assign]
+    pipeline.enqueue = lie  # type: ignore[method-assign]
     await simulation.customers.pay()
 
 
