@@ -293,6 +293,11 @@ GROUP_WAIT_ABOVE: Final = 3
 GROUP_WAIT_COMMITS: Final = 2
 GROUP_WAIT_S: Final = 0.005
 GROUP_WAIT_LONGEST_S: Final = 0.025
+# If this many connections make unary calls within one period, a block for each call would take most
+# of the leader's time. Groups then wait longer, for about 30 calls.
+MANY_UNARY_CALLERS: Final = 12
+UNARY_CALLERS_PERIOD_S: Final = 0.025
+UNARY_CALLERS_WAIT_S: Final = 0.012
 # Messages queued behind an uncommitted group are verified anyway after this time or size, so that
 # bad signatures are reported promptly and verification keeps ahead of bulk load.
 UNCOMMITTED_WAIT_S: Final = 0.05

@@ -172,6 +172,8 @@ class Pipeline:
         taken = self.enqueue(message, connection)
         if isinstance(taken, SubmitResponse):
             return taken
+        if connection and self.connections.reputation(connection) is Reputation.KNOWN:
+            self._group_commit.on_unary_call(connection)
         try:
             return await asyncio.shield(taken.reply)
         except asyncio.CancelledError:
