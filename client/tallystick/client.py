@@ -18,13 +18,11 @@ from tallystick.async_client import AsyncClient
 from tallystick.base.blocking_calls import Blocking, as_coroutine, run, start, waits
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
-from tallystick.errors import ConnectionFailed, InvalidArgument
+from tallystick.errors import ConnectionFailed
 from tallystick.holding.blocking_hold import BlockingHold
-from tallystick.texts.amounts import symbols_in
 from tallystick.transport.bulk_submit_stream import MessageOutcome, SubmitStream
 from tallystick.transport.fork_safety import running_loop
 from tallystick_ledger.ids import UnitId
-from tallystick_ledger.records.unit import is_symbol
 
 if TYPE_CHECKING:
     import asyncio
@@ -54,7 +52,7 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
             InvalidArgument: The text is malformed, or its unit is unknown.
             ConfigurationError: The address book contradicts the ledger.
         """
-        self._load_units(*symbols_in(text))
+        self._load_units()
         return super().read_amount(text)
 
     def write_amount(self, amount: int, unit: UnitId | str) -> str:
@@ -64,18 +62,14 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
             InvalidArgument: The unit is unknown.
             ConfigurationError: The address book contradicts the ledger.
         """
-        self._load_units(unit)
+        self._load_units()
         return super().write_amount(amount, unit)
 
-    def _load_units(self, *needed: UnitId | str) -> None:
+    def _load_units(self) -> None:
         if not (self._has_units or self._connection.ids.directory is None or running_loop()):
             with suppress(ConnectionFailed):
                 self.units.load(with_own=True, deadline_s=limits.UNIT_CHECK_S)
             self._has_units = True
-        for symbol in (each for each in needed if isinstance(each, str) and is_symbol(each)):
-            if not (symbol in self._connection.ids.book.units or running_loop()):
-                with suppress(ConnectionFailed, InvalidArgument):  # the caller names the unit
-                    self.units.get(symbol, deadline_s=limits.UNIT_CHECK_S)
 
     def stream(self) -> "BlockingStream":
         """Returns a context manager for bulk submission. See `AsyncClient.stream`."""

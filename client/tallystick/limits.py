@@ -115,6 +115,8 @@ MAX_CARDS_KEPT: Final = 64
 MAX_LINES_KEPT: Final = 65_536
 # The signing keys that a client keeps after the program has dropped them, at about 1 kB each.
 MAX_RECENT_KEYS: Final = 4_096
+# It also keeps the key of each `draft` for this long: twice the longest lifetime of an envelope.
+PINNED_KEY_S: Final = 7_200.0
 # How long a cached card row stays valid. Superseding a card requires at least one minute's notice.
 CARD_ROW_NS: Final = 30_000_000_000
 # The maximum number of (provider, model) pairs whose current card is cached.

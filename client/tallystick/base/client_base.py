@@ -228,7 +228,9 @@ class ClientCore:
             ConfigurationError: No signer is available.
         """
         # Call through the class: the instance attribute may be a subclass's override.
-        return Connection.draft(self._connection, signer, valid_for_s)
+        draft = Connection.draft(self._connection, signer, valid_for_s)
+        self._connection.signers.pin(draft.signer.key)
+        return draft
 
 
 def _read_ledger(ledger: Genesis | bytes) -> tuple[Genesis | None, LedgerId]:

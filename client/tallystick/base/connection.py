@@ -247,7 +247,9 @@ class Connection:
             InvalidArgument: The bytes are not an envelope for this ledger.
         """
         if signer is not None:
-            principal = self.signers.get(signer).principal
+            signer = self.signers.get(signer)
+            self.signers.pin(signer.key)
+            principal = signer.principal
         if isinstance(envelope, Stored):
             return envelope
         stored = Stored.from_bytes(envelope)

@@ -1,5 +1,6 @@
 """Chooses the key that signs each envelope or read request."""
 
+import time
 from collections import OrderedDict
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary, WeakValueDictionary
@@ -19,7 +20,7 @@ class Signers:
     """A client's default signer, read key and other known keys.
 
     A key is known while it is among the most recently used, or while the program or a pending
-    envelope still refers to it.
+    envelope still refers to it. A sealed envelope refers to no key, so its key is pinned.
 
     Attributes:
         read_principal: The read key's principal, if known.
@@ -44,6 +45,8 @@ class Signers:
         self._keys: WeakValueDictionary[PrincipalId, SigningKey] = WeakValueDictionary()
         self._by_public_key: WeakValueDictionary[PublicKey, SigningKey] = WeakValueDictionary()
         self._recent: OrderedDict[PublicKey, SigningKey] = OrderedDict()
+        self._pinned: dict[PublicKey, tuple[SigningKey, float]] = {}
+        self._unpin_at = 0.0
         self._read_key = read_key.key if isinstance(read_key, Signer) else read_key
         self.read_principal = read_key.principal if isinstance(read_key, Signer) else None
         self.choose: Callable[[], Signer] | None = None
@@ -101,6 +104,16 @@ class Signers:
         if len(self._recent) > limits.MAX_RECENT_KEYS:
             self._recent.popitem(last=False)
 
+    def pin(self, key: SigningKey) -> None:
+        """Keeps a key for as long as the outcome of an envelope that it seals now can be open."""
+        now = time.monotonic()
+        self._pinned[key.public_key] = key, now + limits.PINNED_KEY_S
+        if now >= self._unpin_at:
+            self._unpin_at = now + limits.PINNED_KEY_S
+            for public_key, (_, until) in self._pinned.copy().items():
+                if until < now:
+                    self._pinned.pop(public_key, None)
+
     def recall(self, key: SigningKey, principal: PrincipalId) -> None:
         """Remembers a pending envelope's key, if a later key has replaced it and is forgotten."""
         self._principals.setdefault(key, principal)
@@ -127,7 +140,8 @@ class Signers:
         return None if key is None else self._principals.get(key)
 
     def key_of(self, public_key: PublicKey) -> SigningKey | None:
-        return self._by_public_key.get(public_key)
+        pinned = self._pinned.get(public_key)
+        return pinned[0] if pinned else self._by_public_key.get(public_key)
 
     def principal_to_read(self, signer: Signer | SigningKey | None) -> PrincipalId:
         """Returns the principal of the key that signs a read request.

@@ -196,16 +196,17 @@ class Confirmer:
     async def _confirm_verdict(
         self, stored: Sendable, verdict: Verdict | None, source: str
     ) -> Verdict | None:
-        if isinstance(stored, Unsigned):
-            self._signers.recall(stored.wanted[0], stored.principal)
         signer = PublicKey(stored.envelope[_SIGNER])
         whose = stored.principal if any(stored.principal) else self._signers.principal_of(signer)
+        own = stored.wanted[0] if isinstance(stored, Unsigned) else self._signers.key_of(signer)
+        if own is not None and whose is not None:
+            self._signers.recall(own, self._signers.principal_of(signer) or whose)
         if isinstance(verdict, Receipt) and not verdict.sequence:
             if not self._pool.is_lone and _is_old_correction(verdict, stored):
                 return _as_unconfirmed(verdict, stored)
             # Rejected because the key is revoked or expired, so nodes that agree deny this key's
             # lookup.
-            key = self._signers.key_of(signer)
+            key = own
         else:
             key = self._read_key(whose)
         if key is None or (verdict is not None and self._pool.is_lone):

@@ -9,8 +9,9 @@ A client that knows only one node trusts it.
 """
 
 import asyncio
+import logging
 from collections.abc import Callable, Hashable, Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
@@ -32,6 +33,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import Row, UnitRow
 from tallystick_proto.v1 import ledger_pb2
 
+_LOG: Final = logging.getLogger("tallystick")
 _Row = TypeVar("_Row", bound=Row)
 _Fact = TypeVar("_Fact", bound=Hashable)
 
@@ -116,6 +118,9 @@ async def _learn_unit(
     except (AccessDenied, ConfigurationError, ProtocolError):
         return
     for row in filter(None, decode_rows(UnitRow, ledger_pb2.GetRowsResponse(rows=rows))):
+        _LOG.info(
+            "%s is the unit %s, whose issuer is %s.", row.symbol, row.unit.hex(), row.issuer.hex()
+        )
         connection.ids.learn_units({row.symbol: UnitEntry(row.unit, row.exponent)})
 
 

@@ -16,7 +16,7 @@ from tests.client.conftest import Market, populate
 from tests.client.fake_node import Context, FakeCluster, FakeNode, _split
 from tests.client.relay import Relay
 
-from tallystick import OutcomeUnknown, Presence, TallystickError, errors
+from tallystick import OutcomeUnknown, Presence, Signer, SigningKey, TallystickError, errors, limits
 from tallystick.results import OUTCOME
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
@@ -329,3 +329,17 @@ async def test_read_is_signed_again_after_the_clock_steps_forward(market: Market
         assert await client.get_accounts([market.payer_account])
     assert len(tokens) == 2
     assert node.reads
+
+
+async def test_a_refusal_is_checked_after_the_program_dropped_its_key(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "MAX_RECENT_KEYS", 0)
+    draft = market.client.draft(Signer(SigningKey(market.payee.key.seed), market.payee.principal))
+    draft.add(Transfer(market.payee_account, market.payer_account, 1))
+    envelope = draft.seal().envelope
+    del draft
+    liar(market).lies.append(refusal(Code.TOO_LATE))
+    liar(market).orders_at_once = True
+    assert (await market.client.submit(envelope)).sequence
+    assert liar(market).kept == [envelope]
