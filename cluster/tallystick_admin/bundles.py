@@ -17,7 +17,7 @@ import stat
 import zipfile
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Self
 
@@ -31,7 +31,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.signing.keys import is_acceptable_key
+from tallystick_ledger.signing.keys import SigningKey, is_acceptable_key, is_valid_signature
 from tallystick_node.admin.join import FINGERPRINT_DIGITS
 from tallystick_node.admin.key_backup import KEPT_FILES
 from tallystick_node.config import CONFIG_FILE
@@ -47,6 +47,7 @@ from tallystick_node.peers.identity import (
     IDENTITY_DIRECTORY,
     INCARNATION_FILE,
     KEY_FILE,
+    LEDGER_SEED_FILE,
     create_seeds,
     initialise,
 )
@@ -56,6 +57,7 @@ CA_PATH: Final = f"{IDENTITY_DIRECTORY}/{CA_CERTIFICATE_FILE}"
 CERTIFICATE_PATH: Final = f"{IDENTITY_DIRECTORY}/{CERTIFICATE_FILE}"
 _KEY_PATH: Final = f"{IDENTITY_DIRECTORY}/{KEY_FILE}"
 _REQUEST_FORMAT: Final = "tallystick/key-request/v1"
+_OPERATOR_CONTEXT: Final = b"tallystick/key-request/operator/v1"
 # A bundle and each file in it are a few kB.
 _MAX_BYTES: Final = 1 << 20
 # What reading a damaged or foreign archive can raise.
@@ -75,7 +77,8 @@ _UNREADABLE: Final = (
 class KeyRequest:
     """A founding node's public keys. `certificate` is self-signed, in PEM format.
 
-    `operator_key` is the founder's key as an operator, if it wants to be one.
+    `operator_key` is the founder's key as an operator, if it wants to be one. `operator_signature`
+    is the ledger key's signature of it, so that nobody can add a key to a request in transit.
     """
 
     raft_id: int
@@ -83,6 +86,7 @@ class KeyRequest:
     ledger_key: bytes
     cosigner_key: bytes
     operator_key: PublicKey | None = None
+    operator_signature: bytes = b""
 
     @classmethod
     def create(cls, directory: Path, raft_id: int, now_ns: int) -> Self:
@@ -94,6 +98,12 @@ class KeyRequest:
         credentials = pki.create_certificate_request(raft_id, authorities=b"", now_ns=now_ns)
         pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
         return cls(raft_id, credentials.certificate_pem, *create_seeds(directory))
+
+    def with_operator(self, key: PublicKey, directory: Path) -> Self:
+        """Returns the request with an operator key, signed by the node in `directory`."""
+        node_key = SigningKey((directory / IDENTITY_DIRECTORY / LEDGER_SEED_FILE).read_bytes())
+        signature = node_key.sign(_OPERATOR_CONTEXT + key)
+        return replace(self, operator_key=key, operator_signature=signature)
 
     @classmethod
     def read(cls, path: Path) -> Self:
@@ -107,6 +117,7 @@ class KeyRequest:
                 bytes.fromhex(content["ledger_key"]),
                 bytes.fromhex(content["cosigner_key"]),
                 None if operator is None else PublicKey(bytes.fromhex(operator)),
+                bytes.fromhex(content.get("operator_signature", "")),
             )
             pem = found.certificate
             (certificate,) = x509.load_pem_x509_certificates(pem)
@@ -116,7 +127,10 @@ class KeyRequest:
                 for key in (found.cosigner_key, found.operator_key)
                 if key is not None
             )
-            if content["format"] != _REQUEST_FORMAT or not (is_own and is_sound):
+            is_signed = found.operator_key is None or is_valid_signature(
+                found.ledger_key, _OPERATOR_CONTEXT + found.operator_key, found.operator_signature
+            )
+            if content["format"] != _REQUEST_FORMAT or not (is_own and is_sound and is_signed):
                 raise ValueError(path)
         except (AttributeError, LookupError, OverflowError, TypeError, ValueError) as error:
             raise InvalidArgument(
@@ -136,11 +150,13 @@ class KeyRequest:
         }
         if self.operator_key is not None:
             content["operator_key"] = self.operator_key.hex()
+            content["operator_signature"] = self.operator_signature.hex()
         return json.dumps(content, indent=1) + "\n"
 
     @property
     def keys(self) -> set[bytes]:
-        return {pki.transport_identity(self.certificate), self.ledger_key, self.cosigner_key}
+        keys = {pki.transport_identity(self.certificate), self.ledger_key, self.cosigner_key}
+        return keys if self.operator_key is None else keys | {self.operator_key}
 
     @property
     def genesis_node(self) -> GenesisNode:

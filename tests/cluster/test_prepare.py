@@ -169,13 +169,23 @@ def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
     run("node request node --raft-id 2 --operator own.key")
     request = json.loads(Path("node/request.json").rename("sent.json").read_text())
     Path("swapped.json").write_text(json.dumps(request | {"operator_key": other}))
+    Path("stripped.json").write_text(json.dumps(request | {"operator_key": None}))
+    run("node request third --raft-id 3 --operator own.key")
+    for requests, message in {
+        "swapped.json": "corrupted in transit",
+        "sent.json": "pass --quorum",
+        "sent.json --request third/request.json": "that node 2 also uses",
+    }.items():
+        assert message in error_of(f"prepare ledger {THREE} --request {requests}")
 
     def install(name: str, options: str) -> str:
         node = run(f"prepare {name} {THREE} --quorum 2 {options}")["nodes"][1]
         return f"node install {node['bundle']} node --fingerprint {node['fingerprint']}"
 
     before = files_in("node")
-    assert f"--operator {own}" in error_of(install("taken", "--request swapped.json"))
+    assert f"--operator {own}" in error_of(
+        install("taken", f"--request stripped.json --operator {other}")
+    )
     assert files_in("node") == before
     shown = text_of(install("ledger", f"--request sent.json --operator {other} --operator {own}"))
     assert f"{own} (yours)" in shown
@@ -189,12 +199,22 @@ def test_a_founder_installs_only_a_genesis_with_its_operator_key() -> None:
 def test_a_preparing_founder_gets_no_second_operator_key() -> None:
     own = run("key new own.key")["public_key"]
     run(f"node request node --raft-id 1 --operator {own}")
-    prepared = run("prepare ledger --host a --request node/request.json")
+    prepared = run("prepare ledger --host a --request node/request.json --quorum 1")
     assert (prepared["operators"], load_profile("ledger").key) == ([own], None)
     Path("node-profile").mkdir()  # somebody else's
     digits = prepared["nodes"][0]["fingerprint"]
     profile = run(f"node install ledger/node-1.zip node --fingerprint {digits}")["profile"]
     assert (profile, load_profile(profile).endpoints) == ("node/profile", ("a:7401",))
+
+
+@pytest.mark.thorough
+def test_an_unwritable_profile_only_causes_a_warning() -> None:
+    run("node request node --raft-id 1")
+    (node,) = run("prepare ledger --host a --request node/request.json")["nodes"]
+    for name in ("node-profile", "node/profile"):
+        Path(name).touch()
+    installed = run(f"node install {node['bundle']} node --fingerprint {node['fingerprint']}")
+    assert (installed["profile"], installed["operator_quorum"]) == (None, 1)
 
 
 def test_an_invalid_operator_key_is_refused() -> None:

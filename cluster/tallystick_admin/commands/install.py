@@ -3,7 +3,6 @@
 import shlex
 import time
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -11,7 +10,7 @@ import typer
 
 from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import CommandFailed, Report
-from tallystick.errors import InvalidArgument
+from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
 from tallystick_admin.commands.error_conversion import command_errors
@@ -60,7 +59,7 @@ def request(
         created = KeyRequest.create(directory, raft_id, time.time_ns())
         if own is not None:
             own.write(directory)
-            created = replace(created, operator_key=own.public_key)
+            created = created.with_operator(own.public_key, directory)
         write_text(path, created.text)
     Report(
         {"raft_id": raft_id, "file": str(path), "operator_key": own and own.public_key.hex()},
@@ -105,7 +104,7 @@ def install(
             own.require_in(bundle.genesis)
         bundle.install(directory)
         kept, warning = try_back_up_keys(directory)
-        profile = write_founder_profile(bundle, directory, own.file if own else None)
+        profile = _try_write_profile(bundle, directory, own)
         for name in (REQUEST_FILE, OPERATOR_FILE):
             (directory / name).unlink(missing_ok=True)
     if file.is_file() and not file.is_symlink():  # not a pipe, or /dev/stdin
@@ -119,15 +118,16 @@ def install(
         "ledger_id": bundle.genesis.ledger_id.hex(),
         "fingerprint": bundle.fingerprint,
         "kept": kept and str(kept),
-        "profile": str(profile),
+        "profile": profile and str(profile),
         **operator_data(bundle.genesis),
     }
     facts = [
         ("ledger", bundle.genesis.ledger_id.hex()),
         ("fingerprint", bundle.fingerprint),
         *operator_facts(bundle.genesis, {own.public_key: "yours"} if own else {}),
-        ("profile", f"tallystick status --profile {shlex.quote(str(profile))}"),
     ]
+    if profile is not None:
+        facts.append(("profile", f"tallystick status --profile {shlex.quote(str(profile))}"))
     check = "" if bundle.has_keys else " once you know who holds each operator key"
     Report(
         data,
@@ -138,6 +138,16 @@ def install(
     ).print(as_json=as_json)
     if kept is None or not (as_json or bundle.has_keys):
         typer.echo(warning, err=True)
+
+
+def _try_write_profile(bundle: Bundle, directory: Path, own: FounderOperator | None) -> Path | None:
+    """Only warns of a failure, because the node is installed and cannot be installed again."""
+    try:
+        return write_founder_profile(bundle, directory, own.file if own else None)
+    except (OSError, ConfigurationError) as error:
+        advice = "Use the folder client/ that `tallystick prepare` wrote."
+        typer.echo(f"Warning: no profile was written ({error}). {advice}", err=True)
+        return None
 
 
 def _check_fingerprint(bundle: Bundle, typed: str | None) -> None:

@@ -90,6 +90,13 @@ _Requests = Annotated[
         "operator key in it becomes an operator of the ledger. Repeatable.",
     ),
 ]
+_Quorum = Annotated[
+    int | None,
+    typer.Option(
+        help="Number of operators that must sign ledger-wide changes. Default: 1. Required if a "
+        "request names an operator key."
+    ),
+]
 _Operators = Annotated[
     list[str] | None,
     typer.Option(
@@ -117,7 +124,7 @@ class _ValidatedOptions:
     @property
     def needs_operator_key(self) -> bool:
         """False if every founder has its own, because the preparing founder would then have two."""
-        return sum(bool(each.operator_key) for each in self.requests.values()) < len(self.places)
+        return len(self.requested_operators) < len(self.places)
 
 
 @app.command()
@@ -129,9 +136,7 @@ def prepare(
     public: _Public = None,
     requests: _Requests = None,
     operators: _Operators = None,
-    quorum: Annotated[
-        int, typer.Option(help="Number of operators that must sign ledger-wide changes.")
-    ] = 1,
+    quorum: _Quorum = None,
     origin: Annotated[
         str, typer.Option(help="Public name of the ledger, using the characters a-z 0-9 . - /")
     ] = ORIGIN,
@@ -151,7 +156,7 @@ def prepare(
     terms = GenesisParameters(
         origin=origin,
         operators=tuple(map(operator_key, operators or ())),
-        operator_quorum=quorum,
+        operator_quorum=1 if quorum is None else quorum,
         rules_version=rules or NEWEST,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
     )
@@ -165,6 +170,12 @@ def prepare(
         terms,
     )
     _check_addresses(plan)
+    if quorum is None and plan.requested_operators:
+        raise InvalidArgument(
+            f"The request of node {min(plan.requested_operators.values())} names an operator key, "
+            "which could control the ledger alone.",
+            advice="To accept it, pass --quorum with the number of operators that must agree.",
+        )
     with command_errors(directory):
         if not is_unused(directory):
             raise InvalidArgument(
