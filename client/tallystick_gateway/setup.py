@@ -32,6 +32,7 @@ from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.billing.pricing import card_marker
 from tallystick_gateway.customers.administration import joined_signers, mandated_payer
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.joining import publish_fee_card
@@ -141,8 +142,12 @@ def register_names(client: Client, settings: Settings, owner: Signer) -> None:
     Call it again with the provider's OWNER key after a route with prices was added.
     """
     if settings.quoted_names:
-        withdrawal = WITHDRAWAL_NAMES if settings.publish_prices is not None else ()
-        client.names.ensure([*settings.quoted_names, *withdrawal], signer=owner)
+        names = settings.quoted_names
+        if settings.publish_prices is not None:
+            names += WITHDRAWAL_NAMES
+            if row := client.accounts.get(settings.account, signer=owner):
+                names.append(card_marker(row.account))
+        client.names.ensure(names, signer=owner)
 
 
 def issue_api_key(

@@ -195,6 +195,8 @@ def main(where: Path, clock: Path) -> None:
         settings, _ = demo_gateway.set_up_gateway(
             place, servers, prices, f"{HOST}:0", has_second=True
         )
+        # The clock jumps too fast for a rate card's notice.
+        settings = settings.model_copy(update={"publish_prices": None})
         run_interruptible(write())
 
 

@@ -9,6 +9,7 @@ Servers report finer meters than most price lists have. A meter without a price 
 what the nearest coarser one costs (`Pricing.fit`), so no count is free and none is refused.
 """
 
+import hashlib
 import hmac
 import time
 from collections import OrderedDict
@@ -63,6 +64,7 @@ _COSTLY_INPUT: Final = (
     Meter.CACHE_WRITE_1H,
     Meter.INPUT_IMAGE,
 )
+_MARKER: Final = "gateway:"
 _ANY: Final = NameId(bytes(16))
 _CLOCK_MARGIN_NS: Final = int(limits.CLOCK_MARGIN_S) * 1_000_000_000
 
@@ -172,6 +174,19 @@ def split_by_model(card: ListedCard | None) -> dict[str, ListedCard]:
     for line in card.lines:
         lines[line.model].append(line)
     return {card.text(x): ListedCard(card.row, tuple(y), card.names) for x, y in lines.items()}
+
+
+def card_marker(account: bytes) -> tuple[NameKind, str]:
+    """Returns the meter that marks the rate cards of the gateway with this account.
+
+    It is the card's length meter, which changes no price, since the card has no length bands.
+    """
+    return NameKind.METER, _MARKER + hashlib.sha256(account).hexdigest()[:16]
+
+
+def marker_of(card: ListedCard) -> str:
+    """Returns the marker of the gateway that has published a card, or ""."""
+    return next((x for x in map(card.text, card.row.length_meters) if x.startswith(_MARKER)), "")
 
 
 def price_terms(lines: Iterable[Price | PriceLineRow]) -> set[tuple[object, ...]]:
@@ -354,10 +369,11 @@ class QuoteSigner:
         return None
 
     def is_misleading(self, pricing: Pricing, route: RoutePrices) -> bool:
-        """Whether these are prices that the gateway has published, but that are not the route's."""
-        if pricing.card is None or pricing.card.row.card not in self.own_cards:
+        """Whether these are prices that a gateway has published, but that are not the route's."""
+        card = pricing.card
+        if card is None or not (card.row.card in self.own_cards or marker_of(card)):
             return False
-        return price_terms(pricing.card.lines) != price_terms(self.lines(route))
+        return price_terms(card.lines) != price_terms(self.lines(route))
 
     def list_prices(self, route: RoutePrices, discount: int = 0) -> dict[Meter, int]:
         """Returns a model's prices per million tokens without signing a quote. A price of 0 means
@@ -381,6 +397,7 @@ class QuoteSigner:
     def use_cards(self, cards: list[ListedCard], own: Collection[CardId]) -> None:
         """Sets the rate cards that can take over from quotes, and `own_cards`."""
         self.own_cards = own
+        cards = [each for each in cards if each.row.unit == self.unit]
         if [each.row for each in cards] != [each.row for each in self._cards]:
             self._cards, self._cards_by_model, self._matching = cards, {}, {}
             for card in cards:

@@ -3,8 +3,9 @@
 Every worker reads the provider's cards, and one worker of all replicas also publishes. No charge
 depends on that worker: a call uses a card only if it has exactly the route's prices.
 
-The gateway replaces only the cards that it has published, which its database lists. It also leaves
-out the models on the provider's other cards, because buyers take the newest card for a model.
+The gateway replaces only its own cards. They carry its marker if the provider's OWNER key has
+registered that name, and its database lists them in any case. It leaves out the models on cards
+without a marker, in any unit, because their buyers take the provider's newest card for a model.
 """
 
 import hashlib
@@ -24,10 +25,16 @@ from tallystick import (
     RecordRefused,
     TimestampNs,
 )
-from tallystick.resources.cards import WITHDRAWAL_NAMES
+from tallystick.resources.cards import DEFAULT_NOTICE_S, WITHDRAWAL_NAMES
 from tallystick.resources.price_lists import NO_CARD
 from tallystick_gateway import limits
-from tallystick_gateway.billing.pricing import QuoteSigner, price_terms, split_by_model
+from tallystick_gateway.billing.pricing import (
+    QuoteSigner,
+    card_marker,
+    marker_of,
+    price_terms,
+    split_by_model,
+)
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store.async_database import AsyncDatabase
 
@@ -50,6 +57,7 @@ class CardSync:
         self._database = database
         self._own_document = f"cards {account.hex()}"
         self._pending_document = f"pending card {account.hex()}"
+        self._marker = card_marker(account)
         self._rows: list[CardRow] = []
         self._cards: dict[CardId, ListedCard] = {}  # in effect now or later
         self._own: set[CardId] = set()
@@ -71,10 +79,10 @@ class CardSync:
         pending = await database.run(
             partial(database.blocking.read_document, self._pending_document)
         )
-        if stored or pending or (self.quotes.routes and (setting or is_long)):
+        if stored or pending or (self.quotes.routes and (setting is not None or is_long)):
             await self._read_cards()
         own = {CardId(bytes.fromhex(each)) for each in stored or ()}
-        own |= {x for x, card in self._cards.items() if pending and _digest(card.lines) == pending}
+        own |= {each for each, card in self._cards.items() if self._is_own(card, pending)}
         for row in sorted(self._rows, key=lambda each: -each.published_at_ns):
             if row.card in own:
                 own.add(row.supersedes)
@@ -110,11 +118,18 @@ class CardSync:
         ended_ns = self._client.now_ns() - int(limits.CLOCK_MARGIN_S) * _NS_PER_S
         for row in sorted(rows, key=lambda each: each.published_at_ns):
             is_over = 0 < row.superseded_from_ns <= ended_ns
-            if is_over or not row.is_published or row.unit != self.quotes.unit:
+            if is_over or not row.is_published:
                 continue
             if card := self._cards.get(row.card) or await self._client.cards.read(row.card):
                 cards[row.card] = replace(card, row=row)
         self._rows, self._cards = rows, cards
+
+    def _is_own(self, card: ListedCard, pending: str | None) -> bool:
+        if marker := marker_of(card):
+            return marker == self._marker[1]
+        return (
+            bool(pending) and card.row.unit == self.quotes.unit and _digest(card.lines) == pending
+        )
 
     def _latest_own(self) -> list[ListedCard]:
         own = (card for each, card in self._cards.items() if each in self._own)
@@ -122,7 +137,7 @@ class CardSync:
 
     async def _update(self, *, is_wanted: bool, is_long: bool) -> str:
         """Replaces the gateway's cards if they have an outdated price, or lack a model."""
-        others = [card for each, card in self._cards.items() if each not in self._own]
+        others = [x for x in self._cards.values() if not (x.row.card in self._own or marker_of(x))]
         published = {
             model: [Price(NO_CARD, x.model, x.meter, x.price) for x in part.lines]
             for card in self._latest_own()
@@ -132,17 +147,21 @@ class CardSync:
         correct = self._correct_prices(published, others) if is_wanted else {}
         wanted, notice = dict(correct), ""
         priced = {each.model for each in self.quotes.routes}
+        starts_ns = TimestampNs(self._client.now_ns() + int(DEFAULT_NOTICE_S) * _NS_PER_S)
         for card in others:
+            has_unit = card.row.unit == self.quotes.unit
             for model, part in split_by_model(card).items():
-                if model not in correct or model not in priced:
+                if model not in priced or model not in correct:
+                    if has_unit and card.row.is_effective(starts_ns):
+                        wanted.pop(model, None)
                     continue
-                is_same = price_terms(part.lines) == price_terms(correct[model])
+                is_same = has_unit and price_terms(part.lines) == price_terms(correct[model])
                 if is_same or not is_long:
                     wanted.pop(model, None)
                 if not (is_same or is_long or model in published):
                     notice = (
                         f"Quotes price {model}, because a rate card with other prices has that "
-                        "model. To publish the route's prices, run `tallystick card end "
+                        "model. If nothing else needs that card, run `tallystick card end "
                         f"{card.row.card.hex()}`."
                     )
         is_outdated = any({*lines} != {*correct.get(x, ())} for x, lines in published.items())
@@ -155,7 +174,9 @@ class CardSync:
         the published ones until another card applies.
         """
         now_ns = TimestampNs(self._client.now_ns())
-        effective = (each for each in others if each.row.is_effective(now_ns))
+        effective = (
+            x for x in others if x.row.unit == self.quotes.unit and x.row.is_effective(now_ns)
+        )
         needed = self.quotes.sold_by_card - {x.text(y) for x in effective for y in x.models}
         kept = {model: lines for model, lines in published.items() if model in needed}
         return kept | {each.model: self.quotes.lines(each) for each in reversed(self.quotes.routes)}
@@ -200,10 +221,15 @@ class CardSync:
 
     async def _publish(self, lines: list[Price], replaced: ListedCard | None) -> None:
         """Stores the card's digest first, so that the card is recognized after a crash."""
+        try:
+            marker = await self.quotes.find_names([self._marker])
+        except ConfigurationError:
+            marker = []
         await self._store(pending=_digest(lines))
         created = await self._client.cards.publish(
             self.quotes.unit,
             lines,
+            length_meters=marker,
             supersedes=replaced.row.card if replaced else NO_CARD,
             signer=self.quotes.signer,
         )

@@ -10,7 +10,6 @@ from functools import partial
 from tallystick import TallystickError
 from tallystick_gateway import background, limits
 from tallystick_gateway.billing.holds import Holds
-from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.routing.catalog import Catalog, Upstream
@@ -100,7 +99,8 @@ class StatusPublisher:
         await self._publish(status.write_worker, limits.WORKER_STATUS_LIFE_S, self._index, state)
 
     async def _publish_catalog(self) -> None:
-        catalog, anybody = self._catalog, Caller("", ANONYMOUS)
+        # Unlike an anonymous caller, any named principal gets the list prices.
+        catalog, anybody = self._catalog, Caller("", self._providers.own.payee.signer.principal)
         version = catalog.models, [each.is_selling for each in self._providers]
         if version == self._version and time.monotonic() < self._refresh_at:
             return

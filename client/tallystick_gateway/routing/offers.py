@@ -7,6 +7,7 @@ from typing import Final
 from tallystick import Meter, TallystickError
 from tallystick_gateway.apis.base import model_not_found
 from tallystick_gateway.billing.ledger_health import LedgerHealth
+from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.plan import Caller
 from tallystick_gateway.upstreams.client import Upstreams
@@ -58,6 +59,10 @@ async def _list_prices(
 ) -> dict[Meter, int] | None:
     """Returns the caller's prices per million tokens at an upstream, if it has any."""
     if upstream.prices is not None and upstream.provider.quotes is not None:
+        if caller.principal == ANONYMOUS and not ledger.is_unreachable:
+            with suppress(TallystickError):
+                if upstream.provider.quotes.card_pricing(upstream.prices) is None:
+                    return (await upstream.card_pricing()).per_million()  # it can have no quote
         discount = caller.payer.discount if caller.payer else 0
         return upstream.provider.quotes.list_prices(upstream.prices, discount)
     if caller.has_price_at(upstream) and not ledger.is_unreachable:

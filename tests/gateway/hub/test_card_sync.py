@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 import pytest_asyncio
+from tests.client.fake_node import OPERATOR
 from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import HELLO, INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
@@ -18,6 +19,7 @@ from tallystick.resources.cards import WITHDRAWAL_NAMES, Cards
 from tallystick.resources.price_lists import NO_CARD
 from tallystick.texts.text_files import write_text
 from tallystick_gateway import ApiKeys, Gateway, Payer, limits
+from tallystick_gateway.billing.pricing import card_marker
 from tallystick_gateway.hub.card_sync import CardSync
 from tallystick_gateway.runtime.components import Worker
 from tallystick_gateway.settings import FILE_NAME, as_toml
@@ -101,12 +103,13 @@ class Seller:
         cards = [x.card for x in listing.offers if x.card.row.is_effective(self.clock.now_ns())]
         return sorted(min(x.price for x in card.lines) // (INPUT * 10**6) for card in cards)
 
-    async def publish_by_hand(self, factor, model="a"):
+    async def publish_by_hand(self, factor, model="a", unit="TOKEN", marker=None):
         prices = {"input": INPUT * factor * 10**6, "output": OUTPUT * factor * 10**6}
         (name,) = await self.client.names.find(NameKind.MODEL, [model])
         meter = self.place.shop.name
         lines = [Price(NO_CARD, name.id, meter(NameKind.METER, x), y) for x, y in prices.items()]
-        return (await self.client.cards.publish("TOKEN", lines)).id
+        meters = [*(await self.client.names.ensure([marker])).values()] if marker else []
+        return (await self.client.cards.publish(unit, lines, length_meters=meters)).id
 
 
 @pytest_asyncio.fixture
@@ -227,6 +230,12 @@ async def test_the_sellers_own_card_is_neither_replaced_nor_hidden(seller, caplo
         calls = [await seller.call(each) for each in ("a", "a_by_card", "b")]
         assert calls == [(2, "quote"), (1, "card"), (1, "card")]
         assert await seller.public() == [1]
+        shown = [
+            (await seller.place.post(seller.gateway, path, None, **key)).json["pricing"]
+            for key in ({}, {"Authorization": "Bearer x402"})
+            for path in ("models/a", "models/a_by_card")
+        ]
+        assert shown[0] != shown[1] == shown[2] == shown[3]
         assert f"tallystick card end {card.hex()}" in caplog.text
         await seller.client.cards.end(card)
         await seller.wait()
@@ -301,3 +310,49 @@ async def test_a_card_that_a_restore_has_lost_fails_no_call(place, seller):
         await seller.wait()
         await seller.wait()
         assert await seller.call() == (1, "card")
+
+
+@thorough
+async def test_another_gateways_card_neither_prices_calls_nor_blocks_a_card(seller):
+    await seller.publish_by_hand(1, marker=card_marker(b"another account"))
+    async with seller.run(None, a=2):
+        await seller.wait()
+        assert not await seller.has_x402_offer()
+    async with seller.run(a=2):
+        await seller.wait()
+        assert (await seller.call(), await seller.public()) == ((2, "card"), [1, 2])
+
+
+@thorough
+async def test_a_marked_card_is_recognized_without_the_database(place, seller):
+    account = place.market.payee_account
+    await seller.client.names.ensure([card_marker(account)])
+    async with seller.run(a=1):
+        await seller.wait()
+    # Joining a hub with the same prices must publish a card that the gateway leaves alone.
+    card = await seller.client.cards.current(seller.owner, "a")
+    lines = [Price(NO_CARD, each.model, each.meter, each.price) for each in card.lines]
+    assert await seller.client.cards.find("TOKEN", lines) is None
+    ApiKeys(place.directory).database.write_document(f"cards {account.hex()}", [])
+    async with seller.run(a=2):
+        await seller.wait()
+        assert (await seller.call(), await seller.public()) == ((2, "card"), [2])
+
+
+@thorough
+async def test_a_card_in_another_unit_stays_the_newest(seller):
+    await seller.client.units.create("EUR", 3, seller.owner, signer=OPERATOR)
+    card = await seller.publish_by_hand(1, unit="EUR")
+    async with seller.run(a=1):
+        await seller.wait()
+        assert await seller.call() == (1, "quote")
+        assert (await seller.client.cards.current(seller.owner, "a")).row.card == card
+
+
+@thorough
+async def test_a_kept_price_does_not_override_an_announced_card(seller):
+    async with seller.run(a=1, b=1):
+        await seller.publish_by_hand(3)
+        await seller.change(a=None, b=2)
+        await seller.wait()
+        assert await seller.call() == (3, "card")
