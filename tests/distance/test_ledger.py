@@ -1,21 +1,24 @@
 """A ledger with default settings works at 300 ms between its nodes, and 300 ms to its clients."""
 
 import asyncio
+import json
 import os
 import shutil
 import socket
 import subprocess
 import sys
-from contextlib import chdir
+from contextlib import chdir, contextmanager
 from pathlib import Path
 
 import pytest
 import tomlkit
 from tests.cluster.nodes import until
 from tests.distance.ledgers import FARTHEST_MS, behind_proxy, move_apart, run
-from tests.gateway.processes import ACME, MONEY, add_parties, whose
+from tests.gateway.processes import ACME, MONEY, TALLYSTICK, add_parties, whose
 
 from tallystick import AsyncClient, Client, InsufficientFunds, KeyFile, Signer, write_key_file
+from tallystick.profile import write_profile
+from tallystick.texts.address_book import load_book
 from tallystick_admin.agreed_membership import agreed_membership
 from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_admin.node_status import all_statuses
@@ -54,6 +57,13 @@ def acme(layout):
     return Signer(ACME, whose(layout.directory, "acme"))
 
 
+@contextmanager
+def silent_node():
+    """Yields an address at which no handshake ever finishes."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+
+
 def pay():
     """Returns the sequence number of a new payment."""
     return run("transfer", "acme.usd", "savings", "0.25 USD", "-k", "acme")["receipt"]["sequence"]
@@ -81,12 +91,14 @@ def test_a_new_client_pays_nodes_that_are_together(layout, network, acme):
         assert client.payments.transfer("acme.usd", "savings", 1).sequence
 
 
-def test_a_client_without_an_address_book_learns_its_unit(layout, network, acme, tmp_path):
-    network.set_client_rtt(FARTHEST_MS)
-    for name in ("tallystick.toml", "ca.pem", "genesis.bin"):
+def test_a_client_learns_its_unit_although_its_first_node_is_silent(layout, acme, tmp_path):
+    for name in ("ca.pem", "genesis.bin"):
         shutil.copy(layout.directory / name, tmp_path)
-    with Client.from_profile(tmp_path, key=acme) as client:
-        assert client.write_amount(MONEY, "USD") == "1.00 USD"
+    with silent_node() as silent:
+        write_profile(tmp_path / "tallystick.toml", endpoints=(silent, *layout.endpoints))
+        with Client.from_profile(tmp_path, key=acme) as client:
+            unit = load_book(layout.directory).unit("USD")
+            assert client.write_amount(MONEY, unit) == "1.00 USD"
 
 
 def test_all_nodes_sign_a_receipt_and_its_names():
@@ -105,8 +117,8 @@ def test_status_shows_all_nodes():
 
 def test_the_operators_commands_reach_the_farthest_nodes(layout, network):
     network.set_client_rtt(FARTHEST_MS)
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", *layout.endpoints]
+    with silent_node() as silent:
+        endpoints = [silent, *layout.endpoints]
         assert {each.raft_id for each in all_statuses(layout.ca_pem, endpoints)} == {1, 2, 3}
 
 
@@ -114,6 +126,16 @@ def test_a_backup_has_the_last_payment(tmp_path):
     sequence = pay()
     run("backup", tmp_path / "backup", "-k", "auditor")
     assert run("restore", tmp_path / "backup")["last_sequence"] >= sequence
+
+
+def test_the_archive_writer_catches_up(tmp_path):
+    sequence = pay()
+    command = [TALLYSTICK, "backup", tmp_path / "archive", "--follow", "-k", "auditor", "--json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as writer:
+        try:
+            assert json.loads(writer.stdout.readline())["last_sequence"] >= sequence
+        finally:
+            writer.kill()
 
 
 def test_a_node_recovers_from_a_lost_disk(layout):

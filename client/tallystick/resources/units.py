@@ -4,9 +4,12 @@ usd = (await client.units.create("USD", exponent=2, issuer=bank)).id
 await client.units.issue(usd, account, 10_000)
 """
 
+from collections.abc import Sequence
+
+from tallystick import limits
 from tallystick.building.draft import build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
-from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError
+from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
 from tallystick.resources.base import Resource
@@ -222,13 +225,24 @@ class Units(Resource):
             ConnectionFailed: The read failed.
         """
         book, connection = self._ids.book, self._connection
-        try:
-            wanted = {*units, *(each.id for each in book.units.values())}
-            wanted |= await self._own_units(signer, deadline_s) if with_own else set()
-            # Units never change, so one node is enough to confirm an entry.
-            rows = await Rows(connection).get(
+        wanted = {*units, *(each.id for each in book.units.values())}
+
+        async def read_from_one_node() -> Sequence[UnitRow | None]:
+            if with_own:
+                wanted.update(await self._own_units(signer, deadline_s))
+            return await Rows(connection).get(
                 UnitRow, [*wanted], stale=True, signer=signer, deadline_s=deadline_s
             )
+
+        try:
+            try:
+                rows = await read_from_one_node()
+            except ConnectionFailed:
+                if connection.pool.nearby_connect_s <= limits.QUICK_CONNECT_S:
+                    raise
+                # Connecting to distant nodes can use up a deadline that suits offline work.
+                rows = await read_from_one_node()
+            # Units never change, so one node is enough to confirm an entry.
             same = {x.unit for x in rows if x and _is_noted(book, x) and not _conflict(book, x)}
             rows = await Confirmed(connection).rows(
                 UnitRow, [*(wanted - same)], signer=signer, deadline_s=deadline_s
