@@ -66,7 +66,7 @@ def silent_node():
 
 def pay():
     """Returns the sequence number of a new payment."""
-    return run("transfer", "acme.usd", "savings", "0.25 USD", "-k", "acme")["receipt"]["sequence"]
+    return run("transfer", "acme.usd", "savings", "0.01 USD", "-k", "acme")["receipt"]["sequence"]
 
 
 async def test_a_payment_is_read_at_every_node_and_a_refusal_is_confirmed(layout, acme):
