@@ -64,12 +64,13 @@ class Plugin(LocalCluster):
         start_node(layout, raft_id)
         directory = layout.node_directory(raft_id)
         while process_of(layout, raft_id) is not None:
+            may_vote = may_vote_again(directory)  # first, so that the statuses are not older
             states = {each.raft_id: each.status for each in node_states(layout)}
             there = [each for each in states.values() if each is not None]
             own = states[raft_id]
             copied = 0 if own is None else own.applied_index
             on_copied(copied, max((each.commit_index for each in there), default=0))
-            if own is not None and may_vote_again(directory):
+            if own is not None and may_vote:
                 files = (directory / DATABASE_DIRECTORY).rglob("*")
                 data = (each for each in files if each.is_file() and each.name != RESERVE_FILE)
                 return CatchUpResult(len(there), copied, total_bytes(data))
