@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+import time
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -20,7 +21,8 @@ from tests.gateway.processes import TALLYSTICK
 from tallystick import ConfigurationError
 from tallystick_cluster.dev import shop as setup
 from tallystick_cluster.dev.directory import DevMarket, running_nodes
-from tallystick_cluster.layout import ClusterLayout, free_addresses
+from tallystick_cluster.dev.shop import back_up_node_keys
+from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses
 from tallystick_cluster.manage import kill_node, process_of
 from tallystick_gateway import Route, Settings
 from tallystick_gateway.settings import Console
@@ -160,6 +162,15 @@ def test_what_the_guide_says_to_keep_restores_an_older_shop(tmp_path, model, rep
     with running_shop(home, "--dir", "."):
         succeed("top-up", "credit", "ann", "5 USD", "--id", "2")
         assert "can spend 9985.00 USD" in succeed("account", "show", "float.USD")
+
+
+def test_keys_of_a_node_on_another_disk_are_saved_in_the_shop(tmp_path):
+    home = tmp_path / "shop"
+    create_cluster(home, node_count=1, now_ns=time.time_ns())
+    (home / "node-1").symlink_to((home / "node-1").rename(tmp_path / "data"))
+    back_up_node_keys(DevMarket(home, "shop"))
+    assert (home / "keep/node-1/node.toml").is_file()
+    assert not (tmp_path / "keep").exists()
 
 
 def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):

@@ -38,7 +38,7 @@ from tallystick_gateway.settings import FILE_NAME, Console, as_toml
 from tallystick_gateway.setup import note_account, open_gateway
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import open_float
-from tallystick_node.admin.key_backup import back_up_keys
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY, back_up_keys
 
 CUSTODY_SEED: Final = "custody.seed"
 _FLOAT: Final = "float"
@@ -70,7 +70,8 @@ def back_up_node_keys(place: DevMarket) -> None:
     if not place.load_state().get("has_key_backup"):
         layout = ClusterLayout.open(place.directory)
         for node in layout.nodes:
-            back_up_keys(layout.node_directory(node.raft_id))
+            directory = layout.node_directory(node.raft_id)  # possibly a link to another disk
+            back_up_keys(directory, place.directory / KEEP_DIRECTORY / directory.name)
         place.save_state(has_key_backup=True)
 
 
