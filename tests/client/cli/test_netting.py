@@ -61,3 +61,41 @@ def test_insolvent_member_can_be_marked_as_failed(run: Run) -> None:
 @pytest.mark.usefixtures("market")
 def test_netting_show_fails_for_a_non_deferred_unit(run: Run) -> None:
     assert run("netting", "show", "USD", "-k", "alice").exit_code == 1
+
+
+@pytest.mark.usefixtures("market")
+def test_a_solvent_members_postponed_debt_is_named_and_can_be_settled(run: Run) -> None:
+    _join(run)
+    _done(
+        run,
+        "account open --unit IOU --name third -k bob",
+        "account open --unit USD --name cash -k bob",
+        "netting admit IOU third 50 IOU -k alice",
+        "netting join third cash 50 IOU -k bob",
+        "transfer slate tab 30 IOU -k bob",
+        "transfer tab third 70 IOU -k alice",
+        "netting close IOU -k alice",
+    )
+    failed = run("netting", "fail", "IOU", "slate", "-k", "alice").out
+    assert "slate owes tab 30.00 IOU: slate cannot settle" in failed
+    assert "tab owes third 70.00 IOU: without slate, one of the two" in failed
+    assert (
+        "third is owed 70.00 IOU in window 2" in run("netting", "settle", "IOU", "-k", "alice").out
+    )
+    _done(  # as advised
+        run,
+        "netting admit IOU tab 70 IOU -k alice",
+        "netting join tab till 70 IOU -k alice",
+        "netting close IOU -k alice",
+        "netting fail IOU slate -k alice",
+    )
+    assert "70.00 USD moved" in run("netting", "settle", "IOU", "-k", "alice").out
+
+
+@pytest.mark.usefixtures("market")
+def test_closing_names_a_disputed_debt(run: Run) -> None:
+    _join(run)
+    paid = run("transfer", "slate", "tab", "10", "IOU", "-k", "bob", "--json").json
+    _done(run, f"dispute open {paid['receipt']['sequence']} 4 IOU -k bob")
+    (debt,) = run("netting", "close", "IOU", "-k", "alice", "--json").json["carried_over"]
+    assert (debt["amount"], debt["reason"]) == ("4000000000", "the debtor disputes it")

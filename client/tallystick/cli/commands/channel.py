@@ -23,7 +23,7 @@ import typer
 
 from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
-from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.formatting import counted, format_duration, moment
 from tallystick.cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
@@ -57,6 +57,7 @@ from tallystick_ledger.ids import AccountId, ChannelId, PublicKey, UnitId
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, SEED_BYTES
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import ChannelRow
+from tallystick_ledger.time_zones import SECOND_NS
 
 app = typer.Typer(no_args_is_help=True, help="Open payment channels, and sign and redeem vouchers.")
 
@@ -200,8 +201,9 @@ def check(
     signed.verify(_parse_public_key(channel_key))
     Report(
         _voucher_data(signed),
-        f"Signed: the channel {signed.channel.hex()} pays {signed.cumulative} minor units in "
-        "total. Run `tallystick channel show` for amounts in the channel's unit.",
+        f"Signed: the channel {signed.channel.hex()} owes {signed.cumulative} minor units in "
+        "total. It pays only up to its deposit, and only until it closes: check both with "
+        "`tallystick channel show`.",
     ).print(as_json=as_json)
 
 
@@ -277,8 +279,9 @@ def close(options: Options, channel: _Channel) -> None:
 
 @app.command()
 def show(options: Options, channel: _Channel) -> None:
-    """Show a channel's key, accounts and remaining deposit. Requires the payer's or the payee's
-    key.
+    """Show a channel's key, accounts, deposit, challenge period and deadline.
+
+    Requires the payer's or the payee's key.
     """
     channel_id = _parse_channel_id(channel)
     with options.session(owner=_party_matcher(channel_id)) as opened:
@@ -289,17 +292,49 @@ def show(options: Options, channel: _Channel) -> None:
                 advice="Check the ID and -k. Closed channels are eventually pruned.",
             )
         rest, paid = (opened.format_for(steps, row.payee_account) for steps in (row.rest, row.paid))
+        warnings = _warnings(opened, row)
+        facts = [*_terms(opened, row), *(("warning", each) for each in warnings)]
     options.report(
         {
             "channel": channel_id.hex(),
             **json_fields(row, "payer=payer_account payee=payee_account channel_key=key"),
             **json_amounts(row, "deposit paid highest"),
             **json_fields(row, "challenge_ns closes_at_ns status"),
+            "warnings": warnings,
         },
         f"{row.status.name}: it has paid {paid}; {rest} "
         + ("left." if row.is_open else "returned."),
-        [("channel key", row.key.hex()), ("payee", opened.book.account_name(row.payee_account))],
+        facts,
     )
+
+
+def _terms(opened: Session, row: ChannelRow) -> list[tuple[str, str]]:
+    terms = [
+        ("channel key", row.key.hex()),
+        ("payer", opened.book.account_name(row.payer_account)),
+        ("payee", opened.book.account_name(row.payee_account)),
+        ("deposit", opened.format_for(row.deposit, row.payee_account)),
+        ("challenge period", format_duration(row.challenge_ns)),
+    ]
+    if row.is_open and row.closes_at_ns:
+        terms.append(("redeem before", moment(row.closes_at_ns)))
+    return terms
+
+
+def _warnings(opened: Session, row: ChannelRow) -> list[str]:
+    """Returns the reasons why a valid voucher might not be paid."""
+    warnings = []
+    if row.is_open and row.closes_at_ns:
+        warnings.append("The payer has closed the channel. Redeem the latest voucher now.")
+    elif row.is_open and row.challenge_ns < DEFAULT_CHALLENGE_S * SECOND_NS:
+        warnings.append(
+            f"Vouchers become worthless {format_duration(row.challenge_ns)} after the payer closes "
+            f"the channel. The default is {DEFAULT_CHALLENGE_S:g} s."
+        )
+    if row.highest > row.paid:
+        unpaid = opened.format_for(row.highest - row.paid, row.payee_account)
+        warnings.append(f"The last redeemed voucher exceeded the deposit by {unpaid}.")
+    return warnings
 
 
 def _key_path(directory: Path, channel: str) -> Path:

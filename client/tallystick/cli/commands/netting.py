@@ -1,11 +1,12 @@
 """`tallystick netting`: commands for multilateral netting in a deferred unit."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Annotated
 
 import typer
 
 from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.carried_debts import CarriedDebt, carried_debts, read_debts
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import AmountArgument, AmountOptions, Options, receipt_data
 from tallystick.cli.support.output import CommandFailed, Table, json_amounts, json_fields
@@ -83,13 +84,20 @@ def close(options: Options, unit: _Unit) -> None:
     """
     with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
         unit_id = opened.book.unit(unit)
+        earlier = opened.client.netting.get(unit_id)
+        debts = read_debts(opened, earlier, earlier.unit.open_window if earlier else 0)
         receipt = opened.client.netting.close_window(unit_id)
         state = _fetch_state(opened, unit_id)
         window = state.unit.open_window - 1
         net = opened.format_amount(state.closed_moved, unit_id)
         gross = opened.format_amount(state.closed_gross, unit_id)
+        carried = carried_debts(opened, debts, state)
+        advice = (
+            "A disputed amount is carried over until the creditor answers or the dispute lapses."
+        )
+        facts = _carried_facts(opened, unit_id, carried, advice)
     summary = f"Closed window {window}: gross debts {gross}, net settlement {net}."
-    _print(options, receipt, summary, state)
+    _print(options, receipt, summary, state, facts, carried_over=_carried_json(carried))
 
 
 @app.command()
@@ -104,9 +112,11 @@ def settle(options: Options, unit: _Unit) -> None:
         receipt = _settle_window(opened, unit, state)
         window = state.unit.open_window - 1
         net = opened.format_amount(state.closed_moved, state.unit.settlement_unit)
+        facts = _unsettled_facts(opened, state)
     share = _format_net_ratio(state.closed_moved, state.closed_gross)
-    summary = f"Settled window {window}: {net} moved, {share} of the gross debts."
-    _print(options, receipt, summary, state)
+    detail = f"{share} of the gross debts" if state.closed_gross else "because it has no debts left"
+    summary = f"Settled window {window}: {net} moved, {detail}."
+    _print(options, receipt, summary, state, facts, open_gross=str(state.open_gross))
 
 
 @app.command()
@@ -117,12 +127,21 @@ def fail(options: Options, unit: _Unit, account: _Account) -> None:
     """
     with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
         unit_id = opened.book.unit(unit)
-        receipt = opened.client.netting.fail_member(unit_id, opened.book.account(account))
+        failed = opened.book.account(account)
+        earlier = opened.client.netting.get(unit_id)
+        debts = read_debts(opened, earlier, earlier.unit.open_window - 1 if earlier else 0)
+        receipt = opened.client.netting.fail_member(unit_id, failed)
         state = _fetch_state(opened, unit_id)
         window = state.unit.open_window - 1
         net = opened.format_amount(state.closed_moved, unit_id)
+        carried = carried_debts(opened, debts, state, failed)
+        advice = (
+            f"These debts settle in the first window in which {account} can pay. Another member "
+            "settles sooner if `netting admit` and `netting join` raise its maximum debt."
+        )
+        facts = _carried_facts(opened, unit_id, carried, advice)
     summary = f"Window {window} continues without {account}: settling it moves {net}."
-    _print(options, receipt, summary, state)
+    _print(options, receipt, summary, state, facts, carried_over=_carried_json(carried))
 
 
 @app.command()
@@ -199,7 +218,7 @@ def _fetch_state(opened: Session, unit: UnitId, account: AccountId | None = None
 def _format_net_ratio(net: int, gross: int) -> str:
     """Formats net as a percentage of gross, to one decimal, using integer arithmetic."""
     if gross == 0:
-        return "nothing owed"
+        return "no debts in this window"
     tenths = net * 1000 // gross
     return f"{tenths // 10}.{tenths % 10} %"
 
@@ -238,10 +257,51 @@ def _pairs_table(opened: Session, state: NettingState) -> Table:
     )
 
 
-def _print(options: Options, receipt: Receipt, summary: str, state: NettingState) -> None:
+def _carried_facts(
+    opened: Session, unit: UnitId, carried: list[CarriedDebt] | None, advice: str
+) -> list[tuple[str, str]]:
+    if carried is None:
+        return [("carried over", "unknown, because a read failed: see `tallystick netting show`")]
+    name, facts = opened.book.account_name, []
+    for debt in carried:
+        owes = f"{name(debt.debtor)} owes {name(debt.creditor)}"
+        amount = opened.format_amount(debt.amount, unit)
+        facts.append(("carried over", f"{owes} {amount}: {debt.reason}"))
+    return [*facts, ("next", advice)] if facts else []
+
+
+def _carried_json(carried: list[CarriedDebt] | None) -> list[dict[str, object]] | None:
+    if carried is None:
+        return None
+    return [
+        {**json_fields(debt, "debtor creditor reason"), **json_amounts(debt, "amount")}
+        for debt in carried
+    ]
+
+
+def _unsettled_facts(opened: Session, state: NettingState) -> list[tuple[str, str]]:
+    """Describes the open window's net positions, which include whatever was carried over."""
+    facts = []
+    for position in state.open:
+        name = opened.book.account_name(position.account)
+        amount = opened.format_amount(position.owes or position.due, state.unit.unit)
+        verb = "owes" if position.owes else "is owed"
+        where = f"in window {state.unit.open_window}, carried over or new"
+        facts.append(("not settled", f"{name} {verb} {amount} {where}"))
+    return facts
+
+
+def _print(
+    options: Options,
+    receipt: Receipt,
+    summary: str,
+    state: NettingState,
+    facts: Sequence[tuple[str, str]],
+    **data: object,
+) -> None:
     gross, moved = str(state.closed_gross), str(state.closed_moved)
     window = state.unit.open_window - 1
-    options.signed(receipt, summary, window=window, gross=gross, moved=moved)
+    options.signed(receipt, summary, facts, window=window, gross=gross, moved=moved, **data)
 
 
 def _state_json(state: NettingState) -> dict[str, object]:

@@ -9,7 +9,7 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table
 from tallystick.cli.support.record_fields import format_fields, record_json
 from tallystick.cli.support.report_period import owner_selector
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.texts.address_book import AddressBook
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.state_rows import ROW_TYPES, Row
@@ -47,7 +47,15 @@ def rows(
             keys = [_parse_key(row_type, known.get(text, text)) for text in ids]
             found = opened.client.rows.get(row_type, keys)
         else:
-            found = list(opened.client.rows(row_type, principal or None, unit=unit or None))
+            try:
+                found = list(opened.client.rows(row_type, principal or None, unit=unit or None))
+            except ProtocolError as error:
+                if "INVALID_ARGUMENT" in error.details:
+                    error.advice = (
+                        f"Nodes keep no such list. Name the rows: `tallystick rows {kind} ID`. "
+                        "`tallystick history --json` has the records that created them."
+                    )
+                raise
         fields = [record_json(row) for row in found if row is not None]
     texts = [
         format_fields({name: names.get(str(value), value) for name, value in each.items()})
