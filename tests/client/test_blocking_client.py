@@ -143,7 +143,14 @@ def test_blocking_call_in_an_event_loop_recommends_async_client(
         with pytest.raises(RuntimeError, match="AsyncClient"):
             client.balance(market.payee_account, signer=market.payee)
 
-    asyncio.run(wrong())
+    async def blocking() -> None:
+        with pytest.warns(RuntimeWarning, match="AsyncClient") as warned:
+            assert client.balance(market.payer_account) == client.balance(market.payer_account) > 0
+        assert len(warned) == 1
+
+    blocking_calls.run(wrong())
+    blocking_calls._warn_once_of_blocking.cache_clear()
+    asyncio.run(blocking())
 
 
 def test_help_shows_method_signatures_and_docstrings() -> None:

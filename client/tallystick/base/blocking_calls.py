@@ -14,10 +14,12 @@ show the same signatures and docstrings:
 import asyncio
 import inspect
 import os
+import sys
 import threading
+import warnings
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterator
 from contextlib import closing
-from functools import wraps
+from functools import cache, wraps
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, get_args
 
@@ -75,21 +77,30 @@ async def call_in_thread(function: Callable[[], None]) -> None:
     )
 
 
+@cache
+def _warn_once_of_blocking() -> None:
+    if "ipykernel" not in sys.modules:  # a notebook runs every cell in an event loop
+        message = "Client blocks the running event loop. Use AsyncClient in async code."
+        warnings.warn(message, RuntimeWarning, stacklevel=4)
+
+
 def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Runs a coroutine on the background event loop and waits for its result.
 
     Raises:
-        RuntimeError: Called from a running event loop, which it would block.
+        RuntimeError: Called from the background event loop, which would wait for itself.
     """
     try:
-        asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
     except RuntimeError:
         pass
     else:
-        coroutine.close()
-        raise RuntimeError(
-            "cannot use a blocking client inside an event loop: use AsyncClient instead"
-        )
+        if loop is _LOOPS.get(os.getpid()):
+            coroutine.close()
+            raise RuntimeError(
+                "cannot use a blocking client in a callback of the SDK: use AsyncClient instead"
+            )
+        _warn_once_of_blocking()
     future = start(coroutine)
     try:
         return future.result()
