@@ -71,6 +71,7 @@ nav:
       - guides/audit-log.md
       - guides/metering.md
       - guides/sdk.md
+      - guides/grpc.md
       - guides/payments.md
       - guides/keys.md
       - guides/limits.md

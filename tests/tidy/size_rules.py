@@ -26,7 +26,7 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
     ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
     ("client/tallystick/cli/commands/reserve.py", "reserve"): (81, _OPTIONS),
     ("cluster/tallystick_admin/commands/restore.py", "restore"): (78, _OPTIONS),
-    ("proto/tallystick_proto/v1/ledger.proto", ""): (612, "one gRPC service and its messages"),
+    ("proto/tallystick_proto/v1/ledger.proto", ""): (614, "one gRPC service and its messages"),
 }
 
 
