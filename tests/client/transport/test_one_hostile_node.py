@@ -334,12 +334,11 @@ async def test_read_is_signed_again_after_the_clock_steps_forward(market: Market
 async def test_a_refusal_is_checked_after_the_program_dropped_its_key(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_RECENT_KEYS", 0)
+    monkeypatch.setattr(limits, "MAX_RECENT_KEYS", 1)
     draft = market.client.draft(Signer(SigningKey(market.payee.key.seed), market.payee.principal))
     draft.add(Transfer(market.payee_account, market.payer_account, 1))
     envelope = draft.seal().envelope
-    del draft
-    liar(market).lies.append(refusal(Code.TOO_LATE))
-    liar(market).orders_at_once = True
-    assert (await market.client.submit(envelope)).sequence
+    draft = market.client.draft(market.payer)  # drops the first key, and evicts it
+    liar(market).lies.append(ordered_in_vain(Code.ACCOUNT_FROZEN))
+    assert (await market.client.submit(envelope))[0].code == Code.INSUFFICIENT_FUNDS
     assert liar(market).kept == [envelope]
