@@ -102,17 +102,19 @@ class Confirmed(Resource):
         return [found.get(sequence) for sequence in sequences]
 
 
-async def _learn_unit(
+async def learn_unit(
     connection: Connection,
-    symbol: str,
+    unit: UnitId | str,
     signer: Signer | SigningKey | None,
     deadline_s: float | None,
 ) -> None:
-    """Looks up a unit by its symbol, and lets the client use that symbol from now on.
+    """Looks up a symbol that the address book lacks, and lets the client use it from now on.
 
     Does nothing if there is no such unit, the key cannot read, or the nodes are too old.
     """
-    request = ledger_pb2.GetRowsRequest(table=UnitRow.TABLE, symbol=symbol)
+    if not (isinstance(unit, str) and is_symbol(unit)) or unit in connection.ids.book.units:
+        return
+    request = ledger_pb2.GetRowsRequest(table=UnitRow.TABLE, symbol=unit)
     try:
         rows = await agreed(connection, GET_ROWS, request, lambda x: x.rows, signer, deadline_s)
     except (AccessDenied, ConfigurationError, ProtocolError):
@@ -136,8 +138,7 @@ async def resolve_unit(
         InvalidArgument: The unit is unknown.
         ConnectionFailed: The read failed.
     """
-    if isinstance(unit, str) and is_symbol(unit) and unit not in connection.ids.book.units:
-        await _learn_unit(connection, unit, signer, deadline_s)
+    await learn_unit(connection, unit, signer, deadline_s)
     return connection.ids.unit(unit)
 
 

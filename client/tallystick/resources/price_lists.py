@@ -29,7 +29,7 @@ from tallystick.prices.ledger_records import (
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard
 from tallystick.resources.base import Resource
 from tallystick.resources.cards import DEFAULT_NOTICE_S, LINES_PER_ENVELOPE, Cards
-from tallystick.resources.confirmed_reads import resolve_unit
+from tallystick.resources.confirmed_reads import learn_unit
 from tallystick.resources.names import Names
 from tallystick.texts.id_resolution import Party
 from tallystick.texts.name_validation import each_text
@@ -115,7 +115,7 @@ class PriceLists(Resource):
             PriceError: The catalog cannot be read, or does not list the provider.
             CardRefused: The notice is too short.
         """
-        unit_id = await resolve_unit(self._connection, unit, signer, deadline_s)
+        await learn_unit(self._connection, unit, signer, deadline_s)
         symbol, exponent = self._ids.decimals(unit)
         if not isinstance(book, PriceCatalog):
             book = open_book(Path(book), seller=Seller(provider, symbol))
@@ -139,7 +139,7 @@ class PriceLists(Resource):
             )
         publisher = _PriceListPublisher(
             self._connection,
-            unit_id,
+            self._ids.unit(unit),
             exponent,
             sold_as or provider,
             effective_in_s,

@@ -116,6 +116,7 @@ def publish(
     changes = book.later(card, models)
     old = CardId(parse_id("card", supersedes)) if supersedes else NO_CARD
     with options.session(sends=True) as opened:
+        opened.find_unit(unit)
         made = opened.client.price_lists.publish(
             book,
             provider,
