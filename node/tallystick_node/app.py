@@ -35,6 +35,7 @@ from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.clients.health import Health, LastBackup
 from tallystick_node.clients.history_service import HistoryService
+from tallystick_node.clients.idempotency_service import IdempotencyService
 from tallystick_node.clients.ledger_service import LedgerService
 from tallystick_node.clients.log_service import LogService
 from tallystick_node.clients.lost_nodes import LostNodes
@@ -397,6 +398,7 @@ class Node:
             ),
             RowService(*common),
             HistoryService(*common, history=self.history_reads),
+            IdempotencyService(*common, store=self.store, lookups=self.lookups),
             MarketService(*common, store=self.store),
             ProofService(
                 *common,
@@ -428,6 +430,9 @@ class Node:
         await self.health.start()
         if self.config.reflection:
             enable_reflection(self.server)
+        await self._listen()
+
+    async def _listen(self) -> None:
         credentials = server_credentials(self.identity, require_client_auth=False)
         try:
             self.server.add_secure_port(self.config.listen_client, credentials)

@@ -25,11 +25,11 @@ from tallystick_cluster import manage
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.signing import read_token
 from tallystick_node.clients.access import RULES
-from tallystick_proto.v1 import ledger_pb2, monitoring_pb2
+from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2
 
 USD = 10**9
-RPCS = {x.rpartition("/")[2]: x for x in RULES if ".Ledger/" in x or ".Monitoring/" in x}
-_MESSAGES = vars(ledger_pb2) | vars(monitoring_pb2)
+RPCS = {x.rpartition("/")[2]: x for x in RULES if "tallystick" in x and ".Peer/" not in x}
+_MESSAGES = vars(idempotency_pb2) | vars(ledger_pb2) | vars(monitoring_pb2)
 _NODE_SETTINGS = {
     "TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK": "true",  # to a node, a jump looks like a wrong clock
     "TALLYSTICK_RAFT__TICK_MS": "150",  # fewer heartbeats, and no elections on a busy machine

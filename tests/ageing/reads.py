@@ -149,7 +149,7 @@ class StateReads:
         self._state = replay.state
 
     def check(self) -> None:
-        for check in (self._lookups, self._lists, self._market, self._nodes):
+        for check in (self._lookups, self._lists, self._market, self._keys, self._nodes):
             with self._past.checking(f"state{check.__name__}"):
                 check()
 
@@ -201,6 +201,19 @@ class StateReads:
             _check_rows("ListPrices", rows, [x for x in lines if x.card == card.card])
         names = self._read("ListNames", kind=NameKind.MODEL).names
         assert all((x.name in names) == (x.name_kind is NameKind.MODEL) for x in state.names)
+
+    def _keys(self) -> None:
+        """Looks up retained and pruned idempotency keys."""
+        for rows in (self._replay.rows(Table.REFERENCE), self._replay.deleted[Table.REFERENCE]):
+            for row in self._past.rng.sample(rows, min(len(rows), _SAMPLE_SIZE)):
+                key = row.reference.to_bytes(16, "little")
+                query = {"principal": row.principal, "group": row.group, "idempotency_keys": key}
+                response = self._ledger.rpc("FindRecords", **query)
+                (found,) = response.records
+                if found.sequence == row.sequence_number:
+                    assert key in found.record, "FindRecords"
+                else:
+                    assert row.timestamp_ns < response.complete_since_ns, "FindRecords"
 
     def _nodes(self) -> None:
         rpc, state = self._ledger.rpc, self._state

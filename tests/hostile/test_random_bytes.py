@@ -20,7 +20,7 @@ from tests.hostile.arena import MIB, Arena, channel, report
 from tests.hostile.peers import peer_channel
 
 from tallystick_node import limits
-from tallystick_proto.v1 import ledger_pb2, monitoring_pb2, peer_pb2
+from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -40,7 +40,14 @@ EXPECTED = {
 
 
 def methods() -> Iterator[MethodDescriptor]:
-    for module in (ledger_pb2, monitoring_pb2, peer_pb2, health_pb2, reflection_pb2):
+    for module in (
+        idempotency_pb2,
+        ledger_pb2,
+        monitoring_pb2,
+        peer_pb2,
+        health_pb2,
+        reflection_pb2,
+    ):
         file: FileDescriptor = module.DESCRIPTOR
         for service in file.services_by_name.values():
             yield from service.methods

@@ -243,6 +243,16 @@ class Kernel:
         Each row lists only the signers that are still eligible to sign.
         """
 
+    def reference_uses(
+        self, principal: bytes, group: int, keys: bytes
+    ) -> tuple[list[tuple[int, int]], int]:
+        """Looks up concatenated idempotency keys of 16 bytes each.
+
+        Returns:
+            For each key, the sequence number and timestamp of the record that used it, or zeros.
+            Also a log time from which every used key is still retained.
+        """
+
     def live_id(self, principal: bytes, envelope_id: bytes) -> bytes | None:
         """Returns an envelope ID's deduplication row (table 8, 88 bytes), or None."""
 

@@ -51,6 +51,7 @@ from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.errors import DeniedError, UnauthenticatedError
 
 _LEDGER: Final = "/tallystick.v1.Ledger/"
+_IDEMPOTENCY: Final = "/tallystick.v1.Idempotency/"
 _MONITORING: Final = "/tallystick.v1.Monitoring/"
 _PEER: Final = "/tallystick.v1.Peer/"
 _HEALTH: Final = "/grpc.health.v1.Health/"
@@ -122,6 +123,7 @@ RULES: Final[dict[str, AccessRule]] = {
     ),
     _LEDGER + "GetBlocks": AccessRule("AUDIT", TokenRequirement.REQUIRED),
     _LEDGER + "GetEpochSignature": AccessRule("AUDIT", TokenRequirement.REQUIRED),
+    _IDEMPOTENCY + "FindRecords": AccessRule("the signer's principal; AUDIT"),
     _MONITORING + "GetHealth": AccessRule(
         "anybody; with details: OPERATE, AUDIT", TokenRequirement.ON_DEMAND
     ),

@@ -34,10 +34,12 @@ from tallystick_node.limits import (
 )
 from tallystick_node.storage.audit_log import AuditRead
 from tallystick_proto.v1 import ledger_pb2 as pb
+from tallystick_proto.v1.idempotency_pb2 import FindRecordsResponse
 
 # Fields that control paging or consistency, not which data is requested.
 _LEFT_OUT: Final = frozenset({"options", "page_token", "after", "behind"})
 _PUBLIC_KEY: Final = "key"
+_NOT_IDS: Final = (_PUBLIC_KEY, "idempotency_keys")
 _NOBODY: Final = bytes(ID_BYTES)
 _OWNER: Final = AccountRow.LAYOUT.slice_of("owner")
 _MEMBER: Final = MemberRow.LAYOUT.slice_of("account")
@@ -109,27 +111,31 @@ class AuditedCalls:
             yield from split_ids(self.kernel.concerned(table, answer.rows, _SEARCHED_IDS))
         elif isinstance(answer, pb.GetNettingResponse):
             yield from (row[_MEMBER] for row in MemberRow.split(answer.members))
+        elif isinstance(answer, FindRecordsResponse):
+            yield from _record_accounts(each.record for each in answer.records if each.record)
         elif isinstance(answer, pb.GetEnvelopeResponse) and answer.envelope:
             envelope = Envelope.parse(answer.envelope)
             yield self.principal_of(answer.envelope, answer.first_sequence, answer.code) or _NOBODY
-            yield from _envelope_accounts(envelope)
+            yield from _record_accounts(bytes(head.data) for head in envelope.heads())
             for effect in decode_effects(answer.effects[: MAX_SEARCHED_RECORDS * EFFECT_BYTES]):
                 yield from (effect.debit_account, effect.credit_account)
 
 
 def _exceeds_scan_limit(answer: Message | None) -> bool:
     """Returns whether a response has more records or effects than are scanned for ids."""
+    if isinstance(answer, FindRecordsResponse):
+        return len(answer.records) > MAX_SEARCHED_RECORDS
     return isinstance(answer, pb.GetEnvelopeResponse) and (
         len(answer.envelope) > ENVELOPE_PREFIX_BYTES + MAX_SEARCHED_RECORDS * RECORD_BYTES
         or len(answer.effects) > MAX_SEARCHED_RECORDS * EFFECT_BYTES
     )
 
 
-def _envelope_accounts(envelope: Envelope) -> Iterator[bytes]:
-    """Yields the accounts that an envelope's first `MAX_SEARCHED_RECORDS` records refer to."""
-    for head in islice(envelope.heads(), MAX_SEARCHED_RECORDS):
+def _record_accounts(records: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the accounts that the first `MAX_SEARCHED_RECORDS` records refer to."""
+    for data in islice(records, MAX_SEARCHED_RECORDS):
         try:
-            record = decode(head.data)
+            record = decode(data)
         except LedgerError:  # rejected as malformed, so it touched no account
             continue
         yield from (getattr(record, name) for name in getattr(record, "ACCOUNTS", ()))
@@ -141,7 +147,7 @@ def _ids_in_request(request: Message) -> Iterator[bytes]:
             continue
         if isinstance(value, Message):
             yield from _ids_in_request(value)
-        elif isinstance(value, bytes) and field.name != _PUBLIC_KEY and len(value) % ID_BYTES == 0:
+        elif isinstance(value, bytes) and field.name not in _NOT_IDS and len(value) % ID_BYTES == 0:
             yield from split_ids(value)
 
 

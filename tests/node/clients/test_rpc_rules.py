@@ -13,14 +13,21 @@ from tallystick_node.clients.access import RULES
 from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.clients.read_service import ReadService
 from tallystick_node.fair_queue import ConnectionTable
-from tallystick_proto.v1 import ledger_pb2, monitoring_pb2, peer_pb2
+from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
 
 
 def declared() -> set[str]:
     """Paths of all RPCs of all services that a node may offer."""
     return {
         f"/{service.full_name}/{method.name}"
-        for module in (ledger_pb2, monitoring_pb2, peer_pb2, health_pb2, reflection_pb2)
+        for module in (
+            idempotency_pb2,
+            ledger_pb2,
+            monitoring_pb2,
+            peer_pb2,
+            health_pb2,
+            reflection_pb2,
+        )
         for service in module.DESCRIPTOR.services_by_name.values()
         for method in service.methods
     }
@@ -34,9 +41,8 @@ def test_each_read_rpc_has_exactly_one_method() -> None:
     assert Node  # importing it defines all services
     ours = [each for each in ReadService.__subclasses__() if "tallystick_node" in each.__module__]
     served = [name for each in ours for name in object.__new__(each).methods()]
-    declared = ledger_pb2.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
-    monitoring = monitoring_pb2.DESCRIPTOR.services_by_name["Monitoring"].methods_by_name
-    assert sorted([*served, "Submit", "SubmitStream"]) == sorted([*declared, *monitoring])
+    paths = [x for x in declared() if x.startswith("/tallystick.") and ".Peer/" not in x]
+    assert sorted([*served, "Submit", "SubmitStream"]) == sorted(x.split("/")[2] for x in paths)
 
 
 async def test_a_method_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 # These read the log or files on their own threads.
 ELSEWHERE: Final = {
+    "/tallystick.v1.Idempotency/FindRecords",
     *("GetEnvelope", "ListRecords", "Watch", "GetReceipt", "GetLabels"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
     *("GetEpochSignature", "GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),

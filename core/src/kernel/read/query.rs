@@ -1,7 +1,7 @@
 //! Status and whole-table queries on the kernel.
 
 use crate::format::rows::NodeRow;
-use crate::format::{Genesis, Hash32, Id16};
+use crate::format::{Genesis, Group, Hash32, Id16};
 use crate::kernel::rows::{Slot, NEVER};
 use crate::kernel::rules::kernel::Kernel;
 
@@ -123,6 +123,25 @@ impl Kernel {
     pub fn unit_id(&self, symbol: &[u8; 16]) -> Option<Id16> {
         let slot = *self.state.symbols.get(symbol)?;
         Some(self.state.units.get(slot).id)
+    }
+
+    /// Returns the sequence number and timestamp of the record that used an idempotency key.
+    pub fn reference_use(&self, principal: Id16, group: Group, key: Id16) -> Option<(u64, u64)> {
+        let principal = self.state.principals.find(principal)?;
+        let row = self.state.references.find((principal, group, key))?;
+        Some((row.sequence, row.timestamp_ns))
+    }
+
+    /// Returns a log time from which every used idempotency key is still retained.
+    pub fn references_since_ns(&self) -> u64 {
+        let now_ns = self.state.min_next_timestamp_ns;
+        let retention = self.state.remembering(&self.genesis);
+        // The retention period may have been shorter until it was last changed.
+        let changed_by_ns = retention.former_until_ns.min(now_ns);
+        let since_ns = changed_by_ns.max(now_ns.saturating_sub(retention.window_ns));
+        // Keys are pruned in log order.
+        let oldest = self.state.references.front();
+        oldest.map_or(since_ns, |row| since_ns.min(row.timestamp_ns))
     }
 
     pub fn live_id_row(&self, principal: Id16, envelope_id: Id16) -> Option<Vec<u8>> {

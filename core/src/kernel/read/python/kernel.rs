@@ -10,7 +10,7 @@ use super::applied::PyApplied;
 use super::snapshot::PySnapshot;
 use crate::admission::PyAdmission;
 use crate::format::rows::KEY_BYTES;
-use crate::format::{Genesis, Id16};
+use crate::format::{Genesis, Group, Id16};
 use crate::kernel::read::query::KernelStatus;
 use crate::kernel::read::rate_cards::CardList;
 use crate::kernel::read::rows::{List, Sight};
@@ -341,6 +341,26 @@ impl PyKernel {
     ) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let symbol = array(&symbol, "a symbol")?;
         self.row_of(py, |kernel| kernel.unit_id(&symbol).map(Vec::from))
+    }
+
+    fn reference_uses(
+        &self,
+        py: Python<'_>,
+        principal: PyBackedBytes,
+        group: u16,
+        keys: PyBackedBytes,
+    ) -> PyResult<(Vec<(u64, u64)>, u64)> {
+        let principal: Id16 = array(&principal, "an id")?;
+        let group =
+            Group::from_number(group).ok_or_else(|| PyValueError::new_err("unknown group"))?;
+        let keys = keys.chunks(16).map(|key| array(key, "an idempotency key"));
+        let keys = keys.collect::<PyResult<Vec<Id16>>>()?;
+        let read = |kernel: &Kernel| {
+            let find = |&key| kernel.reference_use(principal, group, key);
+            let uses = keys.iter().map(find).map(Option::unwrap_or_default);
+            (uses.collect(), kernel.references_since_ns())
+        };
+        Ok(py.detach(|| self.cell.read(read))?)
     }
 
     fn live_id<'py>(
