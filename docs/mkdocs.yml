@@ -73,6 +73,7 @@ nav:
       - guides/sdk.md
       - guides/grpc.md
       - guides/payments.md
+      - guides/idempotency.md
       - guides/keys.md
       - guides/limits.md
       - guides/price-lists.md

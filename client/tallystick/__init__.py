@@ -43,15 +43,17 @@ _NAMES: Final = {
         InvalidVoucher KeyNotFound KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused
         LimitWidened ListNotFound MakerCannotPay MandateNotFound MandateRefused NameNotFound
         NettingRefused NoRoute PaymentError PaymentExpired PaymentReturned PaymentUnderWay
-        PaymentUnproved ReferenceTaken
+        PaymentUnproved ReferenceTaken AmbiguousKey BatchInterrupted LookupFailed ReferenceConflict
         NoLeader NotFound NotPriced OutcomeUnknown Overloaded PriceRefused PrincipalNotFound
         ProtocolError QuoteNotFound QuoteRefused RecordRefused RecoveryRefused ReferenceUsed
         Refused RelationNotFound RepriceRefused StorageFull TallystickError TooLate UnitNotFound
         UnknownKey VoucherLowered WrongSide ZoneRefused
     """,
+    "tallystick.errors.batches": "BatchResult RowOutcome RowStatus",
+    "tallystick.errors.key_lookups": "KeyLookup",
     "tallystick.off_ledger.exchange_quotes": "ExchangeQuote make_exchange_quote",
     "tallystick.resources.grants": "GrantState",
-    "tallystick.building.references": "reference_number",
+    "tallystick.building.references": "AmbiguousKeyWarning reference_number",
     "tallystick.reading.reused_references": "ReferenceUse RepeatedReference",
     "tallystick.reading.history": "HistoryFilter HistoryRecord Outcome RecordPage",
     "tallystick.holding.reservation": "Hold Reservation",

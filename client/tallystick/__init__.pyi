@@ -3,6 +3,7 @@
 from tallystick.async_client import AsyncClient as AsyncClient
 from tallystick.building.draft import Draft as Draft
 from tallystick.building.envelopes import Stored as Stored
+from tallystick.building.references import AmbiguousKeyWarning as AmbiguousKeyWarning
 from tallystick.building.references import reference_number as reference_number
 from tallystick.client import BlockingStream as BlockingStream
 from tallystick.client import Client as Client
@@ -16,8 +17,10 @@ from tallystick.errors import AccessDenied as AccessDenied
 from tallystick.errors import AccountNotFound as AccountNotFound
 from tallystick.errors import AccountRefused as AccountRefused
 from tallystick.errors import AlreadyExists as AlreadyExists
+from tallystick.errors import AmbiguousKey as AmbiguousKey
 from tallystick.errors import AtomicAborted as AtomicAborted
 from tallystick.errors import BadVoucher as BadVoucher
+from tallystick.errors import BatchInterrupted as BatchInterrupted
 from tallystick.errors import CapExceeded as CapExceeded
 from tallystick.errors import CardNotFound as CardNotFound
 from tallystick.errors import CardRefused as CardRefused
@@ -63,6 +66,7 @@ from tallystick.errors import LimitExceeded as LimitExceeded
 from tallystick.errors import LimitRefused as LimitRefused
 from tallystick.errors import LimitWidened as LimitWidened
 from tallystick.errors import ListNotFound as ListNotFound
+from tallystick.errors import LookupFailed as LookupFailed
 from tallystick.errors import MakerCannotPay as MakerCannotPay
 from tallystick.errors import MandateNotFound as MandateNotFound
 from tallystick.errors import MandateRefused as MandateRefused
@@ -86,6 +90,7 @@ from tallystick.errors import QuoteNotFound as QuoteNotFound
 from tallystick.errors import QuoteRefused as QuoteRefused
 from tallystick.errors import RecordRefused as RecordRefused
 from tallystick.errors import RecoveryRefused as RecoveryRefused
+from tallystick.errors import ReferenceConflict as ReferenceConflict
 from tallystick.errors import ReferenceTaken as ReferenceTaken
 from tallystick.errors import ReferenceUsed as ReferenceUsed
 from tallystick.errors import Refused as Refused
@@ -99,6 +104,10 @@ from tallystick.errors import UnknownKey as UnknownKey
 from tallystick.errors import VoucherLowered as VoucherLowered
 from tallystick.errors import WrongSide as WrongSide
 from tallystick.errors import ZoneRefused as ZoneRefused
+from tallystick.errors.batches import BatchResult as BatchResult
+from tallystick.errors.batches import RowOutcome as RowOutcome
+from tallystick.errors.batches import RowStatus as RowStatus
+from tallystick.errors.key_lookups import KeyLookup as KeyLookup
 from tallystick.holding.blocking_hold import BlockingHold as BlockingHold
 from tallystick.holding.pricing import Priced as Priced
 from tallystick.holding.reservation import Hold as Hold

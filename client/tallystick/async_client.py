@@ -11,16 +11,17 @@ A client is bound to the event loop in which it is first used. Share one client 
 tasks, so that concurrent calls are batched.
 """
 
-import asyncio
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from types import TracebackType
 from typing import ClassVar, Self
 
 from tallystick import limits as bounds
+from tallystick.base.batches import submit_all
 from tallystick.base.client_base import ClientCore
 from tallystick.base.connection import Connection
 from tallystick.base.method_groups import Group, replaced_methods
+from tallystick.base.resolution import Resolver
 from tallystick.building.envelopes import Stored
 from tallystick.cross_ledger.bridges import Bridges
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
@@ -219,8 +220,8 @@ class AsyncClient(AsyncOldNames):
         """Submits signed envelopes and returns a receipt or an error for each.
 
         Args:
-            envelopes: Any number of envelopes, as for `submit`. They are consumed lazily and packed
-                into as few messages as possible.
+            envelopes: Any number of envelopes, as for `submit`. A list is validated before anything
+                is sent, and an iterator is consumed lazily.
             principal: The principal that signed the envelopes given as bytes.
             signer: Their signer, instead of `principal`. See `submit`.
             deadline_s: Timeout in seconds for each envelope, from when it is queued.
@@ -229,22 +230,15 @@ class AsyncClient(AsyncOldNames):
             For each envelope, in order, the receipt or the error that `submit` would raise.
 
         Raises:
-            InvalidArgument: An item is not an envelope for this ledger. Earlier items were sent.
+            InvalidArgument: An item is not an envelope for this ledger. Nothing was committed.
+            BatchInterrupted: The iterator raised or yielded an invalid item, and earlier envelopes
+                may have been committed.
         """
         if principal is not None:
             principal = self._connection.ids.principal(principal)
-        waiting: list[asyncio.Future[Receipt]] = []
-        for each in envelopes:
-            stored = self._connection.stored(each, principal, signer)
-            await self._connection.submitter.wait_for_room()
-            give_up_at = self._connection.submitter.give_up_at(stored, deadline_s)
-            waiting.append(self._connection.submitter.enqueue(stored, give_up_at))
-        outcomes: list[Receipt | TallystickError] = []
-        for outcome in await asyncio.gather(*waiting, return_exceptions=True):
-            if not isinstance(outcome, Receipt | TallystickError):
-                raise outcome
-            outcomes.append(outcome)
-        return outcomes
+        stored = (self._connection.stored(each, principal, signer) for each in envelopes)
+        checked = list(stored) if isinstance(envelopes, Collection) else stored
+        return await submit_all(self._connection, checked, deadline_s)
 
     def stream(self) -> SubmitStream:
         """Returns a stream for submitting signed envelopes at high throughput.
@@ -259,35 +253,36 @@ class AsyncClient(AsyncOldNames):
 
     async def resolve(
         self,
-        envelope: OutcomeUnknown | Stored | EnvelopeId | str,
+        envelope: OutcomeUnknown | Stored | EnvelopeId | bytes | str,
         *,
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> EnvelopeInfo:
-        """Determines the outcome of an envelope after an `OutcomeUnknown` error.
+        """Determines the outcome of an envelope or a batch after an `OutcomeUnknown` error.
+
+        This never causes a payment. It decides within seconds of the envelope's expiry.
 
         Args:
-            envelope: The error, the stored envelope, or the ID of an envelope that this client's
-                signer signed.
-            signer: Signs the request. Defaults to a key of the envelope's principal.
-            deadline_s: Timeout in seconds.
+            envelope: The error, the stored envelope, its bytes, or its ID. An ID does not show the
+                expiry, so NEVER then takes the ledger's maximum envelope lifetime.
+            signer: Signs the requests. Defaults to a key of the envelope's principal.
+            deadline_s: Timeout in seconds for each request.
 
         Returns:
             FOUND if the envelope was committed: see its receipt. NOT_YET if you should check again
             after `valid_until_ns`. NEVER if it had no effect and never will, so that it is safe to
             pay again. Two nodes must confirm NEVER, unless the client knows only one.
 
+            For a batch, `rows` has each row's outcome. A batch of several envelopes is NOT_YET
+            until all are decided. It is then FOUND if every row was paid, NEVER if no row was, and
+            otherwise PARTIAL.
+
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        if not isinstance(envelope, OutcomeUnknown | Stored):
-            return await self.get_envelope(envelope, signer=signer, deadline_s=deadline_s)
-        return await self._connection.confirmer.find(
-            envelope_request(envelope.envelope_id, envelope.principal),
-            self._connection.signers.key_to_read(signer, envelope.principal),
-            self._connection.within_s(deadline_s),
-            envelope.valid_until_ns,
-        )
+        if isinstance(envelope, str):
+            envelope = self._connection.ids.plain(EnvelopeId, envelope)
+        return await Resolver(self._connection, signer, deadline_s).resolve(envelope)
 
     async def get_envelope(
         self,

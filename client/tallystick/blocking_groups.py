@@ -95,6 +95,8 @@ class BlockingPayments(Blocking[Payments]):
 
     transfer = waits(Payments.transfer)
     transfer_many = waits(Payments.transfer_many)
+    find = waits(Payments.find)
+    find_many = waits(Payments.find_many)
     exchange = waits(Payments.exchange)
     meter = waits(Payments.meter)
     refund = waits(Payments.refund)

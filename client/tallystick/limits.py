@@ -45,6 +45,8 @@ SIGNED_EARLY_BYTES: Final = 4096 if SIGNING_THREADS > 1 else 0
 SIGNED_EARLY_AT_ONCE: Final = 16
 # The size of the submission queue. Callers wait when it is full.
 MAX_QUEUED_BYTES: Final = 64 << 20
+# The envelopes of one batch that await an outcome. Further envelopes would only age in the queue.
+BATCH_ENVELOPES_AT_ONCE: Final = 8
 
 # The default envelope lifetime: long enough for an election and some retries, and short enough to
 # resolve an unknown outcome in about a minute.
@@ -105,6 +107,10 @@ MAX_ENDPOINTS: Final = 32
 
 # Ids in one GetAccounts, GetHolds, GetChannels or GetCards request (ledger.proto).
 MAX_IDS_PER_READ: Final = 8_192
+# Idempotency keys in one FindRecords request (idempotency.proto).
+MAX_KEYS_PER_LOOKUP: Final = 1_000
+# The least time that a node gets for that request, because it waits 3 s for its archive.
+KEY_LOOKUP_TIMEOUT_S: Final = 5.0
 # Ids in one GetNames request (ledger.proto). Lower, because names vary in length.
 MAX_NAMES_PER_READ: Final = 1_024
 # Above this count, names are found by listing all names instead of by individual lookups.

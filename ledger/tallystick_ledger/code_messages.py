@@ -99,7 +99,7 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "REFERENCE_USED": (
         "The idempotency key (UNIQUE reference) was already used by an earlier record.",
-        "Look up the earlier record. This request is probably a duplicate.",
+        "Look up the earlier record, and check whether it was the same request.",
     ),
     "NOT_PAYEE": (
         "Only the payee of the hold, channel, payment or dispute can perform this operation.",

@@ -18,7 +18,7 @@ from tallystick.prices import errors as price_errors
 # Names in annotations that Python defines, or that only the SDK instantiates.
 OTHERS = {
     *("Any", "AsyncGenerator", "Awaitable", "Callable", "Coroutine", "Decimal", "Iterable"),
-    *("Iterator", "None", "NoneType", "Optional", "Path", "Sequence", "Union"),
+    *("Iterator", "None", "NoneType", "Optional", "Path", "Sequence", "Union", "UUID"),
     *("BackgroundTasks", "HasPrincipal", "HoldRecords", "Reserve", "HoldPricing"),
 }
 

@@ -58,13 +58,14 @@ PUBLIC: Final = _modules("""
     tallystick_ledger.signing: ed25519_zip215 keys read_token vouchers
     tallystick_ledger.state_rows: channel claim correction exchange idempotency key_recovery limit
         mandate membership money netting prices proposals quote read_permissions registry subsidy
-    tallystick_proto.v1: ledger_pb2_grpc monitoring_pb2_grpc peer_pb2_grpc
+    tallystick_proto.v1: idempotency_pb2_grpc ledger_pb2_grpc monitoring_pb2_grpc peer_pb2_grpc
 """)
 # Of these modules, only the classes that a public module exports are public. Editors and pickle
 # name a class by the module that defines it.
 CLASS_HOMES: Final = _modules("""
     tallystick: client
     tallystick.cross_ledger: introductions payments route_offers
+    tallystick.errors: batches key_lookups
     tallystick.prices.adapters: base
     tallystick.reading: audit_log history netting_state node_health node_status price_comparison
         read_requests reused_references

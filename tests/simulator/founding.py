@@ -12,14 +12,15 @@ from tallystick_ledger.signing.keys import SigningKey
 
 
 @cache
-def found(node_count: int, newcomers: int = 0) -> Founded:
+def found(node_count: int, newcomers: int = 0, rules_version: int = 1) -> Founded:
     """Creates the initial ledger deterministically.
 
     Args:
         node_count: The number of initial nodes.
         newcomers: The number of nodes that can join later.
+        rules_version: The version in the genesis.
     """
-    ledger = make_ledger(node_count, newcomers)
+    ledger = make_ledger(node_count, newcomers, rules_version)
     simulation = Simulation(0, ledger)
     kept = scratch()
     atexit.register(shutil.rmtree, kept, ignore_errors=True)

@@ -91,7 +91,7 @@ class Founded:
 
 
 @cache
-def make_ledger(node_count: int, newcomers: int = 0) -> Ledger:
+def make_ledger(node_count: int, newcomers: int = 0, rules_version: int = 1) -> Ledger:
     """Creates a genesis with fixed keys. It lists future nodes too, so their keys are known."""
     operator = SigningKey(_seed("operator"))
     raft_ids = range(1, node_count + newcomers + 1)
@@ -109,6 +109,7 @@ def make_ledger(node_count: int, newcomers: int = 0) -> Ledger:
         origin="simulated.example/ledger",
         operators=(operator.public_key,),
         nodes=nodes,
+        rules_version=rules_version,
     )
     identities = {
         raft_id: NodeIdentity(

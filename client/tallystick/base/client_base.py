@@ -110,6 +110,7 @@ class ClientCore:
         profile: Path | str | None = None,
         *,
         key: Path | str | Signer | None = None,
+        valid_for_s: float | None = None,
         attempt_timeout_s: float | None = None,
         read_deadline_s: float = limits.DEFAULT_READ_DEADLINE_S,
         surroundings: Environment | None = None,
@@ -122,6 +123,7 @@ class ClientCore:
                 `tallystick.profile`.
             key: Overrides the profile's `key` and `read_key`. A signer, a key file, or the name of
                 a key in the `keys` directory next to the profile.
+            valid_for_s: The lifetime of new envelopes, in seconds. Defaults to the profile's value.
             attempt_timeout_s: Seconds to wait for a response before trying another node. Defaults
                 to the profile's value.
             read_deadline_s: The default timeout for reads, in seconds.
@@ -144,7 +146,7 @@ class ClientCore:
             tls=settings.trusted(),
             signer=signer,
             read_key=settings.load_read_key() if key is None else None,
-            valid_for_s=settings.valid_for_s,
+            valid_for_s=settings.valid_for_s if valid_for_s is None else valid_for_s,
             attempt_timeout_s=attempt_timeout_s or settings.attempt_timeout_s,
             read_deadline_s=read_deadline_s,
             address_book=Path() if file is None else file.parent,

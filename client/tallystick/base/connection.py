@@ -1,24 +1,25 @@
 """The connection state shared by a client and its method groups."""
 
-import asyncio
 import os
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from google.protobuf.message import Message
 
 from tallystick import limits
 from tallystick.base.refusal_details import add_details
+from tallystick.base.repeated_requests import with_original
 from tallystick.building.draft import Draft, Encodable, unsigned_fast_path
 from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
-from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
+from tallystick.errors import ConfigurationError, InvalidArgument, ReferenceUsed, TooLate
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
 from tallystick.reading.card_cache import CardCache
+from tallystick.reading.key_lookup import KeyFinder
 from tallystick.reading.membership import MembershipTracker
 from tallystick.reading.read_requests import Reader
 from tallystick.reading.second_node_confirmation import Confirmer
@@ -35,10 +36,12 @@ from tallystick.transport.submitter import Submitter
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, PrincipalId, TimestampNs
-from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Record
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
+
+if TYPE_CHECKING:
+    import asyncio
 
 _NS_PER_S = 1_000_000_000
 _NO_DEADLINE = TimeLeft(None)
@@ -193,6 +196,19 @@ class Connection:
             method, request, *self.read_context(signer, deadline_s, principal)
         )
 
+    def key_finder(
+        self, principal: PrincipalId, signer: Signer | SigningKey | None, deadline_s: float | None
+    ) -> KeyFinder:
+        return KeyFinder(
+            self.pool,
+            self.reader,
+            self.ledger_id,
+            self.environment,
+            self.attempt_timeout_s,
+            principal,
+            *self.read_context(signer, deadline_s, principal),
+        )
+
     def principal_id(
         self, principal: Party | None, signer: Signer | SigningKey | None
     ) -> PrincipalId:
@@ -276,14 +292,14 @@ class Connection:
         try:
             receipt = await self.submitter.begin(unsigned, deadline_s)
         except TooLate:
-            if time.is_over or not self._is_behind(unsigned.valid_until_ns):
+            if time.is_over or not self.is_behind(unsigned.valid_until_ns):
                 raise
         else:
             if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
                 return receipt
             alike = Draft(self.ledger_id, who, 0.0, _FIXED_RANDOMNESS)
             alike.add(record)
-            return await self._check_receipt(receipt, alike)
+            return await self._check_receipt(receipt, alike, time)
         return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]
 
     async def create(
@@ -320,13 +336,13 @@ class Connection:
         try:
             return made, await self.send_draft(draft, deadline_s, atomic=atomic)
         except TooLate:
-            if time.is_over or not self._is_behind(draft.valid_until_ns):
+            if time.is_over or not self.is_behind(draft.valid_until_ns):
                 raise
         draft = self.draft(signer, valid_for_s)
         made = fill(draft)
         return made, await self.send_draft(draft, time.left_s, atomic=atomic)
 
-    def _is_behind(self, valid_until_ns: int) -> bool:
+    def is_behind(self, valid_until_ns: int) -> bool:
         """Whether the local clock lags, so that `valid_until_ns` has passed on the ledger but not
         locally.
         """
@@ -336,61 +352,20 @@ class Connection:
         self, draft: Draft, deadline_s: float | None, *, atomic: bool = False
     ) -> Receipt:
         """Submits a draft and returns its receipt, or raises if a record is rejected."""
+        time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
         receipt = await self.submitter.begin(draft.unsigned(atomic=atomic), deadline_s)
-        return await self._check_receipt(receipt, draft)
+        return await self._check_receipt(receipt, draft, time)
 
-    async def _check_receipt(self, receipt: Receipt, draft: Draft) -> Receipt:
+    async def _check_receipt(self, receipt: Receipt, draft: Draft, time: TimeLeft) -> Receipt:
         """Updates the client's log time from a receipt, and raises if a record was rejected."""
         if self._witnesses.is_news(receipt.timestamp_ns):
             await self._witnesses.observe_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None
-        if error is not None:
-            raise add_details(error, draft, self.ids, self.kept_cards)
-        return receipt
-
-    async def send_many(
-        self,
-        count: int,
-        fill: Callable[[Draft, slice], None],
-        signer: Signer | None,
-        deadline_s: float | None,
-        *,
-        atomic: bool = False,
-    ) -> list[Receipt]:
-        """Submits `count` records in concurrent envelopes of up to 8,190 records each.
-
-        `fill` adds a slice of the records to a draft when the queue has room. `deadline_s` and
-        `atomic` apply to each envelope. Returns one receipt per envelope, even if some records were
-        rejected.
-        """
-        waiting: list[asyncio.Future[Receipt]] = []
-
-        def send(start: int, within_s: float | None) -> TimestampNs:
-            draft = self.draft(signer)
-            fill(draft, slice(start, start + MAX_RECORDS))
-            stored = draft.unsigned(atomic=atomic)
-            give_up_at = self.submitter.give_up_at(stored, within_s)
-            waiting.append(self.submitter.enqueue(stored, give_up_at))
-            return draft.valid_until_ns
-
-        async def receipt(
-            index: int, start: int, valid_until_ns: TimestampNs, time: TimeLeft
-        ) -> Receipt:
-            try:
-                return await waiting[index]
-            except TooLate:
-                if time.is_over or not self._is_behind(valid_until_ns):
-                    raise
-            send(start, time.left_s)  # retry with ledger time, as `make` does
-            return await waiting[-1]
-
-        try:
-            sent = []
-            for start in range(0, count, MAX_RECORDS):
-                await self.submitter.wait_for_room()
-                sent.append((start, send(start, deadline_s), TimeLeft(deadline_s)))
-            return await asyncio.gather(*(receipt(i, *each) for i, each in enumerate(sent)))
-        except BaseException:
-            for each in waiting:
-                each.cancel()
-            raise
+        if error is None:
+            return receipt
+        add_details(error, draft, self.ids, self.kept_cards)
+        record = draft.record_at(error.index) if isinstance(error, ReferenceUsed) else None
+        if isinstance(record, Record):
+            finder = self.key_finder(draft.signer.principal, draft.signer, time.left_s)
+            raise await with_original(error, record, finder)
+        raise error

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
 from tallystick.base.connection import Connection
+from tallystick.errors import LookupFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard, RegisteredName
 from tallystick.reading.read_requests import decode_present_rows, decode_rows, id_batches
@@ -83,7 +84,7 @@ class CardReader:
         if found is None:
             found = await self.read(card, model, signer, deadline_s)
         if found is None:
-            raise LookupError(f"rate card {card.hex()} no longer exists")
+            raise LookupFailed(f"Rate card {card.hex()} no longer exists.")
         return found
 
     async def _apply_quote(
@@ -182,7 +183,7 @@ class CardReader:
         """Reads a hold and its pricing terms with a quorum read, or raises LookupError."""
         ((row, terms),) = await self.holds_with_terms([hold], reader, deadline_s)
         if row is None:
-            raise LookupError(f"hold {hold.hex()} not found, or not visible to this key")
+            raise LookupFailed(f"Hold {hold.hex()} not found, or not visible to this key.")
         return row, terms
 
 

@@ -11,6 +11,7 @@ The IDs of new objects are known before anything is sent:
 from collections.abc import Callable
 from typing import Final, ParamSpec, Protocol, TypeVar
 
+from tallystick.building.encoded_records import record_at
 from tallystick.building.envelopes import Stored, Unsigned
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
@@ -24,7 +25,7 @@ from tallystick_ledger.ids import (
     new_envelope_id,
     object_id,
 )
-from tallystick_ledger.records import Raw, Record, decode, head_fields
+from tallystick_ledger.records import Raw, Record, head_fields
 
 _NS_PER_MS: Final = 1_000_000
 _NS_PER_S: Final = 1_000_000_000
@@ -90,10 +91,7 @@ class Draft:
 
     def record_at(self, index: int) -> Record | Raw:
         """Decodes and returns the record at `index`."""
-        records = b"".join(self._parts)
-        start = index * limits.RECORD_BYTES
-        _, _, cont_count = head_fields(records, start)
-        return decode(records[start : start + (1 + cont_count) * limits.RECORD_BYTES])
+        return record_at(b"".join(self._parts), index)
 
     def add(self, record: Encodable) -> int:
         """Adds a record and returns its index in the envelope.

@@ -6,7 +6,9 @@ The mapping is stable across releases: idempotency depends on it. See docs/guide
 import hashlib
 import re
 import unicodedata
-from typing import Final, TypeVar
+import warnings
+from typing import Final, TypeAlias, TypeVar, cast
+from uuid import UUID
 
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.limits import MAX_U128
@@ -17,18 +19,31 @@ _NUMBER: Final = re.compile(r"([+-]?)0*([0-9]{1,39}(?:_[0-9]{1,39}){0,39})(?:\.0
 # Set in every hashed reference, so that none is 0 or collides with a counter.
 _TOP_BIT: Final = 1 << 127
 
-_Reference = TypeVar("_Reference", bound=int | str)
+Reference: TypeAlias = int | str | bytes | UUID
+"""A reference or an idempotency key."""
+_Reference = TypeVar("_Reference", bound=Reference)
 
 
-def reference_number(reference: int | str) -> int:
+class AmbiguousKeyWarning(UserWarning):
+    """An idempotency key is one of several spellings that count as the same key."""
+
+
+def reference_number(reference: Reference) -> int:
     """Returns the 128-bit number that the ledger stores for a reference.
 
     An integer, or a string that spells an integer below 2**128, is used as is. Any other string,
-    such as `pi_3Nx`, is hashed. Case is significant, and surrounding whitespace is ignored.
+    such as `pi_3Nx`, is hashed. Case is significant, and surrounding whitespace is ignored. Bytes
+    are always hashed, exactly as they are. A UUID counts as its string.
 
     Raises:
-        InvalidArgument: The string is empty or spells a negative number.
+        InvalidArgument: The reference is empty or spells a negative number.
     """
+    if isinstance(reference, UUID):
+        reference = str(reference)
+    if isinstance(reference, bytes):
+        if not reference:
+            raise InvalidArgument("Invalid reference: b''.", advice="Use at least one byte.")
+        return _hash(reference)
     if not isinstance(reference, str):
         return reference
     text = unicodedata.normalize("NFC", reference.strip())
@@ -40,8 +55,46 @@ def reference_number(reference: int | str) -> int:
         )
     if match and int(match[2]) <= MAX_U128:
         return int(match[2])
-    digest = hashlib.sha256(_DOMAIN + text.encode()).digest()
+    return _hash(text.encode())
+
+
+def _hash(reference: bytes) -> int:
+    digest = hashlib.sha256(_DOMAIN + reference).digest()
     return int.from_bytes(digest[:16], "big") | _TOP_BIT
+
+
+def key_number(key: Reference) -> int:
+    """Returns the number of an idempotency key, and warns if its spelling is ambiguous.
+
+    Raises:
+        InvalidArgument: The key is 0, empty, out of range or of another type.
+    """
+    number = cast("object", reference_number(key))  # which passes other types through
+    if not isinstance(number, int) or isinstance(number, bool) or not 0 < number <= MAX_U128:
+        raise InvalidArgument(
+            f"Invalid idempotency key: {key!r}.",
+            advice="Use a positive integer, a string such as pi_3Nx, bytes or a UUID.",
+        )
+    if is_ambiguous(key):
+        # The text has no key in it, because Python prints and remembers each distinct warning.
+        warnings.warn(
+            "An idempotency key has several spellings: 1_23, 12_3, 0123 and 123.0 all count as "
+            "123, and surrounding whitespace is ignored. Keep the keys of payments that you may "
+            "repeat, and start new keys with a letter, as in invoice-1_23.",
+            AmbiguousKeyWarning,
+            stacklevel=1,
+        )
+    return number
+
+
+def is_ambiguous(key: Reference) -> bool:
+    """Whether some characters of a key are ignored, so that other spellings are the same key."""
+    if not isinstance(key, str):
+        return False
+    match = _NUMBER.fullmatch(key)
+    if match and int(match[2]) <= MAX_U128:
+        return key != str(int(match[2]))
+    return key != key.strip()
 
 
 def resolve_idempotency_key(
@@ -55,13 +108,10 @@ def resolve_idempotency_key(
         InvalidArgument: The key is 0 or empty, or conflicts with `reference`.
     """
     if key is None:
+        if unique and is_ambiguous(reference):
+            key_number(reference)  # for its warning
         return reference, unique
-    if reference_number(key) == 0:
-        raise InvalidArgument(
-            f"Invalid idempotency key: {key!r}.",
-            advice="Use a positive integer, or a string such as pi_3Nx.",
-        )
-    if reference_number(reference) not in {0, reference_number(key)}:
+    if reference_number(reference) not in {0, key_number(key)}:
         raise InvalidArgument(
             f"The idempotency key {key!r} conflicts with the reference {reference!r}.",
             advice="Pass only the key: the ledger stores it as the reference.",

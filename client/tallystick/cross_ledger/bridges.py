@@ -16,12 +16,13 @@ import asyncio
 import dataclasses
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import reference_number, resolve_idempotency_key
+from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_id_prefix
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
@@ -29,17 +30,28 @@ from tallystick.cross_ledger.payment_outcomes import OutcomeTracker
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
 from tallystick.cross_ledger.route_offers import MAX_DELIVERED
 from tallystick.cross_ledger.routing import RouteRequest, route_sort_key
-from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, ReferenceUsed
+from tallystick.errors import (
+    AccessDenied,
+    ConfigurationError,
+    InvalidArgument,
+    NoRoute,
+    ProtocolError,
+    ReferenceTaken,
+    ReferenceUsed,
+    TallystickError,
+)
+from tallystick.errors.key_lookups import KeyLookup
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryRecord
 from tallystick.reading.open_holds import RESERVES
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
+from tallystick.resources.payments import Payments
 from tallystick.resources.proofs import Proofs
 from tallystick.resources.units import Units
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import AccountId, Amount, HoldId, UnitId
-from tallystick_ledger.records import Destination, Reserve
+from tallystick_ledger.records import Destination, Kind, Reserve
 from tallystick_ledger.signing.keys import SigningKey
 
 _NS_PER_S: Final = 1_000_000_000
@@ -231,9 +243,9 @@ class Bridges(Resource):
         amount: int,
         *,
         from_account: AccountId | str,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
         at_most: int | None = None,
         via: str = "",
         route: Route | None = None,
@@ -264,7 +276,11 @@ class Bridges(Resource):
             deadline_s=deadline_s,
         )
         is_new = begun.route is not None
-        return await self._outcomes.wait_for(begun, signer, time.left_s or 0, is_new=is_new)
+        try:
+            return await self._outcomes.wait_for(begun, signer, time.left_s or 0, is_new=is_new)
+        except TallystickError as error:
+            error.retryable &= unique  # without a key, another call would start another payment
+            raise
 
     async def begin(
         self,
@@ -272,9 +288,9 @@ class Bridges(Resource):
         amount: int,
         *,
         from_account: AccountId | str,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
         at_most: int | None = None,
         via: str = "",
         route: Route | None = None,
@@ -342,15 +358,19 @@ class Bridges(Resource):
             record = build(Reserve, *fields, destination=destination)
             made = await self._connection.create(HoldId, record, signer, time.left_s)
         except (NoRoute, ReferenceUsed) as error:
-            first = await self.find(account, reference, signer=signer) if unique else None
-            if first is None and isinstance(error, NoRoute):
-                raise
-            first = first or await self._find_payment(
-                account, _reference_matcher(reference), signer
-            )
+            original = error.original if isinstance(error, ReferenceUsed) else None
+            if original is not None and original.record is not None:
+                first = _begun_payment(original, account)
+            else:
+                first = await self.find(account, reference, signer=signer) if unique else None
+                if first is None and isinstance(error, NoRoute):
+                    raise
+                first = first or await self._find_payment(
+                    account, _reference_matcher(reference), signer
+                )
             if first is None:
                 raise ReferenceTaken(
-                    f"Reference {reference} was already used for a different request."
+                    f"Reference {reference!s} was already used for a different request."
                 ) from None
             if first.destination != destination:
                 raise first.taking(reference) from None
@@ -406,15 +426,20 @@ class Bridges(Resource):
     async def find(
         self,
         from_account: AccountId | str,
-        reference: int | str,
+        reference: Reference,
         *,
         signer: Signer | SigningKey | None = None,
     ) -> BegunPayment | None:
         """Finds a cross-ledger payment by its idempotency key, or returns None.
 
-        Searches the account's entire history of holds for the relayers in the address book.
+        If the ledger does not retain the key, this searches the account's entire history of holds
+        for the relayers in the address book.
         """
         account = self._ids.account(from_account)
+        with suppress(AccessDenied, ConfigurationError, InvalidArgument, ProtocolError):
+            retained = await Payments(self._connection).find(reference, Kind.RESERVE, signer=signer)
+            if payment := _begun_payment(retained, account):
+                return payment
         agents: set[AccountId | None] = {each.account for each in self._known.relayers().values()}
         searches = (
             self._find_payment(account, _reference_matcher(reference), signer, each)
@@ -438,12 +463,7 @@ class Bridges(Resource):
 
         wanted = dataclasses.replace(RESERVES, counterparty=agent)
         found = await first_confirmed(self._connection, account, wanted, fits, signer)
-        record = None if found is None else found.record
-        if found is None or not isinstance(record, Reserve) or record.destination is None:
-            return None
-        terms = record.payee_account, record.destination, record.maximum
-        times = found.sequence, found.timestamp_ns, record.expires_at_ns
-        return BegunPayment(HoldId(found.made), account, *terms, *times)
+        return None if found is None else _begun_payment(found, account)
 
     @property
     def _outcomes(self) -> OutcomeTracker:
@@ -504,6 +524,16 @@ class Bridges(Resource):
             raise NoRoute(wish.name, {route.agent: found})
 
 
-def _reference_matcher(reference: int | str) -> Callable[[bytes, Reserve], bool]:
+def _begun_payment(found: HistoryRecord | KeyLookup, account: AccountId) -> BegunPayment | None:
+    """Returns the cross-ledger payment from `account` that a record started, if it started one."""
+    record = found.record
+    if not isinstance(record, Reserve) or record.payer_account != account or not record.destination:
+        return None
+    terms = record.payee_account, record.destination, record.maximum
+    times = found.sequence, found.timestamp_ns, record.expires_at_ns
+    return BegunPayment(HoldId(found.made), account, *terms, *times)
+
+
+def _reference_matcher(reference: Reference) -> Callable[[bytes, Reserve], bool]:
     number = reference_number(reference)
     return lambda _, record: record.unique and record.reference == number

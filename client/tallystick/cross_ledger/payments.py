@@ -5,6 +5,7 @@ Prices and fees are in the payer's minor units, and amounts are in the payee's.
 
 from dataclasses import dataclass, field
 
+from tallystick.building.references import Reference
 from tallystick.cross_ledger.route_offers import RouteOffer
 from tallystick.errors import ReferenceTaken
 from tallystick_ledger.ids import AccountId, HoldId, SequenceNumber, TimestampNs
@@ -78,10 +79,10 @@ class BegunPayment:
     expires_at_ns: TimestampNs
     route: Route | None = None
 
-    def taking(self, reference: int | str) -> ReferenceTaken:
+    def taking(self, reference: Reference) -> ReferenceTaken:
         """Returns the error to raise when a different payment reuses this payment's reference."""
         return ReferenceTaken(
-            f"Reference {reference} was already used for a different payee or amount, in the "
+            f"Reference {reference!s} was already used for a different payee or amount, in the "
             f"payment with hold {self.hold.hex()}.",
             advice="Check that payment's outcome first. Use a new reference only if you intend a "
             "separate payment.",

@@ -4,6 +4,7 @@
     ├── ConfigurationError            bad profile, key file or CA: nothing was sent
     ├── InvalidArgument (ValueError)  invalid argument: nothing was sent
     │   └── InvalidVoucher, InvalidQuote
+    ├── LookupFailed (LookupError)    an object does not exist, or the key may not read it
     ├── ConnectionFailed              no node was reachable: nothing was committed or read
     ├── AccessDenied                  not authenticated or not authorized
     ├── ProtocolError                 a node's response violates the protocol
@@ -11,6 +12,7 @@
     │   └── LedgerRestored            the operators restored the ledger from a backup
     ├── HoldExhausted                 the hold cannot cover more usage: end the stream
     ├── OutcomeUnknown                sent, but the outcome is unknown: call `resolve`
+    │   └── BatchInterrupted          some rows of a batch may have been paid
     ├── NoRoute, ReferenceTaken       a cross-ledger payment was not started
     ├── PaymentError                  a cross-ledger payment was started: see `hold`
     │   ├── PaymentReturned           the funds were returned
@@ -27,6 +29,8 @@
         │       RelationNotFound
         ├── AlreadyExists
         │   └── ReferenceUsed
+        │       └── ReferenceConflict (ReferenceTaken)
+        │           └── AmbiguousKey (InvalidArgument)
         ├── FundsRefused
         │   └── InsufficientFunds, FundsHeld, CreditInUse, MakerCannotPay
         ├── HoldRefused
@@ -49,9 +53,11 @@
 
 Every error has the attributes of `TallystickError`, including a stable `code` and `advice`. An
 amount that is not an `int`, such as a bool or a float, raises TypeError before anything is sent.
+A record class such as `Transfer` raises ValueError for an invalid field.
 """
 
 from tallystick.errors.base import *  # noqa: F403 - each module's public names are these
+from tallystick.errors.batches import *  # noqa: F403
 from tallystick.errors.bridges import *  # noqa: F403
 from tallystick.errors.records import *  # noqa: F403
 from tallystick.errors.refusals import *  # noqa: F403

@@ -17,7 +17,7 @@ class TallystickError(Exception):
         message: A description that is safe to show to customers.
         details: A description for your own logs, with IDs, addresses and amounts.
         advice: A suggested next step.
-        retryable: Whether the same call may succeed later.
+        retryable: Whether the same call may succeed later, and repeating it cannot pay twice.
         codes: The result codes (format.md section 11) that map to this class.
     """
 
@@ -68,6 +68,14 @@ class InvalidVoucher(InvalidArgument):
 
     code = Code.BAD_VOUCHER.name
     default_advice = Code.BAD_VOUCHER.advice
+
+
+class LookupFailed(TallystickError, LookupError):  # noqa: N818 - a public name
+    """An object that the call needs does not exist, or the key may not read it."""
+
+    code = "NOT_FOUND"
+    summary = "This was not found."
+    default_advice = "Check the name or ID, and that the key is allowed to read it."
 
 
 class HoldExhausted(TallystickError):  # noqa: N818 - a public name
@@ -178,6 +186,9 @@ class OutcomeUnknown(TallystickError):  # noqa: N818 - a public name
     one node rejected the envelope, the error is also an instance of that rejection's class, such as
     `Overloaded`.
 
+    `retryable` is true only if each record has an idempotency key, or is a capture, a release or a
+    voucher, which cannot pay twice.
+
     Attributes:
         envelope_id: The envelope's 16-byte ID.
         principal: The signing key's principal, which `resolve` needs along with the ID.
@@ -187,7 +198,6 @@ class OutcomeUnknown(TallystickError):  # noqa: N818 - a public name
 
     code = "OUTCOME_UNKNOWN"
     summary = "The outcome of this payment is not known yet."
-    retryable = True
     default_advice = "Call resolve() with this error; do not pay again before it returns NEVER."
 
     def __init__(

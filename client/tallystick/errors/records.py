@@ -1,9 +1,12 @@
 """Exceptions for the result codes with which the ledger rejects a record."""
 
+from tallystick.errors.base import InvalidArgument
+from tallystick.errors.bridges import ReferenceTaken
+from tallystick.errors.key_lookups import KeyLookup
 from tallystick.errors.limit_messages import limit_exceeded_message
 from tallystick.errors.refusals import Receipt, RecordRefused
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import AccountId, TimestampNs
+from tallystick_ledger.ids import AccountId, SequenceNumber, TimestampNs
 from tallystick_ledger.time_zones import SECOND_NS
 
 
@@ -48,7 +51,32 @@ class AlreadyExists(RecordRefused, codes="KEY_EXISTS NAME_EXISTS UNIT_EXISTS REL
 
 
 class ReferenceUsed(AlreadyExists, codes="REFERENCE_USED"):
-    """The idempotency key was already used, probably by an earlier attempt."""
+    """The idempotency key was already used, so this call paid nothing.
+
+    Attributes:
+        original: The lookup of the record that used the key. None if the lookup failed, as with
+            nodes of release 0.5, or if the error comes from `Receipt.error`.
+        same_request: Whether that record has the same kind, accounts, amount and terms, or None if
+            that is unknown.
+    """
+
+    original: KeyLookup | None = None
+    same_request: bool | None = None
+
+    @property
+    def original_sequence(self) -> SequenceNumber | None:
+        """The sequence number of the record that used the key, or None if it is unknown."""
+        return None if self.original is None else self.original.sequence
+
+
+class ReferenceConflict(ReferenceUsed, ReferenceTaken):
+    """The idempotency key was used for a different request, so this request has not been paid."""
+
+    same_request: bool | None = False
+
+
+class AmbiguousKey(ReferenceConflict, InvalidArgument):
+    """A key with several spellings, such as `1_23` and `12_3`, was used for a different request."""
 
 
 class CitedNotFound(NotFound, codes="CITED_NOT_FOUND"):

@@ -64,6 +64,11 @@ class Receipt:
     duplicate: bool = False
 
     @property
+    def replayed(self) -> bool:
+        """Whether the receipt was found by an idempotency key, so that this call paid nothing."""
+        return False
+
+    @property
     def ok(self) -> bool:
         """Whether every record took effect."""
         return not any(self.result_bytes)

@@ -20,6 +20,7 @@ from tallystick.errors import (
     HoldExhausted,
     HoldExpired,
     InvalidArgument,
+    LookupFailed,
     OutcomeUnknown,
     Refused,
     TallystickError,
@@ -165,13 +166,18 @@ class Hold:
         """The receipt of the envelope that created the hold.
 
         Raises:
-            LookupError: Another process created the hold.
+            LookupFailed: Another process created the hold.
         """
         if self._receipt is None:
-            raise LookupError(
-                "the hold's receipt is not available, because another process created the hold"
+            raise LookupFailed(
+                "The hold's receipt is not available, because another process created the hold."
             )
         return self._receipt
+
+    @property
+    def replayed(self) -> bool:
+        """Whether an earlier call placed the hold, under the same idempotency key."""
+        return self._receipt is not None and self._receipt.replayed
 
     @property
     def capture_receipt(self) -> Receipt | None:

@@ -37,9 +37,14 @@ class BlockingHold(Blocking[Hold]):
         """The receipt of the envelope that created the hold.
 
         Raises:
-            LookupError: Another process created the hold.
+            LookupFailed: Another process created the hold.
         """
         return self._twin.receipt
+
+    @property
+    def replayed(self) -> bool:
+        """Whether an earlier call placed the hold, under the same idempotency key."""
+        return self._twin.replayed
 
     @property
     def capture_receipt(self) -> Receipt | None:
@@ -106,6 +111,7 @@ class BlockingHold(Blocking[Hold]):
             self.end(is_complete=error is None)
         except TallystickError as problem:
             if error is None:
+                problem.retryable = False  # repeating the block would charge a second hold
                 raise
             error.add_note(f"Failed to capture hold {self.id.hex()}: {problem}")
 

@@ -58,6 +58,7 @@ class Reservation:
             await self._finisher.run_shielded(self._hold.end(is_complete=error is None), what)
         except TallystickError as problem:
             if error is None:
+                problem.retryable = False  # repeating the block would charge a second hold
                 raise
             error.add_note(f"Failed to capture hold {self._hold.id.hex()}: {problem}")
             # notes on CancelledError or GeneratorExit are never shown
@@ -77,7 +78,10 @@ class Reservation:
 
 
 async def _release_abandoned_hold(opening: "asyncio.Task[Hold]") -> None:
-    """Releases a hold whose caller was cancelled while it was being placed."""
+    """Releases a hold whose caller was cancelled while it was being placed.
+
+    A replayed hold stays open, because the caller that placed it may still be using it.
+    """
     await asyncio.wait([opening])
-    if not opening.cancelled() and opening.exception() is None:
+    if not opening.cancelled() and opening.exception() is None and not opening.result().replayed:
         await opening.result().end(is_complete=False)

@@ -18,7 +18,7 @@ from bisect import bisect_left, insort
 from collections import OrderedDict, deque
 from typing import Final, Protocol
 
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick_ledger.ids import AccountId
 
 # Captures kept per label: enough for a meaningful 95th percentile.
@@ -89,11 +89,11 @@ class PastCaptures:
         """Returns the nearest-rank percentile of the amounts for a payee and label.
 
         Raises:
-            LookupError: No amounts are stored for this payee and label.
+            LookupFailed: No amounts are stored for this payee and label.
         """
         past = self._past.get((payee, label))
         if past is None:
-            raise LookupError(f"cannot size the hold: there are no past captures of {label!r}")
+            raise LookupFailed(f"Cannot size the hold: there are no past captures of {label!r}.")
         rank = -(-percent * len(past.ordered) // _PERCENT)  # nearest rank, rounded up
         return past.ordered[max(rank, 1) - 1]
 

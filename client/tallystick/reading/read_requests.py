@@ -10,7 +10,7 @@ Nodes show balances and envelopes only to their owners, so each attempt carries 
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -30,6 +30,7 @@ from tallystick.errors import (
     Refused,
     TallystickError,
 )
+from tallystick.errors.batches import RowOutcome
 from tallystick.errors.refusals import refused
 from tallystick.reading.history import HistoryRecord, decode_records
 from tallystick.reading.netting_state import NettingState, decode_netting
@@ -92,6 +93,7 @@ class Presence(IntEnum):
     NOT_YET = 2  # not found, but it may still be committed
     NEVER = 3  # not found and expired, so it is safe to pay again
     NOT_YOURS = 4  # found, but this key cannot read it; see `ANYBODY`
+    PARTIAL = 5  # only for a batch: every row is decided, but not every row was paid
 
 
 ANYBODY: Final = PrincipalId(b"")
@@ -107,11 +109,12 @@ class EnvelopeInfo:
     """The result of an envelope lookup.
 
     Attributes:
-        presence: Whether the envelope was found. Unless FOUND, the other attributes are empty.
+        presence: Whether the envelope was found. Unless FOUND, only `rows` can be set.
         envelope: The envelope's bytes.
         receipt: The receipt, or None if the envelope was not executed.
         refusal: The error, if the envelope was committed but not executed.
         effects: The captures, releases and expiries that the ledger computed.
+        rows: For a batch, the outcome of each row in order.
     """
 
     presence: Presence
@@ -119,6 +122,7 @@ class EnvelopeInfo:
     receipt: Receipt | None = None
     refusal: Refused | None = None
     effects: tuple[Effect, ...] = ()
+    rows: tuple[RowOutcome, ...] = field(default=(), repr=False)
 
 
 _Row = TypeVar("_Row", bound=Row)
@@ -535,6 +539,8 @@ def lookup_outcome(info: EnvelopeInfo, stored: Sendable) -> Receipt | Tallystick
 
 def _decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
     presence = Presence(answer.presence)
+    if presence is Presence.PARTIAL:
+        raise ValueError("only a batch can be partial")
     if presence is not Presence.FOUND:
         return EnvelopeInfo(presence)
     stored = Stored.from_bytes(answer.envelope)

@@ -7,7 +7,7 @@ available = await client.accounts.balance(account)
 from collections.abc import Sequence
 
 from tallystick.building.draft import build
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import resolve_unit
@@ -219,17 +219,20 @@ class Accounts(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> int:
-        """Returns an account's available balance in minor units, excluding held funds.
+        """Returns what an account can spend, in minor units.
+
+        That is its own money plus its credit limit, minus held funds. For its own money alone, use
+        `accounts.get(account).balance`.
 
         Raises:
-            LookupError: The account does not exist, or the key cannot read it.
+            LookupFailed: The account does not exist, or the key cannot read it.
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         account = self._ids.account(account)
         row = await self.get(account, signer=signer, deadline_s=deadline_s)
         if row is None:
-            raise LookupError(
-                f"account {account.hex()} not found, or not visible to this key; pass its owner "
+            raise LookupFailed(
+                f"Account {account.hex()} not found, or not visible to this key; pass its owner "
                 "as signer=..."
             )
         return row.available

@@ -1,6 +1,12 @@
 """The base class of the client's method groups."""
 
 from tallystick.base.connection import Connection
+from tallystick.base.repeated_requests import check_replay, first_result
+from tallystick.building.draft import Encodable
+from tallystick.building.references import Reference
+from tallystick.errors import ReferenceUsed
+from tallystick.keys.keyfile import Signer
+from tallystick.results import Receipt
 
 
 class Resource:
@@ -20,3 +26,20 @@ class Resource:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._ids = connection.ids
+
+    async def _pay(
+        self,
+        record: Encodable,
+        reference: Reference,
+        signer: Signer | None,
+        deadline_s: float | None,
+        *,
+        unique: bool,
+        replay: bool,
+    ) -> Receipt:
+        """Submits a record whose reference is an idempotency key if `unique` is set."""
+        check_replay(replay=replay, unique=unique)
+        try:
+            return await self._connection.send(record, signer, deadline_s)
+        except ReferenceUsed as error:
+            return first_result(error, reference, replay=replay).receipt

@@ -16,7 +16,7 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import Draft, build
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, LookupFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.price_lines import STANDARD
@@ -367,13 +367,13 @@ class Cards(Resource):
             The successor card's ID, and the receipt of its publication.
 
         Raises:
-            LookupError: The card does not exist, or the key cannot read it.
+            LookupFailed: The card does not exist, or the key cannot read it.
             CardRefused: The card is already superseded, or the notice is too short.
         """
         card = self._ids.plain(CardId, card)
         (row,) = await self.get([card], signer=signer, deadline_s=deadline_s)
         if row is None:
-            raise LookupError(f"rate card {card.hex()} not found, or not visible to this key")
+            raise LookupFailed(f"Rate card {card.hex()} not found, or not visible to this key.")
         names = await self._names.ensure(WITHDRAWAL_NAMES, signer=signer, deadline_s=deadline_s)
         model, meter = (names[each] for each in WITHDRAWAL_NAMES)
         return await self.publish(

@@ -14,13 +14,22 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from tallystick.base.batches import send_batch
+from tallystick.base.repeated_requests import check_replay, first_result, has_ended, with_original
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import reference_number, resolve_idempotency_key
-from tallystick.errors import InvalidArgument, OutcomeUnknown, RecordRefused
+from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.errors import (
+    AlreadyExists,
+    InvalidArgument,
+    OutcomeUnknown,
+    RecordRefused,
+    ReferenceUsed,
+)
 from tallystick.errors.refusals import record_refused
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.results import Receipt, RecordResult
 from tallystick_ledger.encoding import bulk
 from tallystick_ledger.ids import AccountId, ChannelId, LedgerId, object_id
@@ -28,7 +37,7 @@ from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Channel as ChannelRecord
 from tallystick_ledger.records import ChannelClose, Key, KeyOperation, Scope, TopUp
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
-from tallystick_ledger.state_rows import ChannelRow
+from tallystick_ledger.state_rows import ChannelRow, ChannelStatus
 from tallystick_proto.v1 import ledger_pb2
 
 DEFAULT_CHALLENGE_S: Final = 3_600.0
@@ -118,9 +127,10 @@ class Channels(Resource):
         *,
         add_key: bool = False,
         challenge_s: float = DEFAULT_CHALLENGE_S,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Channel:
@@ -138,6 +148,7 @@ class Channels(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first channel while it is open.
             signer: The payer's signer.
             deadline_s: Timeout in seconds.
 
@@ -151,10 +162,11 @@ class Channels(Resource):
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             CapExceeded: The payer has too many open holds and channels, or too many keys.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
             OutcomeUnknown: The channel may have been opened. Get its ID with `id_in`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        check_replay(replay=replay, unique=unique)
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         principal = self._connection.signers.get(signer).principal
@@ -176,7 +188,14 @@ class Channels(Resource):
                 draft.add(build(Key, KeyOperation.ADD, *fields))
             return ChannelId(draft.add_creating(record))
 
-        channel, receipt = await self._connection.make(fill, signer, deadline_s, atomic=add_key)
+        try:
+            channel, receipt = await self._connection.make(fill, signer, deadline_s, atomic=add_key)
+        except AlreadyExists as error:
+            if not unique:
+                raise
+            channel, receipt = await self._first_channel(
+                error, record, reference, signer, deadline_s, replay=replay
+            )
         return Channel(
             channel,
             self._connection.ledger_id,
@@ -186,6 +205,34 @@ class Channels(Resource):
             deposit,
             receipt,
         )
+
+    async def _first_channel(
+        self,
+        error: RecordRefused,
+        record: ChannelRecord,
+        key: Reference,
+        signer: Signer | None,
+        deadline_s: float | None,
+        *,
+        replay: bool,
+    ) -> tuple[ChannelId, Receipt]:
+        """Returns the open channel of the same earlier request, or raises."""
+        payer = self._connection.signers.get(signer)
+        if not isinstance(error, ReferenceUsed):  # with `add_key`, a repeat fails at the KEY record
+            finder = self._connection.key_finder(payer.principal, payer, deadline_s)
+            error = await with_original(error, record, finder)
+        if not isinstance(error, ReferenceUsed):
+            raise error
+        first = first_result(error, key, replay=replay)
+        (row,) = await Confirmed(self._connection).rows(
+            ChannelRow, [first.id], signer=payer, deadline_s=deadline_s
+        )
+        if row is None or row.status is not ChannelStatus.OPEN:
+            raise has_ended(error, "channel")
+        if row.key != record.key:
+            error.advice = f"Channel {first.id.hex()} is open, but pass its own voucher key."
+            raise error
+        return ChannelId(first.id), first.receipt
 
     async def top_up(
         self,
@@ -263,6 +310,7 @@ class Channels(Resource):
 
         Raises:
             InvalidArgument: A voucher is for another ledger. Nothing was sent.
+            BatchInterrupted: Some vouchers may have been redeemed. The call is safe to repeat.
         """
         last: dict[ChannelId, Voucher] = {}
         for voucher in vouchers:
@@ -271,11 +319,11 @@ class Channels(Resource):
             if known is None or voucher.cumulative > known.cumulative:
                 last[voucher.channel] = voucher
         wanted = list(last.values())
-
-        def fill(draft: Draft, part: slice) -> None:
-            draft.add_encoded(_encode_vouchers(wanted[part]))
-
-        receipts = await self._connection.send_many(len(wanted), fill, signer, deadline_s)
+        envelopes = [
+            build(_encode_vouchers, wanted[start : start + MAX_RECORDS])
+            for start in range(0, len(wanted), MAX_RECORDS)
+        ]
+        receipts = await send_batch(self._connection, envelopes, signer, deadline_s)
         return [
             Redeemed(voucher, receipts[number // MAX_RECORDS], number % MAX_RECORDS)
             for number, voucher in enumerate(wanted)

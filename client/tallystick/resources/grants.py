@@ -14,9 +14,10 @@ from decimal import Decimal
 from typing import Self
 
 from tallystick import limits
+from tallystick.base.repeated_requests import check_replay, first_result
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import reference_number, resolve_idempotency_key
-from tallystick.errors import InvalidArgument
+from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.errors import InvalidArgument, ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.list_base import Listing
 from tallystick.results import Created, Receipt
@@ -104,9 +105,10 @@ class Grants(
         regions: ListId | str = _ANY,
         registrar: Party = _NOBODY,
         exclusivity: bytes = NO_ID,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[GrantId]:
@@ -133,6 +135,7 @@ class Grants(
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first grant instead of raising.
             signer: The sponsor's signer.
             deadline_s: Timeout in seconds.
 
@@ -150,9 +153,10 @@ class Grants(
             CapExceeded: The grantee has 64 open grants, or the signer has too many accounts.
             InsufficientFunds: The pool's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        check_replay(replay=replay, unique=unique)
         record = build(
             Grant,
             self._ids.account(pool),
@@ -170,7 +174,11 @@ class Grants(
             reference_number(reference),
             unique,
         )
-        return await self._connection.create(GrantId, record, signer, deadline_s)
+        try:
+            return await self._connection.create(GrantId, record, signer, deadline_s)
+        except ReferenceUsed as error:
+            first = first_result(error, reference, replay=replay)
+        return Created(GrantId(first.id), first.receipt)
 
     async def claw_back(
         self,

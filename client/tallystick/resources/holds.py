@@ -28,9 +28,10 @@ from typing import Final
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
+from tallystick.base.repeated_requests import check_replay
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import reference_number, resolve_idempotency_key
-from tallystick.errors import InsufficientFunds, InvalidArgument
+from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
+from tallystick.errors import InsufficientFunds, InvalidArgument, LookupFailed, ReferenceUsed
 from tallystick.holding.pricing import Priced, mandated, tariff_of
 from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing, WorstCase
@@ -39,6 +40,7 @@ from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading import open_holds
+from tallystick.resources._replayed_holds import HoldRequest
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History
@@ -93,9 +95,10 @@ class Holds(Resource):
         *,
         expires_in_s: float = DEFAULT_HOLD_S,
         expires_at_ns: TimestampNs | None = None,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         sizing: Sizing | None = None,
         payee: Signer | None = None,
         terms: CardTerms | None = None,
@@ -122,6 +125,7 @@ class Holds(Resource):
             reference: Your own ID for the hold: a string, or an integer below 2**128.
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+            replay: Whether the same request returns the first hold while it is open.
             sizing: A `Sizing` that starts below `maximum` and grows. Default: reserve all of it.
             payee: The payee's signer, for captures and the release, if this process has it.
             terms: The rate card, model, tiers and regions that price the hold. With a quote, use
@@ -146,7 +150,7 @@ class Holds(Resource):
             HoldRefused: The expiry is too soon or too late (EXPIRY_INVALID).
             ClaimOpen: The account has an unpaid claim from this payee. See `client.claims`.
             CapExceeded: The payer has too many open holds.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
             CardNotFound: The card in `terms` does not exist or is not published.
             CardRefused: The card is not the payee's, or is not in effect.
             NotPriced: The card has no price for the model.
@@ -156,6 +160,7 @@ class Holds(Resource):
             MandateRefused: The mandate has ended, or open holds and charges would exceed its cap.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
+        check_replay(replay=replay, unique=unique)
         mandate = self._ids.plain(MandateId, mandate)
         if mandate != NO_ID:
             terms = mandated(terms, mandate)
@@ -180,37 +185,45 @@ class Holds(Resource):
             destination,
         )
         pin, chosen = partial(self._add_reserve, record, life_s, note_id), sizing or WorstCase()
-        opened = partial(self._reserve, record, pin, chosen, payee, signer, valid_for_s, deadline_s)
+        is_sized = not isinstance(chosen, WorstCase)
+        request = HoldRequest(record, reference, replay, is_sized, signer, note_id)
+        opened = partial(self._reserve, request, pin, chosen, payee, valid_for_s, deadline_s)
         return Reservation(opened, self._connection.finisher)
 
     async def _reserve(
         self,
-        worst: Reserve,
+        request: HoldRequest,
         pin: Callable[[int, Draft], tuple[HoldId, Reserve]],
         sizing: Sizing,
         payee: Signer | None,
-        signer: Signer | None,
         valid_for_s: float | None,
         deadline_s: float | None,
     ) -> "Hold":
         """Places the hold, retrying with smaller amounts if funds are insufficient."""
+        worst, signer = request.worst, request.signer
+
+        def wrap(hold_id: HoldId, record: Reserve, receipt: Receipt) -> Hold:
+            tariff = None if worst.terms is None else tariff_of(worst.terms, receipt.timestamp_ns)
+            if tariff is not None and worst.quote is not None:
+                tariff = replace(tariff, card=CardId(worst.quote.quote_id), quote=worst.quote)
+            hold = Hold(self, hold_id, record, receipt, payer=signer, payee=payee, tariff=tariff)
+            hold.sized_by(sizing, worst.maximum)
+            return hold
+
         size, time = sizing.first(worst.payee_account, worst.maximum), TimeLeft(deadline_s)
         while True:
             try:
                 made, receipt = await self._connection.make(
                     partial(pin, size), signer, time.left_s, valid_for_s=valid_for_s
                 )
+            except ReferenceUsed as error:
+                return await request.first_hold(self._connection, error, wrap, time.left_s)
             except InsufficientFunds:
                 size = sizing.smaller(size)
                 if not size or time.is_over:
                     raise
                 continue
-            tariff = None if worst.terms is None else tariff_of(worst.terms, receipt.timestamp_ns)
-            if tariff is not None and worst.quote is not None:
-                tariff = replace(tariff, card=CardId(worst.quote.quote_id), quote=worst.quote)
-            hold = Hold(self, *made, receipt, payer=signer, payee=payee, tariff=tariff)
-            hold.sized_by(sizing, worst.maximum)
-            return hold
+            return wrap(*made, receipt)
 
     def _add_reserve(
         self,
@@ -256,7 +269,7 @@ class Holds(Resource):
             deadline_s: Timeout in seconds for reading the hold.
 
         Raises:
-            LookupError: The hold does not exist, or the payee cannot read it.
+            LookupFailed: The hold does not exist, or the payee cannot read it.
             InvalidArgument: The hold is closed.
             AccessDenied, ConnectionFailed, ProtocolError: The read failed.
         """
@@ -410,7 +423,7 @@ class Holds(Resource):
             deadline_s: Timeout in seconds for each request.
 
         Raises:
-            LookupError: The key cannot read the hold, it is flat, or its quote was not passed.
+            LookupFailed: The key cannot read the hold, it is flat, or its quote was not passed.
             Unpriced: The card has no price for part of the usage. Nothing was sent.
             TallystickError: See `capture`.
         """
@@ -435,14 +448,14 @@ class Holds(Resource):
     ) -> Priced:
         ((row, terms),) = await self._catalogue.holds_with_terms([hold], signer, deadline_s)
         if row is None or terms is None:
-            raise LookupError(
-                f"hold {hold.hex()} not found, not priced, or not visible to this key"
+            raise LookupFailed(
+                f"Hold {hold.hex()} not found, not priced, or not visible to this key."
             )
         signed = None
         if row.mode is not ReserveMode.CARD:
             if quote is None or CardId(quote.id) != terms.card:
-                raise LookupError(
-                    f"hold {hold.hex()} is priced by a quote; pass that quote as quote=..."
+                raise LookupFailed(
+                    f"Hold {hold.hex()} is priced by a quote; pass that quote as quote=..."
                 )
             signed = quote.signed
         card = await self._catalogue.card_for_model(
@@ -517,13 +530,13 @@ class Holds(Resource):
             deadline_s: Timeout in seconds for each request.
 
         Raises:
-            LookupError: The account does not exist, or the key cannot read it.
+            LookupFailed: The account does not exist, or the key cannot read it.
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         account = self._ids.account(account)
         row = await Accounts(self._connection).get(account, signer=signer, deadline_s=deadline_s)
         if row is None:
-            raise LookupError(f"account {account.hex()} not found, or not visible to this key")
+            raise LookupFailed(f"Account {account.hex()} not found, or not visible to this key.")
         since_ns = 0
         if self._connection.genesis is not None:
             longest_ns = self._connection.genesis.hold_max_lifetime_ns + _CLOCK_MARGIN_NS

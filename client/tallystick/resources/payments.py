@@ -13,19 +13,27 @@ number, from a receipt or the history. They add new records and never modify old
 refunds, repricings and accepted disputes cannot add up to more than the payment.
 """
 
-from array import array
 from collections.abc import Sequence
 
-from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import reference_number, resolve_idempotency_key
+from tallystick.base.batches import send_batch
+from tallystick.building.draft import build, require_amount
+from tallystick.building.references import (
+    Reference,
+    reference_number,
+    resolve_idempotency_key,
+)
+from tallystick.building.transfer_batches import TransferColumns, distinct_key_numbers, key_numbers
 from tallystick.building.transfer_fast_path import fast_path_transfer
-from tallystick.errors import InvalidArgument
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.errors.batches import BatchResult
+from tallystick.errors.key_lookups import KeyLookup
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
+from tallystick.reading.reused_references import KINDS
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
-from tallystick_ledger.encoding import bulk
+from tallystick.texts.id_resolution import Party
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -35,17 +43,19 @@ from tallystick_ledger.ids import (
     SequenceNumber,
     TimestampNs,
 )
-from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
+from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import (
     CaptureSource,
     CorrectionReason,
     Exchange,
+    Kind,
     Meter,
     Refund,
     Reprice,
     ServedUsage,
     Transfer,
 )
+from tallystick_ledger.signing.keys import SigningKey
 
 _UNKNOWN_TIME = TimestampNs(0)
 _NO_MANDATE = MandateId(NO_ID)
@@ -61,9 +71,10 @@ class Payments(Resource):
         credit_account: AccountId | str,
         amount: int,
         *,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -79,6 +90,7 @@ class Payments(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first receipt instead of raising.
             signer: The payer's signer.
             deadline_s: Timeout in seconds.
 
@@ -88,7 +100,7 @@ class Payments(Resource):
                 account.
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = fast_path_transfer(
@@ -101,7 +113,9 @@ class Payments(Resource):
             reference_number(reference),
             unique,
         )
-        return await self._connection.send(record, signer, deadline_s)
+        if not (unique or replay):
+            return await self._connection.send(record, signer, deadline_s)
+        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
 
     async def transfer_many(
         self,
@@ -109,48 +123,103 @@ class Payments(Resource):
         credit_accounts: Sequence[AccountId | str] | bytes,
         amounts: Sequence[int],
         *,
+        idempotency_keys: Sequence[Reference] | None = None,
         atomic: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
-    ) -> list[Receipt]:
+    ) -> BatchResult:
         """Submits many transfers, in concurrent envelopes of up to 8,190 each.
 
-        Rejected transfers do not raise: check each receipt's `refusals`. The envelopes may be
-        executed in any order.
+        All rows are validated before any is sent. Rejected transfers do not raise: check the
+        result's `rows`. The envelopes may be executed in any order.
 
         Args:
             debit_accounts: One account per transfer, as a sequence or as concatenated IDs.
             credit_accounts: One account per transfer, likewise.
             amounts: One amount per transfer, in minor units. An `array("Q")` is fastest.
+            idempotency_keys: A distinct key per transfer. The call can then be repeated while the
+                ledger retains the keys, and reports the rows that were paid before as replayed.
             atomic: Whether the transfers succeed or fail together. Allows at most 8,190.
             signer: The payer's signer.
-            deadline_s: Timeout in seconds.
+            deadline_s: Timeout in seconds for each envelope.
 
         Returns:
-            One receipt per envelope. The first covers transfers 0 to 8,189, and so on.
+            A list with one receipt per envelope, of which the first covers transfers 0 to 8,189.
+            Its attribute `rows` has the outcome of each transfer.
 
         Raises:
+            BatchInterrupted: Some transfers may have been paid. After any other `TallystickError`,
+                this call has paid nothing.
             RecordRefused: `atomic` is set and a transfer was rejected. The subclass gives the
                 reason.
         """
-        debits, credits_ = self._concat_ids(debit_accounts), self._concat_ids(credit_accounts)
-        count = len(amounts)
-        if len(debits) != count * ID_BYTES or len(credits_) != count * ID_BYTES:
-            raise InvalidArgument(
-                "debit_accounts, credit_accounts and amounts must have the same length."
-            )
-        if atomic and count > MAX_RECORDS:
+        if atomic and len(amounts) > MAX_RECORDS:
             raise InvalidArgument(f"An atomic batch can contain at most {MAX_RECORDS} transfers.")
-
-        def fill(draft: Draft, part: slice) -> None:
-            ids = slice(part.start * ID_BYTES, part.stop * ID_BYTES)
-            _add_transfers(draft, debits[ids], credits_[ids], amounts[part])
-
-        receipts = await self._connection.send_many(count, fill, signer, deadline_s, atomic=atomic)
-        return [receipt.require_ok() for receipt in receipts] if atomic else receipts
+        columns = TransferColumns(
+            self._concat_ids(debit_accounts),
+            self._concat_ids(credit_accounts),
+            amounts,
+            None if idempotency_keys is None else distinct_key_numbers(idempotency_keys),
+        )
+        envelopes = await columns.encode(self._connection.environment.random_bytes)
+        keys = () if idempotency_keys is None else list(idempotency_keys)
+        return await send_batch(
+            self._connection, envelopes, signer, deadline_s, atomic=atomic, keys=keys
+        )
 
     def _concat_ids(self, accounts: Sequence[AccountId | str] | bytes) -> bytes:
         return accounts if isinstance(accounts, bytes) else b"".join(self._ids.accounts(accounts))
+
+    async def find(
+        self,
+        idempotency_key: Reference,
+        kind: Kind = Kind.TRANSFER,
+        *,
+        principal: Party | None = None,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> KeyLookup:
+        """Finds the record that used an idempotency key, while the ledger retains that key.
+
+        Two nodes confirm the result. If the key is not found, a pending envelope may yet use it, so
+        pay only with the same key.
+
+        Args:
+            idempotency_key: The key that the payment was made with.
+            kind: The record's kind. ISSUE shares its keys with BURN, and RESERVE with METER.
+            principal: The principal that signed the record. Defaults to the signer's.
+            signer: A key of that principal, or an AUDIT key.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            InvalidArgument: The key is invalid, or records of this kind have no key.
+            ProtocolError: The nodes run release 0.5 or older.
+            AccessDenied, ConnectionFailed: The read failed.
+        """
+        (found,) = await self.find_many(
+            [idempotency_key], kind, principal=principal, signer=signer, deadline_s=deadline_s
+        )
+        return found
+
+    async def find_many(
+        self,
+        idempotency_keys: Sequence[Reference],
+        kind: Kind = Kind.TRANSFER,
+        *,
+        principal: Party | None = None,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> list[KeyLookup]:
+        """Returns the result of `find` for each key. `deadline_s` applies to each 1,000 keys."""
+        if kind not in KINDS:
+            names = ", ".join(each.name for each in KINDS)
+            raise InvalidArgument(f"Invalid kind: {kind!r}. Only these have keys: {names}.")
+        try:
+            whose = self._connection.principal_id(principal, signer)
+        except ConfigurationError:  # the client has only a read key
+            whose = self._connection.signers.principal_to_read(signer)
+        finder = self._connection.key_finder(whose, signer, deadline_s)
+        return await finder.find(kind >> 8, key_numbers(idempotency_keys))
 
     async def exchange(
         self,
@@ -159,9 +228,10 @@ class Payments(Resource):
         amount: int,
         *,
         quote: ExchangeQuote,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -178,6 +248,7 @@ class Payments(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first receipt instead of raising.
             signer: The taker's signer.
             deadline_s: Timeout in seconds.
 
@@ -194,7 +265,7 @@ class Payments(Resource):
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             MakerCannotPay: The maker has insufficient funds, or reached a spending limit.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         debit_account = self._ids.account(debit_account)
@@ -209,7 +280,8 @@ class Payments(Resource):
             unique,
             taken,
         )
-        return await self._connection.send(build(Transfer, *parts), signer, deadline_s)
+        record = build(Transfer, *parts)
+        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
 
     async def meter(
         self,
@@ -222,9 +294,10 @@ class Payments(Resource):
         usage: ServedUsage,
         quote: Quote | None = None,
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
         end_user: bytes = NO_ID,
         mandate: MandateId | str = _NO_MANDATE,
@@ -247,6 +320,7 @@ class Payments(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first receipt instead of raising.
             occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
             end_user: An optional salted 16-byte tag that identifies the end user.
             mandate: A mandate that lets the payee sign. Omit it if the payer signs.
@@ -261,7 +335,7 @@ class Payments(Resource):
             CardRefused: The card is not the payee's, or is not in effect.
             NotPriced: The card has no price for a meter that was used.
             PriceRefused: The usage does not cost `amount`.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             MandateNotFound: The mandate does not exist or is not the signer's.
@@ -289,7 +363,7 @@ class Payments(Resource):
             quote is not None,
             None if quote is None else quote.signed,
         )
-        return await self._connection.send(record, signer, deadline_s)
+        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
 
     async def refund(
         self,
@@ -297,9 +371,10 @@ class Payments(Resource):
         amount: int,
         reason: CorrectionReason = CorrectionReason.OTHER,
         *,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         occurred_at_ns: int = 0,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -314,6 +389,7 @@ class Payments(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first receipt instead of raising.
             occurred_at_ns: When the cause of the refund occurred, or 0 if unknown.
             signer: The payee's signer.
             deadline_s: Timeout in seconds.
@@ -327,7 +403,7 @@ class Payments(Resource):
             AccountRefused: The payee's account is frozen or closed, or the payer's is closed.
             InsufficientFunds: The payee's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = build(
@@ -339,7 +415,7 @@ class Payments(Resource):
             unique,
             TimestampNs(occurred_at_ns),
         )
-        return await self._connection.send(record, signer, deadline_s)
+        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
 
     async def reprice(
         self,
@@ -393,11 +469,3 @@ class Payments(Resource):
             TimestampNs(occurred_at_ns),
         )
         return await self._connection.send(record, signer, deadline_s)
-
-
-def _add_transfers(draft: Draft, debits: bytes, credits_: bytes, amounts: Sequence[int]) -> None:
-    if not isinstance(amounts, array):
-        for amount in amounts:
-            require_amount(amount)
-    nonces = draft.nonces(len(amounts) * NONCE_BYTES)
-    draft.add_encoded(build(bulk.transfers, debits, credits_, amounts, nonces))

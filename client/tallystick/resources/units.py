@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from tallystick import limits
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import reference_number, resolve_idempotency_key
+from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
@@ -79,9 +79,10 @@ class Units(Resource):
         credit_account: AccountId | str,
         amount: int,
         *,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -95,6 +96,7 @@ class Units(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first receipt instead of raising.
             signer: The issuer's signer.
             deadline_s: Timeout in seconds.
 
@@ -102,7 +104,7 @@ class Units(Resource):
             UnitNotFound: The unit does not exist, or the signer is not its issuer.
             AccountNotFound: The account does not exist.
             AccountRefused: The account is frozen, closed, or in a different unit.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
@@ -110,7 +112,7 @@ class Units(Resource):
         record = build(
             Issue, unit, credit_account, require_amount(amount), reference_number(reference), unique
         )
-        return await self._connection.send(record, signer, deadline_s)
+        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
 
     async def burn(
         self,
@@ -118,9 +120,10 @@ class Units(Resource):
         debit_account: AccountId | str,
         amount: int,
         *,
-        reference: int | str = 0,
+        reference: Reference = 0,
         unique: bool = False,
-        idempotency_key: int | str | None = None,
+        idempotency_key: Reference | None = None,
+        replay: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -134,6 +137,7 @@ class Units(Resource):
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
                 See `client.status()`.
+            replay: Whether the same request returns the first receipt instead of raising.
             signer: The issuer's signer.
             deadline_s: Timeout in seconds.
 
@@ -143,7 +147,7 @@ class Units(Resource):
             AccountRefused: The account is frozen, closed, or in a different unit.
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was already used.
+            ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
@@ -151,7 +155,7 @@ class Units(Resource):
         record = build(
             Burn, unit, debit_account, require_amount(amount), reference_number(reference), unique
         )
-        return await self._connection.send(record, signer, deadline_s)
+        return await self._pay(record, reference, signer, deadline_s, unique=unique, replay=replay)
 
     async def set_credit_limit(
         self,

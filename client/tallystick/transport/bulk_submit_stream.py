@@ -150,6 +150,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         Returns:
             A future for the message's outcome. Like `submit`, it can raise `OutcomeUnknown` (whose
             `envelope` is the whole message), `ConnectionFailed`, `AccessDenied` or `ProtocolError`.
+            `client.resolve` treats a message of several envelopes as a batch.
 
         Raises:
             InvalidArgument: The message is empty, too large, or does not start with an envelope, or

@@ -46,7 +46,7 @@ from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
 from tallystick.transport.grpc_channels import proxy_advice
-from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
+from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.time_zones import SECOND_NS
 from tallystick_proto.transport import wire
@@ -141,7 +141,8 @@ class PendingEnvelope(Generic[Outcome]):
         """Fails the envelope with a rejection that no second node has confirmed. The error is also
         an `OutcomeUnknown`.
         """
-        self.fail(error if self.is_lone else as_outcome_unknown(error, self.stored))
+        is_final = self.is_lone and not self.doubt
+        self.fail(error if is_final else as_outcome_unknown(error, self.stored))
 
     def add_overload_cause(self, error: TallystickError) -> TallystickError:
         """If overload caused an envelope to expire, adds that cause to its `TooLate` error."""
@@ -163,18 +164,12 @@ class PendingEnvelope(Generic[Outcome]):
         """Stops retrying, and fails the envelope's future with the error that best describes what
         is known about its outcome.
         """
+        if self.future.done():
+            return
         stored = self.stored
         cause = f"{reason}; {self.cause}" if self.cause else reason
         if self.doubt or self.under_way:
-            self.fail(
-                OutcomeUnknown(
-                    stored.envelope,
-                    stored.envelope_id,
-                    stored.principal,
-                    stored.valid_until_ns,
-                    cause,
-                )
-            )
+            self.fail(outcome_unknown(stored, cause))
         elif self.full_answers:
             self.refuse(_storage_full(stored.envelope_id))
         elif self.refusal:
@@ -238,7 +233,8 @@ def apply_response(
                 waiting.stored.envelope_id, code, record_count, placed, result_bytes
             )
         except ValueError:
-            waiting.fail(ProtocolError(f"A node returned an unknown result code: {code}."))
+            waiting.doubt = True
+            waiting.refuse(ProtocolError(f"A node returned an unknown result code: {code}."))
             continue
         if is_done(outcome):
             waiting.succeed(outcome)
@@ -319,7 +315,7 @@ def _handle_rejection(
     try:
         code = Code(number)
     except ValueError:
-        waiting.fail(ProtocolError(f"A node returned an unknown rejection code: {number}."))
+        waiting.refuse(ProtocolError(f"A node returned an unknown rejection code: {number}."))
         return
     waiting.full_answers = waiting.full_answers + 1 if storage_full else 0
     if storage_full and waiting.doubt:

@@ -120,6 +120,7 @@ class Submitter(Delivery[Receipt]):
         self._signing = EarlySigning()  # stops the previous signing thread
         while self._queue:  # first, or a scheduled pump would still send them
             self._queue.popleft().fail(connection_error("the client was closed"))
+        self._room.set()  # callers that wait for room now fail as well
         unanswered = list(self._open())
         for task in list(self._deliveries):
             task.cancel()

@@ -6,12 +6,26 @@ but is also an `OutcomeUnknown`. Call `client.resolve(error)` before paying agai
 """
 
 import types
+from contextlib import suppress
 from functools import cache
 
-from tallystick.building.envelopes import Sendable
-from tallystick.errors import OutcomeUnknown, TallystickError
+from tallystick.building.encoded_records import can_repeat
+from tallystick.building.envelopes import Sendable, split
+from tallystick.errors import InvalidArgument, OutcomeUnknown, TallystickError
+from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
 
 _ADVICE = "Before you pay again, call resolve() with this error."
+
+
+def outcome_unknown(stored: Sendable, cause: str = "") -> OutcomeUnknown:
+    """Returns the error for an envelope, or a stream's message, that may have been committed."""
+    error = OutcomeUnknown(
+        stored.envelope, stored.envelope_id, stored.principal, stored.valid_until_ns, cause
+    )
+    with suppress(InvalidArgument):  # a stream's message may be malformed
+        envelopes = split(stored.envelope)
+        error.retryable = all(can_repeat(each[ENVELOPE_PREFIX_BYTES:]) for each in envelopes)
+    return error
 
 
 def as_outcome_unknown(error: TallystickError, stored: Sendable) -> TallystickError:
@@ -19,10 +33,9 @@ def as_outcome_unknown(error: TallystickError, stored: Sendable) -> TallystickEr
     if isinstance(error, OutcomeUnknown):
         return error
     both = _new_empty_error(type(error), *error.args)
-    unknown = OutcomeUnknown(
-        stored.envelope, stored.envelope_id, stored.principal, stored.valid_until_ns
-    )
+    unknown = outcome_unknown(stored)
     vars(both).update(vars(unknown) | vars(error))
+    both.retryable = error.retryable and unknown.retryable
     both.advice = f"{error.advice} {_ADVICE}".strip()
     return both
 

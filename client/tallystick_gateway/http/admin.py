@@ -8,6 +8,7 @@ from typing import Final, Literal
 from pydantic import StrictBool, StrictInt
 
 from tallystick import AsyncClient, InvalidArgument, RecordRefused, Refused, TallystickError
+from tallystick.errors import OutcomeUnknown
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import ApiKeys
@@ -267,6 +268,7 @@ def _api_error(error: TallystickError) -> ApiError:
     ):
         if isinstance(error, kind):
             return ApiError(status, code, error.message, param=getattr(error, "field", "") or None)
-    if isinstance(error, Refused) and not error.retryable:
+    is_outage = error.retryable or isinstance(error, OutcomeUnknown)
+    if isinstance(error, Refused) and not is_outage:
         return ApiError(400, "refused_by_ledger", error.message)
     return refusals.ledger_unreachable()

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
 from tallystick import ConnectionFailed, TallystickError, Unpriced
+from tallystick.errors import OutcomeUnknown
 from tallystick.prices.errors import UnpricedReason
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.pricing import Pricing, RoutePrices
@@ -144,7 +145,8 @@ class Catalog:
             try:
                 await _load_prices(provider, models)
             except TallystickError as error:
-                if provider.payee.is_own or error.retryable or isinstance(error, ConnectionFailed):
+                is_outage = error.retryable or isinstance(error, ConnectionFailed | OutcomeUnknown)
+                if provider.payee.is_own or is_outage:
                     raise
                 _LOG.error("The provider %s is left out: %s", provider.name, error)
                 for each in models.values():

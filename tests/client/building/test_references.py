@@ -2,11 +2,13 @@
 
 from functools import partial
 from pathlib import Path
+from uuid import UUID
 
 import pytest
 from tests.client.cli.test_cli import cluster, market, run
 
-from tallystick import Client, InvalidArgument, ReferenceUsed, reference_number
+from tallystick import AmbiguousKeyWarning, Client, InvalidArgument, ReferenceUsed, reference_number
+from tallystick.building.references import key_number
 from tallystick_ledger.ids import HoldId
 from tallystick_ledger.proofs.cross_ledger import reference_of
 
@@ -24,7 +26,31 @@ def test_text_to_reference_number_mapping_is_stable():
     assert 2**127 <= reference_number("9" * 5_000) < 2**128
 
 
-@pytest.mark.parametrize("text", ["", " ", "-1"])
+def test_bytes_are_opaque_and_a_uuid_is_its_string():
+    assert reference_number(b"pi_3Nx") == PI_3NX
+    assert len({*map(reference_number, (b"1_23", b"12_3", b"123", b" 123", b"\0", 123))}) == 6
+    assert reference_number(UUID(int=7)) == reference_number(str(UUID(int=7))) != 7
+
+
+@pytest.mark.parametrize("key", ["1_23", "0123", "+123", "123.0", " 123", "order\n"])
+def test_a_key_with_ignored_characters_gets_a_warning(key):
+    with pytest.warns(AmbiguousKeyWarning):
+        assert key_number(key) == reference_number(key)
+
+
+@pytest.mark.filterwarnings("error")
+def test_other_keys_get_no_warning():
+    for key in (123, "123", "a_1", "1.5", "1-23", b"1_23", UUID(int=1), "9_" * 39 + "9"):
+        key_number(key)
+
+
+@pytest.mark.parametrize("key", [0, -1, 2**128, True, 1.0, None, ("a",)])
+def test_invalid_keys_are_refused(key):
+    with pytest.raises(InvalidArgument, match="Invalid idempotency key"):
+        key_number(key)
+
+
+@pytest.mark.parametrize("text", ["", " ", "-1", b""])
 def test_empty_and_negative_references_are_refused(text):
     with pytest.raises(InvalidArgument, match="Invalid reference"):
         reference_number(text)
@@ -35,14 +61,13 @@ def test_empty_and_negative_references_are_refused(text):
     "command",
     ["transfer till shop 1 USD", "issue till 1 USD", "burn till 1 USD", "reserve till shop 1 USD"],
 )
-def test_a_repeated_text_reference_names_the_earlier_record(run, command):
+def test_nodes_without_lookups_get_a_search_for_the_earlier_record(run, command):
     words = (*command.split(), "-k", "alice", "--unique", "--reference")
     sequence = run(*words, "pi_3Nx", "--json").json["receipt"]["sequence"]
     assert run(*words, "pi_other").exit_code == 0
     again = run(*words, "pi_3Nx")
     assert again.exit_code == 3
-    assert f"already used by record {sequence}," in again.err
-    found = run("history", "till", "--reference", "pi_3Nx", "--json").json
+    found = run(*again.err.partition("record: tallystick ")[2].split(), "--json").json
     assert [each["sequence"] for each in found["records"] if each["code"] == "OK"] == [sequence]
 
 

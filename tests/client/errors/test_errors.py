@@ -8,6 +8,7 @@ import pytest
 import tallystick
 from tallystick import errors
 from tallystick.building.envelopes import Stored
+from tallystick.errors.batches import BatchPart
 from tallystick.errors.refusals import record_refused, refused
 from tallystick.prices.errors import LineReason
 from tallystick.results import Receipt
@@ -35,6 +36,8 @@ def test_error_classes_report_their_public_module() -> None:
         errors.LedgerForked("one", "other"),
         errors.LedgerRestored("one", "other", last_sequence=7, lost=3, decisions="text"),
         errors.OutcomeUnknown(b"bytes", ID, WHOSE, AT),
+        errors.BatchInterrupted([BatchPart(range(2), RECEIPT)], "The connection broke."),
+        errors.AmbiguousKey(Code.REFERENCE_USED, 0, 0, RECEIPT),
         refused(Code.TOO_LATE, ID),
         as_outcome_unknown(refused(Code.OVERLOADED, ID), Stored(b"bytes", ID, WHOSE, AT, 1)),
         record_refused(Code.INSUFFICIENT_FUNDS, 1, 0, RECEIPT),

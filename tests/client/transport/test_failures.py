@@ -149,12 +149,14 @@ async def test_unreachable_cluster_raises_connection_failed(market: Market) -> N
         await market.client.status(market.cluster.endpoints[0], deadline_s=0.2)
 
 
-async def test_overload_until_the_deadline_raises_retryable_overloaded(market: Market) -> None:
+async def test_overload_until_the_deadline_raises_overloaded(market: Market) -> None:
     for node in market.cluster.nodes:
         node.manners.extend([Manner.OVERLOADED] * 1000)
-    with pytest.raises(errors.Overloaded) as caught:
-        await pay(market, deadline_s=IN_A_PAUSE_S)
-    assert caught.value.retryable
+    accounts = market.payer_account, market.payee_account
+    for key in (None, "key"):  # a node could still commit the envelope
+        with pytest.raises(errors.Overloaded) as caught:
+            await market.client.transfer(*accounts, 1, idempotency_key=key, deadline_s=IN_A_PAUSE_S)
+        assert caught.value.retryable == bool(key)
     assert await balance(market) == 0
 
 
@@ -166,7 +168,7 @@ async def test_full_disks_raise_storage_full_promptly(market: Market) -> None:
     node.manners.extend([Manner.STORAGE_FULL] * 1000)
     with pytest.raises(errors.StorageFull) as caught:
         await pay(market, 1)
-    assert (caught.value.code, caught.value.retryable) == ("STORAGE_FULL", True)
+    assert (caught.value.code, caught.value.retryable) == ("STORAGE_FULL", False)
     assert await balance(market) == 1
 
 

@@ -112,7 +112,7 @@ def transfer(
                 most_held_s=route.held_s,
             )
             _print_note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the relayer.")
-        with _with_error_advice(payer):
+        with _with_error_advice(payer, can_repeat=unique):
             paid = bridges.outcome(begun, deadline_s=0 if terms.dry_run else terms.wait_s)
         report = _payment_report(opened, paid, None if terms.dry_run else out, name)
     options.print(report)
@@ -259,12 +259,13 @@ def _print_note(options: Options, text: str) -> None:
 
 
 @contextmanager
-def _with_error_advice(account: str) -> Iterator[None]:
+def _with_error_advice(account: str, *, can_repeat: bool = True) -> Iterator[None]:
     try:
         yield
     except (PaymentUnderWay, PaymentUnproved) as error:
         command = f"tallystick outcome {for_shell(account)} {error.hold.hex()}"
         error.advice = f"Do not pay again. Check later with: {command}"
+        error.retryable = can_repeat
         raise
 
 

@@ -17,6 +17,7 @@ from tallystick.cli.support.output import (
 )
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.record_fields import record_json
+from tallystick.errors import LookupFailed
 
 list_app = typer.Typer(no_args_is_help=True, help="List the open holds of an account.")
 
@@ -38,9 +39,9 @@ def list_holds(
         account_id = opened.book.account(account)
         try:
             rows = opened.client.holds.list_open(account_id)
-        except LookupError as error:
+        except LookupFailed as error:
             raise CommandFailed(
-                f"{error}.", advice="Pass a key of the account's owner with -k."
+                error.details, advice="Pass a key of the account's owner with -k."
             ) from error
         now_ns = time.time_ns()
         table = [

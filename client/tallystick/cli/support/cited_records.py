@@ -12,24 +12,20 @@ from typing import Final
 from tallystick.cli.support.posted_records import (
     fetch_posted,
     first_or_none,
-    readable_record,
     try_read,
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.limits import MAX_PAGE_RECORDS
-from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
-from tallystick.reading.reused_references import KINDS
+from tallystick.reading.history import HistoryRecord
 from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.records import Capture, Meter, Raw, Record, ServedUsage, Transfer
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.state_rows import AccountRow
 
 _PAYING: Final = frozenset({Cause.CAPTURE, Cause.VOUCHER, Cause.METER})
-# Histories are read one at a time, so these limits keep commands fast on a large ledger.
+# Histories are read one at a time, so this limit keeps commands fast on a large ledger.
 _MAX_SEARCHED_ACCOUNTS: Final = 100
-_MAX_SEARCHED_RECORDS: Final = 20_000
 
 
 def cited_account(
@@ -90,33 +86,6 @@ def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryR
         found = find_record(opened, account, SequenceNumber(sequence), opened.client.signer)
         if found is not None:
             return account, found
-    return None
-
-
-def find_earlier_use(
-    opened: Session, refused: Record, accounts: Sequence[AccountId]
-) -> HistoryRecord | None:
-    """Finds the earlier record that used the same idempotency key as the rejected record.
-
-    `refused` is a record that was rejected with REFERENCE_USED. `accounts` are searched before the
-    signer's other accounts.
-    """
-    client, reference = opened.client, getattr(refused, "reference", 0)
-    kinds = tuple(kind for kind in KINDS if kind >> 8 == refused.GROUP)
-    wanted = HistoryFilter(kinds, Outcome.EXECUTED)
-    entries = (
-        entry
-        for account in dict.fromkeys([*accounts, *_own_accounts(opened)])
-        for entry in client.history(
-            account, wanted=wanted, page_size=MAX_PAGE_RECORDS, signer=client.signer
-        )
-    )
-    for entry in islice(entries, _MAX_SEARCHED_RECORDS):
-        record = readable_record(entry) if entry.ok else None
-        is_same = getattr(record, "unique", False) and getattr(record, "reference", 0) == reference
-        # Only the signer's principal can read an envelope, even after its key was pruned.
-        if is_same and fetch_posted(client, entry.sequence, client.signer).record is not None:
-            return entry
     return None
 
 

@@ -27,6 +27,7 @@ from tallystick.errors import (
     PaymentReturned,
     RecordRefused,
     ReferenceTaken,
+    ReferenceUsed,
     Refused,
     TallystickError,
 )
@@ -185,6 +186,8 @@ def describe(error: TallystickError) -> dict[str, Any]:
         # 0 means nothing was committed: the signer's key is invalid, or a correction is too old
         if error.receipt.sequence:
             described["sequence"] = error.receipt.sequence + error.index
+    if isinstance(error, ReferenceUsed):
+        described |= json_fields(error, "original_sequence same_request")
     if isinstance(error, PaymentError):
         described["hold"] = error.hold.hex()
     if isinstance(error, PaymentReturned):

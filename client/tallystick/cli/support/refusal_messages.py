@@ -7,12 +7,11 @@ rejection, the result code's default message is kept.
 from typing import Final
 
 from tallystick.cli.support import keyring
-from tallystick.cli.support.cited_records import cited_account, find_earlier_use
+from tallystick.cli.support.cited_records import cited_account
 from tallystick.cli.support.formatting import moment
 from tallystick.cli.support.posted_records import read_back
-from tallystick.cli.support.record_descriptions import record_accounts
 from tallystick.cli.support.session import Session, find_signer, owner_matcher
-from tallystick.errors import RecordRefused, TallystickError
+from tallystick.errors import RecordRefused, ReferenceUsed, TallystickError
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, AccountId, issuance_account
@@ -52,7 +51,7 @@ def explain_rejection(opened: Session, error: RecordRefused) -> None:
             _add_amounts(opened, error, posted.record)
         elif error.refusal in _OF_OTHERS:
             _add_owner(opened, error, posted.record)
-        elif error.refusal is Code.REFERENCE_USED and not isinstance(posted.record, Raw):
+        elif isinstance(error, ReferenceUsed):
             _add_earlier_use(opened, error, posted.record)
         elif error.refusal is Code.NOT_PAYEE:
             _add_payee(error, posted.record)
@@ -116,14 +115,18 @@ def _add_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> N
         error.advice = f"Add -k {signer.name}."
 
 
-def _add_earlier_use(opened: Session, error: RecordRefused, record: Record) -> None:
-    earlier = find_earlier_use(opened, record, record_accounts(record))
-    if earlier is not None:
-        error.details = (
-            f"This reference was already used by record {earlier.sequence}, at "
-            f"{moment(earlier.timestamp_ns)}. Nothing has changed."
-        )
-        error.advice = f"To check that record: tallystick show {earlier.sequence}"
+def _add_earlier_use(opened: Session, error: ReferenceUsed, record: Record | Raw) -> None:
+    if error.original is None:
+        account = _debit_account(opened, record)
+        if isinstance(record, Issue):
+            account = issuance_account(record.unit)
+        name = "ACCOUNT" if account is None else account.hex()
+        key = getattr(record, "reference", "KEY")
+        error.advice = f"To find that record: tallystick history {name} --reference {key}"
+        return
+    error.details += f" That was at {moment(error.original.timestamp_ns)}. Nothing has changed."
+    show = f"To check that record: tallystick show {error.original.sequence}"
+    error.advice = show if error.same_request else f"{error.advice} {show}"
 
 
 def _add_payee(error: RecordRefused, record: Record | Raw) -> None:

@@ -1,0 +1,198 @@
+"""Sends batches of several envelopes, and keeps the outcome of every envelope.
+
+One envelope's error never stands for the batch. Once any envelope may be committed, a failure is a
+`BatchInterrupted`, which has an outcome for each row.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import accumulate
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.base.repeated_requests import compared, is_same_request, with_spelling
+from tallystick.building.encoded_records import can_repeat, head_indexes, record_at
+from tallystick.building.envelopes import Stored
+from tallystick.building.references import Reference
+from tallystick.errors import (
+    BatchInterrupted,
+    InvalidArgument,
+    ReferenceConflict,
+    ReferenceUsed,
+    TallystickError,
+    TooLate,
+)
+from tallystick.errors.batches import BatchPart, BatchResult, RowOutcome, RowStatus
+from tallystick.errors.key_lookups import KeyLookup
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.key_lookup import KeyFinder
+from tallystick.results import Receipt
+from tallystick.transport.retry import TimeLeft
+from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
+from tallystick_ledger.records import Record
+
+
+async def send_batch(
+    connection: Connection,
+    envelopes: Sequence[bytes],
+    signer: Signer | None,
+    deadline_s: float | None,
+    *,
+    atomic: bool = False,
+    keys: Sequence[Reference] = (),
+) -> BatchResult:
+    """Submits each item of `envelopes`, which are encoded records, in an envelope of its own.
+
+    After a failure, no further envelope is started. `keys` has each row's idempotency key, as the
+    caller spelled it.
+
+    Raises:
+        BatchInterrupted: An envelope failed, and some rows may have been paid.
+        TallystickError: The batch paid nothing.
+    """
+    slots = asyncio.Semaphore(limits.BATCH_ENVELOPES_AT_ONCE)
+    failures: list[TallystickError] = []
+    not_sent = TallystickError("The batch ended before this row was sent.", advice="Send it again.")
+
+    async def send(records: bytes, first_row: int) -> BatchPart:
+        indexes = head_indexes(records)
+        async with slots:
+            if failures:
+                return BatchPart(indexes, not_sent)
+            try:
+                payer, receipt = await _commit(connection, records, signer, deadline_s, atomic)
+            except TallystickError as error:
+                failures.append(error)
+                return BatchPart(indexes, error)
+            finder = connection.key_finder(payer.principal, payer, deadline_s)
+            own_keys = keys[first_row : first_row + len(indexes)]
+            return await with_repeats(BatchPart(indexes, receipt), records, finder, own_keys)
+
+    first_rows = accumulate((len(each) // RECORD_BYTES for each in envelopes), initial=0)
+    parts = await asyncio.gather(*map(send, envelopes, first_rows))
+    if failures:
+        raise _batch_error(parts, failures[0], retryable=all(map(can_repeat, envelopes)))
+    result = BatchResult((x.outcome for x in parts if isinstance(x.outcome, Receipt)), parts)
+    if atomic and result and not result[0].ok:
+        _require_replayed(result)
+    return result
+
+
+async def _commit(
+    connection: Connection,
+    records: bytes,
+    signer: Signer | None,
+    deadline_s: float | None,
+    atomic: bool,
+) -> tuple[Signer, Receipt]:
+    """Submits records like `Connection.make`, but does not raise for a rejected record."""
+    time, is_retry = TimeLeft(deadline_s), False
+    while True:
+        draft = connection.draft(signer)
+        draft.add_encoded(records)
+        try:
+            unsigned = draft.unsigned(atomic=atomic)
+            return draft.signer, await connection.submitter.begin(unsigned, time.left_s)
+        except TooLate:
+            if is_retry or time.is_over or not connection.is_behind(draft.valid_until_ns):
+                raise
+        is_retry = True
+
+
+async def submit_all(
+    connection: Connection, envelopes: Iterable[Stored], deadline_s: float | None
+) -> list[Receipt | TallystickError]:
+    """Submits signed envelopes as the queue has room, and returns the outcome of each.
+
+    Raises:
+        BatchInterrupted: The iterator failed, and earlier envelopes may have been committed.
+    """
+    submitter, failure = connection.submitter, None
+    futures: list[asyncio.Future[Receipt]] = []
+    indexes: list[Sequence[int]] = []
+    try:
+        for stored in envelopes:
+            await submitter.wait_for_room()
+            indexes.append(head_indexes(stored.envelope[ENVELOPE_PREFIX_BYTES:]))
+            futures.append(submitter.enqueue(stored, submitter.give_up_at(stored, deadline_s)))
+    except Exception as error:  # noqa: BLE001 - from the caller's iterator, and raised below
+        failure = error
+    outcomes: list[Receipt | TallystickError] = []
+    for outcome in await asyncio.gather(*futures, return_exceptions=True):
+        if not isinstance(outcome, Receipt | TallystickError):
+            raise outcome
+        outcomes.append(outcome)
+    if failure is None:
+        return outcomes
+    rest = BatchPart((), InvalidArgument("The remaining envelopes were not read."))
+    raise _batch_error([*map(BatchPart, indexes, outcomes), rest], failure, retryable=False)
+
+
+def _batch_error(parts: Sequence[BatchPart], failure: Exception, *, retryable: bool) -> Exception:
+    """Returns `failure` if no envelope can be committed, and otherwise a `BatchInterrupted`."""
+    if not any(part.may_be_committed for part in parts):
+        return failure
+    cause = failure.details if isinstance(failure, TallystickError) else f"{failure!r}."
+    error = BatchInterrupted(parts, cause)
+    error.retryable, error.__cause__ = retryable, failure
+    return error
+
+
+async def with_repeats(
+    part: BatchPart, records: bytes, finder: KeyFinder, keys: Sequence[Reference] = ()
+) -> BatchPart:
+    """Compares the rows whose keys were already used with their originals, if the nodes respond."""
+    receipt = part.outcome
+    if not isinstance(receipt, Receipt):
+        return part
+    codes = {index: result.code for index, result in receipt.refusals}
+    if Code.REFERENCE_USED not in codes.values():
+        return part
+    groups: dict[int, dict[int, Record]] = defaultdict(dict)
+    for index, code in codes.items():
+        # An atomic envelope stops at its first used key, and its other keys may be used too.
+        if code in (Code.REFERENCE_USED, Code.ATOMIC_ABORTED):
+            with suppress(LedgerError):  # an aborted record may be malformed
+                record = record_at(records, index)
+                if isinstance(record, Record) and getattr(record, "unique", False):
+                    groups[record.GROUP][index] = record
+    repeats: dict[int, RowOutcome] = {}
+    with suppress(TallystickError):
+        for group, rows in groups.items():
+            numbers = [getattr(record, "reference", 0) for record in rows.values()]
+            for index, original in zip(rows, await finder.find(group, numbers), strict=True):
+                if original:
+                    key = keys[index] if keys else 0
+                    repeats[index] = _repeated_row(receipt, index, rows[index], key, original)
+    return replace(part, repeats=repeats)
+
+
+def _repeated_row(
+    receipt: Receipt, index: int, record: Record, key: Reference, original: KeyLookup
+) -> RowOutcome:
+    if original.record is not None and is_same_request(record, original.record):
+        return RowOutcome(RowStatus.PAID, original.sequence, replayed=True)
+    error = compared(ReferenceUsed(Code.REFERENCE_USED, index, 0, receipt), record, original)
+    status = RowStatus.KEY_USED if error.same_request is None else RowStatus.NOT_PAID
+    return RowOutcome(status, error=with_spelling(error, key))
+
+
+def _require_replayed(result: BatchResult) -> None:
+    """Raises the error of a rejected atomic batch, unless all of its rows were paid before."""
+    replayed = [index for index, row in enumerate(result.rows) if row.replayed]
+    if len(replayed) == len(result.rows):
+        return
+    for row in result.rows:
+        if isinstance(row.error, ReferenceUsed):
+            raise row.error
+    if replayed:
+        error = ReferenceConflict(Code.REFERENCE_USED, replayed[0], 0, result[0])
+        error.say("This row was paid before, but other rows of the batch were not.", is_alone=False)
+        error.advice = "Find the paid rows with payments.find_many(), and leave them out."
+        raise error
+    result[0].require_ok()

@@ -1,0 +1,113 @@
+"""Compares a request with the record that first used its idempotency key.
+
+Two requests are the same if their kind, accounts, amount and terms are equal. Times, nonces,
+signatures and a channel's voucher key do not count, because each attempt may compute new ones.
+"""
+
+from dataclasses import fields, is_dataclass, replace
+from typing import Final
+
+from tallystick.building.references import Reference, is_ambiguous, reference_number
+from tallystick.errors import (
+    AmbiguousKey,
+    InvalidArgument,
+    RecordRefused,
+    ReferenceConflict,
+    ReferenceUsed,
+    TallystickError,
+)
+from tallystick.errors.key_lookups import KeyLookup
+from tallystick.reading.key_lookup import KeyFinder
+from tallystick.results import Created
+from tallystick_ledger.codes import Code
+from tallystick_ledger.records import Channel, Record
+
+_COMPUTED: Final = frozenset(
+    {"expires_at_ns", "occurred_at_ns", "not_after_ns", "nonce", "signature"}
+)
+
+
+def is_same_request(one: Record, other: Record) -> bool:
+    if isinstance(one, Channel) and isinstance(other, Channel):
+        one = replace(one, key=other.key)
+    if one == other:
+        return True
+    # Attaching a quote is optional. A quote's ID depends on its nonce, so the quotes themselves are
+    # compared if both are attached, and otherwise their IDs.
+    quotes = [getattr(each, "quote", None) for each in (one, other)]
+    attached = [quote for quote in quotes if quote is not None]
+    ignored = [quote.quote_id for quote in attached] if all(quotes) else attached
+    return _terms(one, ignored) == _terms(other, ignored)
+
+
+def _terms(value: object, ignored: list[object]) -> object:
+    """Returns a record or a field in comparable form, with None for each value in `ignored`."""
+    if value in ignored:
+        return None
+    if not is_dataclass(value):
+        return value
+    names = [each.name for each in fields(value) if each.name not in _COMPUTED]
+    return type(value), [_terms(getattr(value, name), ignored) for name in names]
+
+
+async def with_original(error: RecordRefused, record: Record, finder: KeyFinder) -> RecordRefused:
+    """Returns an error that names the first use of the record's key, or else `error`."""
+    try:
+        (original,) = await finder.find(record.GROUP, [getattr(record, "reference", 0)])
+    except TallystickError as failure:
+        error.retryable, error.__cause__ = failure.retryable, failure
+        return error
+    return compared(error, record, original) if original else error
+
+
+def compared(rejection: RecordRefused, record: Record, original: KeyLookup) -> ReferenceUsed:
+    """Returns the error for a record whose idempotency key `original` has used."""
+    is_same = None if original.record is None else is_same_request(record, original.record)
+    kind = ReferenceConflict if is_same is False else ReferenceUsed
+    error = kind(Code.REFERENCE_USED, rejection.index, 0, rejection.receipt)
+    error.original, error.same_request, error.retryable = original, is_same, is_same is None
+    relation, error.advice = {
+        True: ("for the same request", "Do not pay again. replay=True returns the first result."),
+        False: ("for a different request", "If this is really a new payment, give it a new key."),
+        None: ("which the nodes cannot read now", "Try again when their archive is reachable."),
+    }[is_same]
+    reason = f"The idempotency key was already used by record {original.sequence}, {relation}."
+    error.say(reason, is_alone=True)
+    return error
+
+
+def with_spelling(error: ReferenceUsed, key: Reference) -> ReferenceUsed:
+    """Returns an `AmbiguousKey` if the key's spelling may have caused a conflict, else `error`."""
+    if error.same_request is not False or not is_ambiguous(key):
+        return error
+    ambiguous = AmbiguousKey(error.refusal, error.index, error.detail, error.receipt)
+    ambiguous.original = error.original
+    spelling = f"Several spellings, such as {key!r}, count as the key {reference_number(key)}."
+    ambiguous.say(f"{error.reason} {spelling}", is_alone=True)
+    ambiguous.advice = "This request was not paid. Give it a key that starts with a letter."
+    return ambiguous
+
+
+def first_result(error: ReferenceUsed, key: Reference, *, replay: bool) -> Created[bytes]:
+    """Returns the receipt of the same earlier request, and the ID of any object that it created.
+
+    Raises:
+        ReferenceUsed: `replay` is false, or the requests are not known to be the same.
+    """
+    original = error.original
+    if replay and error.same_request and original is not None and original.receipt is not None:
+        return Created(original.made, original.receipt)
+    raise with_spelling(error, key) from error.__cause__
+
+
+def check_replay(*, replay: bool, unique: bool) -> None:
+    """Raises InvalidArgument for `replay` without an idempotency key, which would pay again."""
+    if replay and not unique:
+        raise InvalidArgument("replay=True needs an idempotency_key.")
+
+
+def has_ended(error: ReferenceUsed, noun: str) -> ReferenceUsed:
+    """Adds to `error` that the hold or channel of the first request has ended, and returns it."""
+    error.say(f"{error.reason} Its {noun} has ended.", is_alone=True)
+    error.advice = f"Check the history for what it paid. A new {noun} needs a new key."
+    return error

@@ -1,0 +1,64 @@
+"""Finds the hold that an earlier `holds.reserve` placed under the same idempotency key."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from tallystick.base.connection import Connection
+from tallystick.base.repeated_requests import compared, first_result, has_ended
+from tallystick.building.references import Reference
+from tallystick.errors import ReferenceUsed
+from tallystick.holding.reservation import Hold
+from tallystick.keys.keyfile import Signer
+from tallystick.resources.confirmed_reads import Confirmed
+from tallystick.results import Receipt
+from tallystick_ledger.ids import HoldId
+from tallystick_ledger.records import Reserve
+from tallystick_ledger.state_rows import HoldRow
+from tallystick_ledger.time_zones import SECOND_NS
+
+
+@dataclass(frozen=True, slots=True)
+class HoldRequest:
+    """The arguments of `holds.reserve` that decide the result of a repeated call.
+
+    `worst` reserves the whole maximum. `is_sized` is whether a hold may start below that amount.
+    """
+
+    worst: Reserve
+    key: Reference
+    replay: bool
+    is_sized: bool
+    signer: Signer | None
+    note_id: Callable[[HoldId], None] | None
+
+    async def first_hold(
+        self,
+        connection: Connection,
+        error: ReferenceUsed,
+        wrap: Callable[[HoldId, Reserve, Receipt], Hold],
+        deadline_s: float | None,
+    ) -> Hold:
+        """Returns the earlier hold in its current state. `wrap` creates the `Hold` object.
+
+        Raises:
+            ReferenceUsed: `replay` is false, the requests may differ, or the hold has ended.
+        """
+        record, original = self.worst, error.original
+        if original is not None and isinstance(original.record, Reserve):
+            record = original.record
+            if self.is_sized:  # the first amount is computed, and varies between attempts
+                size = min(record.maximum, self.worst.maximum)
+                error = compared(error, replace(self.worst, maximum=size), original)
+        first = first_result(error, self.key, replay=self.replay)
+        (row,) = await Confirmed(connection).rows(
+            HoldRow, [first.id], signer=connection.signers.get(self.signer), deadline_s=deadline_s
+        )
+        if row is None or not row.is_open or row.expires_at_ns <= connection.time_in(0):
+            raise has_ended(error, "hold")
+        if self.note_id is not None:
+            self.note_id(row.hold)
+        current = replace(record, maximum=row.maximum, expires_at_ns=row.expires_at_ns)
+        hold = wrap(row.hold, current, first.receipt)
+        hold.life_s = (record.expires_at_ns - row.created_at_ns) / SECOND_NS
+        hold.captured_before(row.captured)
+        return hold
