@@ -68,6 +68,7 @@ def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model
     origin, safe = f"http://{listen}", tmp_path / "safe"
     with running_shop(tmp_path, *words) as (said, _):
         assert re.findall(r"^  shop/(\w+)", said, re.MULTILINE) == ["keys", "authority", "keep"]
+        assert "which everybody on the ledger can read" in said
     safe.mkdir()
     for name in ("keys", "authority", "keep"):
         shutil.move(home / name, safe)

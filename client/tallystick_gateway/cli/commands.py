@@ -116,8 +116,8 @@ def init(
         setup.note_account(opened.book, settings)
     options.report(
         {"dir": str(directory), "account": settings.account},
-        f"Created {directory / FILE_NAME}. Next: an API key, then `tallystick gateway run`."
-        + shared.public_prices_notice(settings),
+        f"Created {directory / FILE_NAME}.{shared.public_prices_notice(settings, ' ')} "
+        "Next: an API key, then `tallystick gateway run`.",
     )
 
 

@@ -244,11 +244,11 @@ def serve_customer(options: Options, directory: Path, name: str, work: CustomerW
     return serve_customers(directory, lambda each: work(each, customer), owner)
 
 
-def public_prices_notice(settings: Settings) -> str:
-    """Returns lines that say who can read a gateway's prices, or "" if it publishes none."""
+def public_prices_notice(settings: Settings, separator: str = "\n\n") -> str:
+    """Says who can read a gateway's prices, after `separator`. Returns "" if it publishes none."""
     if not (settings.publish_prices and settings.quoted_names):
         return ""
     return (
-        "\n\nThe prices are published as rate cards, which everybody on the ledger can read."
-        f"\nTo turn that off, set publish_prices = false in {settings.directory / FILE_NAME}."
+        f"{separator}The prices are published as rate cards, which everybody on the ledger can "
+        f"read. To turn that off, set publish_prices = false in {settings.directory / FILE_NAME}."
     )

@@ -58,6 +58,7 @@ def test_gateway_is_created_with_its_own_account_and_keys(run: Run, tmp_path: Pa
     run(f"gateway init {where} --price input=0.15,output=0.60 {console} -k shop")
     settings = Settings.load(tmp_path / "gateway")
     assert (settings.console.url, settings.console.time_zone) == (None, "Asia/Kathmandu")
+    assert settings.publish_prices
     route = settings.routes["m"]
     assert (route.max_output, route.prices) == (4096, {"input": "0.15", "output": "0.60"})
     assert "owner" not in {path.stem for path in (tmp_path / "gateway").iterdir()}

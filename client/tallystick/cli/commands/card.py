@@ -113,7 +113,6 @@ def publish(
         card = book.card(provider, time.time_ns() + int(seconds * NS_PER_S), book.unit_of(provider))
     models, left_out = models_of(card, model)
     check_doubts(book, card, models, doubtful=doubtful)
-    changes = book.later(card, models)
     old = CardId(parse_id("card", supersedes)) if supersedes else NO_CARD
     with options.session(sends=True) as opened:
         opened.find_unit(unit)
@@ -131,7 +130,7 @@ def publish(
             doubtful=True,  # already checked above
         )
     notes = unsafe_name_warnings(models) + gap_notes(book, card, models)
-    notes += [] if later else change_notes(card, changes, models)
+    notes += [] if later else change_notes(card, book.later(card, models), models)
     report = _report_published(made, called or provider, left_out, notes)
     if model is None:
         report.data["left_out"] = sum(line.model == ANY for line in card.lines)

@@ -48,7 +48,8 @@ def rows(
             found = opened.client.rows.get(row_type, keys)
         else:
             try:
-                found = list(opened.client.rows(row_type, principal or None, unit=unit or None))
+                unit_id = opened.book.unit(unit) if unit else None
+                found = list(opened.client.rows(row_type, principal or None, unit=unit_id))
             except ProtocolError as error:
                 if "INVALID_ARGUMENT" in error.details:
                     error.advice = (
