@@ -23,6 +23,7 @@ Errors go to standard error. With `--json`, they go to standard output as one ob
 
 import io
 import sys
+import warnings
 from typing import Annotated
 
 import typer
@@ -58,10 +59,15 @@ def root(
     """Declare the global options."""
 
 
+def _format_warning(message: Warning | str, *_: object, **__: object) -> str:
+    return f"tallystick: warning: {message}\n"
+
+
 def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # escape characters that the terminal cannot encode
         sys.stdout.reconfigure(errors="backslashreplace")
+    warnings.formatwarning = _format_warning
     try:
         app()
     except KeyboardInterrupt:
