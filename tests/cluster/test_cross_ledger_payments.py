@@ -138,6 +138,7 @@ def test_slow_relayer_leaves_the_payment_pending(world: World, alice: Client) ->
     world.swift.does = "nothing"
     with pytest.raises(PaymentUnderWay, match="Do not pay again") as raised:
         send(alice, deadline_s=0.5)
+    assert not raised.value.retryable  # it has no idempotency key
     hold = raised.value.hold
     said = tallystick("outcome", "alice.usd", hold.hex(), exit_code=4)
     assert f"Check later with: tallystick outcome alice.usd {hold.hex()}" in said

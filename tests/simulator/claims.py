@@ -107,7 +107,7 @@ class Programs:
         programs = [
             *(partial(self.pay, *each) for each in self._payers.unkeyed.items()),
             *(partial(self.pay_with_key, *each) for each in self._payers.keyed.items()),
-            *[self.batch, self.batch, self.payout, self.submit_many, self.stream] * 2,
+            *[self.batch, self.batch, self.payout, self.submit_many] * 2,
             self.resubmit,
         ]
         return self._random.sample(programs, len(programs))
@@ -197,12 +197,15 @@ class Programs:
         """Sends messages whose envelopes expire at different times."""
         since, sent = self._claims.now, []
         async with self._client.stream() as stream:
-            for _ in range(2):
+            for _ in range(3):
                 amounts = [self._amount("stream") for _ in range(2)]
-                first = self._payers.seal(amounts[0]).envelope
-                await asyncio.sleep(self._random.choice((0, 0.1, VALID_S - 0.5, VALID_S + 0.5)))
-                message = first + self._payers.seal(amounts[1]).envelope
+                lifetimes_s = self._random.sample((0.001, 1.0, VALID_S), 2)
+                message = b"".join(
+                    self._payers.seal(amount, valid_for_s=valid_for_s).envelope
+                    for amount, valid_for_s in zip(amounts, lifetimes_s, strict=True)
+                )
                 sent.append((amounts, await stream.send(message)))
+                await asyncio.sleep(0.02)
         for amounts, future in sent:
             if error := future.exception():
                 await self._believe(error, amounts, since)
@@ -319,7 +322,10 @@ class Outages:
 async def check_claims(simulation: Simulation) -> None:
     """Starts some programs just before and during each outage, and then checks their claims."""
     claims, chance = Claims(simulation), simulation.chance
-    programs = cycle(Programs(simulation, await Payers.open(simulation), claims).shuffled())
+    payers = await Payers.open(simulation)
+    programs = Programs(simulation, payers, claims)
+    transfer = partial(programs.pay, "transfer", payers.unkeyed["transfer"])
+    turns = cycle(programs.shuffled())
     outages, tasks = Outages(simulation, claims), []
     round_trip_s = 0.01 + 2 * simulation.network.round_trip_s
     with (  # so that a small batch takes several envelopes and round trips
@@ -330,10 +336,12 @@ async def check_claims(simulation: Simulation) -> None:
             await simulation.leader()
             await outages.back_up()
             for _ in range(7):
-                tasks.append(simulation.start(next(programs)()))
+                tasks.append(simulation.start(next(turns)()))
                 await simulation.sleep(chance.uniform(0, round_trip_s / 2))
+            tasks += [simulation.start(each()) for each in (programs.stream, transfer, transfer)]
+            await simulation.sleep(round_trip_s / 4)
             await outage()
-            tasks += [simulation.start(next(programs)()) for _ in range(2)]
+            tasks += [simulation.start(each()) for each in (next(turns), next(turns), transfer)]
             await simulation.sleep(chance.choice((0.3, 3.0, VALID_S + 1, VALID_S + 12)))
             simulation.repair()
             await simulation.sleep(3.0)

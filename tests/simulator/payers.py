@@ -76,8 +76,8 @@ class Payers:
             "redeem_many": self._redeem_many,
         }
 
-    def seal(self, *amounts: int) -> ts.Stored:
-        draft = self.client.draft()
+    def seal(self, *amounts: int, valid_for_s: float = VALID_S) -> ts.Stored:
+        draft = self.client.draft(valid_for_s=valid_for_s)
         for amount in amounts:
             draft.add(ts.Transfer(*self.accounts, amount))
         return draft.seal()

@@ -80,7 +80,7 @@ async def test_unknown_and_foreign_accounts_raise_errors(market: Market) -> None
         None,
         await market.client.get_account(market.payer_account),
     ]
-    with pytest.raises(LookupError):
+    with pytest.raises(errors.LookupFailed):
         await market.client.balance(nobody)
 
 

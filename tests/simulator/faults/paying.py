@@ -5,6 +5,7 @@ from tests.simulator.claims import check_claims
 from tests.simulator.faults.planting import planted
 
 from tallystick.base import batches, connection, repeated_requests
+from tallystick.base.resolution import Resolver
 from tallystick.transport import unconfirmed_refusals
 
 
@@ -29,3 +30,9 @@ def a_used_key_is_not_looked_up(patch: pytest.MonkeyPatch) -> None:
 @planted(says="is not in the log", scene=check_claims)
 def any_request_under_a_used_key_is_a_repeat(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(repeated_requests, "is_same_request", lambda *_: True)
+
+
+@planted(says="stream of .* (was paid, but the SDK said|is not in the log)", scene=check_claims)
+def a_messages_first_envelope_stands_for_all(patch: pytest.MonkeyPatch) -> None:
+    split = Resolver._split
+    patch.setattr(Resolver, "_split", lambda *arguments: split(*arguments)[:1])
