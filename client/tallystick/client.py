@@ -15,7 +15,14 @@ from typing import TYPE_CHECKING, Self
 
 from tallystick import limits
 from tallystick.async_client import AsyncClient
-from tallystick.base.blocking_calls import Blocking, as_coroutine, run, start, waits
+from tallystick.base.blocking_calls import (
+    Blocking,
+    as_coroutine,
+    background_loop,
+    run,
+    start,
+    waits,
+)
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
 from tallystick.errors import ConnectionFailed
@@ -66,7 +73,9 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
         return super().write_amount(amount, unit)
 
     def _load_units(self) -> None:
-        if not (self._has_units or self._connection.ids.directory is None or running_loop()):
+        if self._has_units or self._connection.ids.directory is None:
+            return
+        if running_loop() is not background_loop():  # which would wait for itself
             with suppress(ConnectionFailed):
                 self.units.load(with_own=True, deadline_s=limits.UNIT_CHECK_S)
             self._has_units = True

@@ -18,6 +18,7 @@ from tests.cluster.nodes import nodes_in
 
 from tallystick import Client, Signer, SigningKey, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick.results import OUTCOME
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.peers.identity import CERTIFICATE_FILE, KEY_FILE
 from tallystick_proto.transport import wire
@@ -152,10 +153,34 @@ def test_go_example_rejects_a_forged_success(example, ledger, changes_leaf):
         forged.append(receipt.replace(encoded, base64.b64encode(extra)))
         return ledger_pb2.GetReceiptResponse(receipt=forged[-1]).SerializeToString()
 
-    with intercepting(ledger.nodes, 1, forge) as address:
+    with intercepting(ledger.nodes, ledger.nodes.leader(), forge) as address:
         output = pay(example, ledger, 10**6, "too-much", [address, *ledger.nodes.layout.endpoints])
     assert forged
     assert "refused with result code 150" in output
+
+
+@pytest.mark.parametrize("code", [0, 9])
+def test_go_example_ignores_a_false_outcome(example, ledger, code):
+    """One node reports a rejection, or a wrong sequence number together with the true receipt."""
+    sequences = []
+
+    def lie(method, response, _context):
+        if method == wire.SUBMIT_METHOD:
+            sequences.append(OUTCOME.unpack(wire.decode_submit_response(response).outcomes)[3])
+            return wire.encode_submit_response(wire.SubmitResponse(OUTCOME.pack(code, 0, 1, 2, 0)))
+        if method.endswith("GetReceipt"):
+            receipt = ledger.client.proofs.receipt(
+                ledger.accounts[0], sequences[0], signer=ledger.payer
+            )
+            return ledger_pb2.GetReceiptResponse(
+                receipt=receipt.encode().encode()
+            ).SerializeToString()
+        return response
+
+    with intercepting(ledger.nodes, ledger.nodes.leader(), lie) as address:
+        output = pay(example, ledger, 1, "once", [address, *ledger.nodes.layout.endpoints])
+    assert f"paid: sequence number {sequences[0]}\nbalance: 99999" in output
+    assert ("envelope code 9" if code else "another envelope or sequence number") in output
 
 
 def test_full_envelopes_pass_through_nginx_with_the_guides_settings(ledger):

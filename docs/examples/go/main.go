@@ -36,9 +36,6 @@ import (
 // Codes from section 11.
 const (
 	codeOK            = 0
-	codeOverloaded    = 11
-	codeNotLeader     = 12
-	codeUnavailable   = 14
 	codeDuplicate     = 64
 	codeReferenceUsed = 83
 )
@@ -76,10 +73,12 @@ func (c *client) call(node *grpc.ClientConn, name string, request, response prot
 func (c *client) retry(attempt func(*grpc.ClientConn) error) error {
 	deadline := time.Now().Add(70 * time.Second)
 	for turn := 0; ; turn++ {
-		err := attempt(c.nodes[turn%len(c.nodes)])
+		node := c.nodes[turn%len(c.nodes)]
+		err := attempt(node)
 		if err == nil || time.Now().After(deadline) {
 			return err
 		}
+		log.Printf("%s: %q; trying the next node", node.Target(), err)
 		time.Sleep(min(time.Duration(turn)*20*time.Millisecond, time.Second))
 	}
 }
@@ -119,33 +118,23 @@ func (c *client) seal(from, to []byte, amount uint64, key string) []byte {
 	return slices.Concat(header, signature, record)
 }
 
-// submit resends the same bytes until they are in the log, and returns their sequence number.
-// The transfer may still have been refused. After an error, its outcome is unknown.
-func (c *client) submit(envelope []byte) (sequence uint64, err error) {
-	var code uint16
-	err = c.retry(func(node *grpc.ClientConn) error {
-		var response pb.SubmitResponse
-		if err := c.call(node, "Submit", &pb.SubmitRequest{Envelopes: envelope}, &response); err != nil {
-			return err
-		}
-		if len(response.Outcomes) != 32 {
-			return errors.New("malformed response")
-		}
-		code = little.Uint16(response.Outcomes)
-		sequence = little.Uint64(response.Outcomes[8:])
-		if code == codeOverloaded || code == codeNotLeader || code == codeUnavailable {
-			time.Sleep(time.Duration(min(response.RetryAfterMs, 5000)) * time.Millisecond)
-			return fmt.Errorf("envelope code %d", code)
-		}
-		return nil
-	})
-	switch {
-	case err != nil:
+// submit sends the envelope to one node, and returns the sequence number that the node claims.
+// The transfer may still have been refused. An error says nothing about earlier attempts.
+func (c *client) submit(node *grpc.ClientConn, envelope []byte) (uint64, error) {
+	var response pb.SubmitResponse
+	if err := c.call(node, "Submit", &pb.SubmitRequest{Envelopes: envelope}, &response); err != nil {
 		return 0, err
-	case code != codeOK && code != codeDuplicate:
-		return 0, fmt.Errorf("one node rejected the envelope with code %d", code)
-	case sequence == 0:
-		return 0, errors.New("one node reports that the key is revoked or expired")
+	}
+	if len(response.Outcomes) != 32 {
+		return 0, errors.New("malformed response")
+	}
+	code, sequence := little.Uint16(response.Outcomes), little.Uint64(response.Outcomes[8:])
+	if code != codeOK && code != codeDuplicate {
+		time.Sleep(time.Duration(min(response.RetryAfterMs, 5000)) * time.Millisecond)
+		return 0, fmt.Errorf("envelope code %d", code)
+	}
+	if sequence == 0 {
+		return 0, errors.New("the key is revoked or expired")
 	}
 	return sequence, nil
 }
@@ -194,7 +183,7 @@ func (c *client) nodeKeys() (keys []note.Verifier) {
 
 // verify checks that a majority of the nodes have `envelope` in their log, and returns the result
 // code of its only record (sections 9, 16 and 17).
-func (c *client) verify(receipt string, envelope []byte) (uint16, error) {
+func (c *client) verify(receipt string, envelope []byte, sequence uint64) (uint16, error) {
 	head, signed, _ := strings.Cut(receipt, "\n\n")
 	keys := c.nodeKeys()
 	checkpoint, err := note.Open([]byte(signed), note.VerifierList(keys...))
@@ -217,8 +206,8 @@ func (c *client) verify(receipt string, envelope []byte) (uint16, error) {
 	}
 	// With one record, the inclusion proofs of the record and of its result are empty.
 	leaf, record, result := extra[20:364], extra[364:492], extra[492:508]
-	if !bytes.Equal(slices.Concat(leaf[24:280], record), envelope) {
-		return 0, errors.New("the receipt is for another envelope")
+	if !bytes.Equal(slices.Concat(leaf[24:280], record), envelope) || little.Uint64(leaf[8:]) != sequence {
+		return 0, errors.New("the receipt is for another envelope or sequence number")
 	}
 	if !bytes.Equal(leaf[280:312], hash([]byte{0}, result)) {
 		return 0, errors.New("the result is not the one in the log")
@@ -294,22 +283,26 @@ func main() {
 	c := connect(*endpoints, *directory, *keyFile)
 
 	var receipt string
+	var sequence uint64
 	var result uint16
 	envelope := c.seal(from, to, *amount, *key)
-	sequence, err := c.submit(envelope)
-	if err == nil {
-		err = c.retry(func(node *grpc.ClientConn) (err error) {
-			if receipt, err = c.receipt(node, from, sequence); err == nil {
-				result, err = c.verify(receipt, envelope)
-			}
+	// Every attempt sends the same bytes, until a receipt proves their result.
+	err := c.retry(func(node *grpc.ClientConn) (err error) {
+		if sequence, err = c.submit(node, envelope); err != nil {
 			return err
-		})
-	}
+		}
+		if receipt, err = c.receipt(node, from, sequence); err != nil {
+			return err
+		}
+		result, err = c.verify(receipt, envelope, sequence)
+		return err
+	})
 	switch {
 	case err != nil:
 		log.Fatalf("outcome unknown: %v. Run it again with the same idempotency key.", err)
 	case result == codeReferenceUsed:
-		log.Fatal("not paid again: an earlier transfer has this idempotency key")
+		log.Fatal("not paid again: an earlier transfer has this idempotency key. " +
+			"It may differ from this transfer, so look it up with FindRecords.")
 	case result != codeOK:
 		log.Fatalf("this attempt was refused with result code %d", result)
 	}

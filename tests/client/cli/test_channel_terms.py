@@ -18,7 +18,9 @@ def test_show_has_the_challenge_period_deposit_and_deadline(run: Run, seconds: i
     assert ("worthless" in shown) == (seconds < 3600)
     voucher = run("channel", "voucher", channel, "25", "USD", "-k", "alice").out.strip()
     run("channel", "redeem", voucher, "-k", "bob")
+    run("channel", "top-up", channel, "20", "USD", "-k", "alice")
     run("channel", "close", channel, "-k", "alice")
     shown = run("channel", "show", channel, "-k", "bob").out
     assert re.search(r"redeem before +20.* UTC", shown)
-    assert "exceeded the deposit by 15.00 USD" in shown
+    assert "exceeded the deposit by 15.00 USD. Redeem it again" in shown
+    assert "received 15.00 USD" in run("channel", "redeem", voucher, "-k", "bob").out

@@ -1,7 +1,11 @@
 """`tallystick netting`: a window from the first debt to its settlement."""
 
+from unittest.mock import Mock
+
 import pytest
 from tests.client.cli.test_cli import Run, cluster, market, run
+
+from tallystick import ConnectionFailed
 
 __all__ = ["cluster", "market", "run"]
 
@@ -82,6 +86,7 @@ def test_a_solvent_members_postponed_debt_is_named_and_can_be_settled(run: Run) 
     assert (
         "third is owed 70.00 IOU in window 2" in run("netting", "settle", "IOU", "-k", "alice").out
     )
+    assert "third is owed 70.00 IOU" in run("netting", "show", "IOU", "-k", "bob").out
     _done(  # as advised
         run,
         "netting admit IOU tab 70 IOU -k alice",
@@ -99,3 +104,12 @@ def test_closing_names_a_disputed_debt(run: Run) -> None:
     _done(run, f"dispute open {paid['receipt']['sequence']} 4 IOU -k bob")
     (debt,) = run("netting", "close", "IOU", "-k", "alice", "--json").json["carried_over"]
     assert (debt["amount"], debt["reason"]) == ("4000000000", "the debtor disputes it")
+
+
+@pytest.mark.usefixtures("market")
+def test_a_failed_read_for_the_report_does_not_stop_the_command(run: Run, monkeypatch) -> None:
+    _join(run)
+    failing = Mock(side_effect=ConnectionFailed("Refused."))
+    monkeypatch.setattr("tallystick.cli.support.carried_debts._read_each_member", failing)
+    _done(run, "transfer slate tab 10 IOU -k bob", "netting close IOU -k alice")
+    assert "unknown, because" in run("netting", "fail", "IOU", "slate", "-k", "alice").out

@@ -333,7 +333,8 @@ def _warnings(opened: Session, row: ChannelRow) -> list[str]:
         )
     if row.highest > row.paid:
         unpaid = opened.format_for(row.highest - row.paid, row.payee_account)
-        warnings.append(f"The last redeemed voucher exceeded the deposit by {unpaid}.")
+        advice = " Redeem it again: the deposit has grown." if row.is_open and row.rest else ""
+        warnings.append(f"The last redeemed voucher exceeded the deposit by {unpaid}.{advice}")
     return warnings
 
 

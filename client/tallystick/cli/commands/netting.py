@@ -177,6 +177,8 @@ def show(
         running = (state.open_gross, state.open_moved)
         line = _describe_window(opened, unit_id, "open", running, "net")
         facts.append((f"window {state.unit.open_window}", line))
+        if state.windows:
+            facts += _unsettled_facts(opened, state)
     options.report(
         _state_json(state),
         f"{unit} has {counted(len(state.members), 'member')} that this key may see.",
@@ -287,7 +289,7 @@ def _unsettled_facts(opened: Session, state: NettingState) -> list[tuple[str, st
         amount = opened.format_amount(position.owes or position.due, state.unit.unit)
         verb = "owes" if position.owes else "is owed"
         where = f"in window {state.unit.open_window}, carried over or new"
-        facts.append(("not settled", f"{name} {verb} {amount} {where}"))
+        facts.append(("unsettled", f"{name} {verb} {amount} {where}"))
     return facts
 
 

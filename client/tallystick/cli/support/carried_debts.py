@@ -29,11 +29,15 @@ class CarriedDebt:
     reason: str
 
 
-def read_debts(opened: Session, state: NettingState | None, window: int) -> Debts:
-    """Returns the debts between the members in one window, with one read for each member."""
+def read_debts(opened: Session, state: NettingState | None, window: int) -> Debts | None:
+    """Returns the debts between the members in one window, or None if a read failed."""
+    return (
+        None if state is None else try_read(lambda: _read_each_member(opened, state, window), None)
+    )
+
+
+def _read_each_member(opened: Session, state: NettingState, window: int) -> Debts:
     debts: Debts = Counter()
-    if state is None:
-        return debts
     read = partial(opened.client.netting.get, state.unit.unit)
     with ThreadPoolExecutor(_CONCURRENT_READS) as threads:
         for view in threads.map(read, [member.account for member in state.members]):
@@ -44,7 +48,7 @@ def read_debts(opened: Session, state: NettingState | None, window: int) -> Debt
 
 
 def carried_debts(
-    opened: Session, before: Debts, state: NettingState, failed: AccountId | None = None
+    opened: Session, before: Debts | None, state: NettingState, failed: AccountId | None = None
 ) -> list[CarriedDebt] | None:
     """Returns the debts of `before` that have left the closed window, or None if a read failed.
 
@@ -52,8 +56,8 @@ def carried_debts(
     """
     if not state.open_gross:
         return []
-    after = try_read(lambda: read_debts(opened, state, state.unit.open_window - 1), None)
-    if after is None:
+    after = read_debts(opened, state, state.unit.open_window - 1)
+    if before is None or after is None:
         return None
     return [
         CarriedDebt(*pair, amount, _reason(opened, pair, failed))

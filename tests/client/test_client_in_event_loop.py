@@ -1,0 +1,28 @@
+"""`Client` makes the same checks in a notebook's event loop as in a script."""
+
+import asyncio
+
+import pytest
+from tests.client.cli.test_cli import cluster, market, run
+
+from tallystick import Client, errors
+from tallystick.profile import find_profile
+
+__all__ = ["cluster", "market", "run"]
+
+
+@pytest.mark.usefixtures("market")
+@pytest.mark.filterwarnings("ignore:Client blocks")
+def test_wrong_decimals_in_the_address_book_are_refused() -> None:
+    directory = find_profile(None).parent
+    (book,) = (each for each in directory.glob("*.toml") if "exponent = 9" in each.read_text())
+    book.write_text(book.read_text().replace("exponent = 9", "exponent = 12"))
+
+    async def cell() -> None:
+        with (
+            Client.from_profile(directory, key="alice") as client,
+            pytest.raises(errors.ConfigurationError, match="USD"),
+        ):
+            client.read_amount("1 USD")
+
+    asyncio.run(cell())
