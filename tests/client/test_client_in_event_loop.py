@@ -7,6 +7,7 @@ from tests.client.cli.test_cli import cluster, market, run
 
 from tallystick import Client, errors
 from tallystick.profile import find_profile
+from tallystick.texts.address_book import FILE_NAME
 
 __all__ = ["cluster", "market", "run"]
 
@@ -15,8 +16,8 @@ __all__ = ["cluster", "market", "run"]
 @pytest.mark.filterwarnings("ignore:Client blocks")
 def test_wrong_decimals_in_the_address_book_are_refused() -> None:
     directory = find_profile(None).parent
-    (book,) = (each for each in directory.glob("*.toml") if "exponent = 9" in each.read_text())
-    book.write_text(book.read_text().replace("exponent = 9", "exponent = 12"))
+    book = directory / FILE_NAME
+    book.write_text(book.read_text().replace('"exponent": 9', '"exponent": 12'))
 
     async def cell() -> None:
         with (
