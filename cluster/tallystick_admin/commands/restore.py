@@ -51,6 +51,7 @@ from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
 from tallystick_node.backups.missing_records import SignedTreeHead, find_missing, split_discarded
 from tallystick_node.backups.restore import check_directory, restore_node
+from tallystick_node.backups.used_decisions import record_restored_nodes, restored_nodes
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.limits import MIN_KEEP_DAYS
@@ -59,6 +60,10 @@ from tallystick_node.process_setup import processor_count
 
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
+_USED_DECISION: Final = (
+    "This decision has restored the same node before. If that ledger has run, clients will not "
+    "notice this restore: move the new directories aside, and restore all nodes with --decide."
+)
 
 _Location = Annotated[
     str, typer.Argument(help="Backup directory, or s3://BUCKET/PREFIX.", metavar="BACKUP")
@@ -167,7 +172,7 @@ def restore(
         elif decide:
             sign = _operator_signer(found, audited.operators, options)
             _confirm_data_loss(found, lost, facts, is_sure=yes, as_json=options.as_json)
-            notes = _sign_decision(found, sign, lost, now_ns)
+            notes = _sign_decision(found, sign, lost, now_ns, nodes or ())
         summary = _describe_state(found, notes, audited)
         if nodes:
             _require_signed(found, notes[-1], audited)
@@ -361,11 +366,18 @@ def _confirm_data_loss(
 
 
 def _sign_decision(
-    found: Backup, sign: Callable[[str], Note], lost: Sequence[SignedTreeHead], now_ns: int
+    found: Backup,
+    sign: Callable[[str], Note],
+    lost: Sequence[SignedTreeHead],
+    now_ns: int,
+    directories: Sequence[Path] | None = None,
 ) -> tuple[Note, ...]:
-    """Signs the pending restore decision, or a new one, and saves it in the backup."""
+    """Signs the pending restore decision, or a new one, and saves it in the backup.
+
+    `directories` are the nodes that an operator's command goes on to create.
+    """
     notes = _valid_decisions(found, now_ns)
-    if notes and _is_open(found, notes[-1], now_ns):
+    if notes and _is_open(found, notes[-1], now_ns) and not _is_used(found, notes[-1], directories):
         *before, pending = notes
     else:
         genesis, contents, before = found.genesis, found.contents, [*notes]
@@ -381,6 +393,25 @@ def _sign_decision(
     decided = (*before, pending.with_signatures(sign(pending.text).signatures))
     found.write_restorations(decided)
     return decided
+
+
+def _is_used(found: Backup, decision: Note, directories: Sequence[Path] | None) -> bool:
+    """Returns whether an operator starts another restore, instead of continuing this decision's."""
+    restored = restored_nodes(found, decision)
+    if directories is None or not restored:
+        return False
+    return not directories or not restored.isdisjoint(_check_directories(found, directories))
+
+
+def _check_directories(found: Backup, directories: Sequence[Path]) -> list[int]:
+    """Completes and checks the directories of the nodes to create, and returns their Raft IDs."""
+    for directory in directories:
+        if (copy := key_backup_path(directory)).is_dir():
+            restore_missing_files(copy, directory)
+    raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
+    for directory, raft_id in zip(directories, raft_ids, strict=True):
+        check_directory(directory, found, raft_id)
+    return raft_ids
 
 
 def _operator_signer(
@@ -483,12 +514,8 @@ def _rebuild_nodes(
 
     All directories are checked first, so that none is written if one is unusable.
     """
-    for directory in directories:
-        if (copy := key_backup_path(directory)).is_dir():
-            restore_missing_files(copy, directory)
-    raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
-    for directory, raft_id in zip(directories, raft_ids, strict=True):
-        check_directory(directory, found, raft_id)
+    raft_ids = _check_directories(found, directories)
+    is_repeated = not restored_nodes(found, notes[-1]).isdisjoint(raft_ids)
     facts, end = [], found.contents.next_sequence
     for directory, raft_id in zip(directories, raft_ids, strict=True):
         # The node's code logs to standard output, which is for the report.
@@ -506,4 +533,6 @@ def _rebuild_nodes(
         facts.append((f"node {raft_id}", f"starts at {start}"))
     if local := find_local_cluster(directories[0]):
         local.sync_after_restore(found)
-    return facts if found.contents.epoch else []
+    record_restored_nodes(found, notes[-1], raft_ids)
+    facts = facts if found.contents.epoch else []
+    return [*facts, ("warning", _USED_DECISION)] if is_repeated else facts

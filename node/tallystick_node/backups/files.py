@@ -9,6 +9,7 @@
 | epochs/, signed.json | in format 3: the older log, and the nodes' note (format.md section 20) |
 | backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
 | RESTORED | the ledger's restorations, if any (governance/restore.py) |
+| RESTORED_NODES | the nodes that were created from the last restoration (used_decisions.py) |
 
 The manifest defines what the backup contains, and is replaced atomically. Only the last log file
 grows; full files are immutable. An interrupted run or a power failure leaves extra bytes after the
