@@ -72,6 +72,7 @@ nav:
       - guides/metering.md
       - guides/sdk.md
       - guides/grpc.md
+      - guides/changes.md
       - guides/payments.md
       - guides/idempotency.md
       - guides/keys.md

@@ -21,6 +21,7 @@ _FURTHER_SEEDS: Final = (
     "simulator/test_claims.py::test_further_seeds",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-11",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-12",
+    "simulator/test_watchers.py::test_further_seeds",
 )
 _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
     "differential/test_frozen_rules.py",

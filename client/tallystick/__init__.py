@@ -33,6 +33,7 @@ _NAMES: Final = {
     "tallystick.building.envelopes": "Stored",
     "tallystick.environment": "Environment",
     "tallystick.errors": """
+        ArchiveUnavailable
         AccessDenied AccountNotFound AccountRefused AlreadyExists AtomicAborted BadVoucher
         CapExceeded CardNotFound CardRefused ChannelClosing ChannelEnded ChannelExhausted
         ChannelNotFound ChannelRefused CitationsFull CitedNotFound ClaimNotFound ClaimOpen
@@ -56,6 +57,9 @@ _NAMES: Final = {
     "tallystick.building.references": "AmbiguousKeyWarning reference_number",
     "tallystick.reading.reused_references": "ReferenceUse RepeatedReference",
     "tallystick.reading.history": "HistoryFilter HistoryRecord Outcome RecordPage",
+    "tallystick.reading.change_pages": "Change ChangePage CursorPage",
+    "tallystick.reading.cursors": "Cursor",
+    "tallystick.reading.posting": "Posting",
     "tallystick.holding.reservation": "Hold Reservation",
     "tallystick.holding.pricing": "Priced",
     "tallystick.keys.keyfile": "KeyFile Signer new_key_file read_key_file write_key_file",

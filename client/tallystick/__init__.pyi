@@ -18,6 +18,7 @@ from tallystick.errors import AccountNotFound as AccountNotFound
 from tallystick.errors import AccountRefused as AccountRefused
 from tallystick.errors import AlreadyExists as AlreadyExists
 from tallystick.errors import AmbiguousKey as AmbiguousKey
+from tallystick.errors import ArchiveUnavailable as ArchiveUnavailable
 from tallystick.errors import AtomicAborted as AtomicAborted
 from tallystick.errors import BadVoucher as BadVoucher
 from tallystick.errors import BatchInterrupted as BatchInterrupted
@@ -144,6 +145,10 @@ from tallystick.profile import Profile as Profile
 from tallystick.reading.audit_log import AuditRead as AuditRead
 from tallystick.reading.audit_log import OperatorAct as OperatorAct
 from tallystick.reading.audit_log import ReadsPage as ReadsPage
+from tallystick.reading.change_pages import Change as Change
+from tallystick.reading.change_pages import ChangePage as ChangePage
+from tallystick.reading.change_pages import CursorPage as CursorPage
+from tallystick.reading.cursors import Cursor as Cursor
 from tallystick.reading.history import HistoryFilter as HistoryFilter
 from tallystick.reading.history import HistoryRecord as HistoryRecord
 from tallystick.reading.history import Outcome as Outcome
@@ -152,6 +157,7 @@ from tallystick.reading.netting_state import NettingState as NettingState
 from tallystick.reading.node_health import HealthDetails as HealthDetails
 from tallystick.reading.node_health import NodeHealth as NodeHealth
 from tallystick.reading.node_status import NodeStatus as NodeStatus
+from tallystick.reading.posting import Posting as Posting
 from tallystick.reading.price_comparison import ListedCard as ListedCard
 from tallystick.reading.price_comparison import Listing as Listing
 from tallystick.reading.price_comparison import Offer as Offer

@@ -214,6 +214,9 @@ class BlockingHistory(Blocking[History]):
     of_ledger = iterates(History.of_ledger)
     repeated = waits(History.repeated)
     watch = iterates(History.watch)
+    changes = iterates(History.changes)
+    since = waits(History.since)
+    cursor = waits(History.cursor)
 
 
 class BlockingProofs(Blocking[Proofs]):

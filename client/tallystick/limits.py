@@ -143,6 +143,28 @@ FOLLOW_INTERVAL_MS: Final = 1_000
 MAX_PAGE_READS: Final = 500
 # Nodes report a watch's position every 5 s. After this much silence, the client switches nodes.
 WATCH_SILENCE_S: Final = 9.0
+# The maximum number of accounts in one change stream (changes.proto).
+MAX_STREAM_ACCOUNTS: Final = 4_096
+# Followers' concurrent reads and streams. They leave room among a connection's 100 calls.
+MAX_CHANGE_READS: Final = 32
+MAX_SHARED_STREAMS: Final = 32
+# A follower with this many unread pages leaves its shared stream, and catches up by itself.
+MAX_QUEUED_PAGES: Final = 8
+# Followers that join a shared stream within this time cause one restart of its call.
+STREAM_RESTART_S: Final = 0.02
+# The minimum interval between a stream's empty pages, which only advance its cursor.
+CURSOR_UPDATE_S: Final = 4.0
+# Followers without a stream poll: each after this pause, and all together at about this rate.
+POLL_PAUSE_S: Final = 0.1
+POLLS_PER_S: Final = 200
+# How long a client assumes that the nodes still lack the Changes service.
+LEGACY_RECHECK_S: Final = 60.0
+# Requests for the start of a watch, and the largest uncertainty about a node's clock that is
+# accepted. It exceeds the longest supported round trip.
+POSITION_ATTEMPTS: Final = 8
+MAX_OFFSET_ERROR_NS: Final = 700_000_000
+# The holds and channels that a change stream remembers. It looks older ones up.
+MAX_STREAM_ORIGINS: Final = 50_000
 # Zones in one GetLimits request (ledger.proto).
 MAX_ZONES_PER_READ: Final = 64
 # The furthest that an honest ledger's time can be ahead. Nodes refuse to lead after a larger jump.

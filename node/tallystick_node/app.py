@@ -31,6 +31,7 @@ from tallystick_node.archive_jobs import ArchiveJob
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
+from tallystick_node.clients.changes_service import ChangesService
 from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.clients.health import Health, LastBackup
@@ -322,6 +323,7 @@ class Node:
             source=self.replica,
             applied_index=applied_index,
             on_wait=self._on_read_blocked,
+            monotonic_s=self._machine.monotonic_s,
         )
         self.history_reads = HistoryReads(
             kernel=self.kernel,
@@ -385,6 +387,7 @@ class Node:
             on_failure=self.replica.request_failed,
         )
         common = (self.reads, self.authenticator, self.kernel)
+        restorations = encode_all(self.identity.restorations).encode()
         services = (
             LedgerService(
                 *common,
@@ -399,13 +402,14 @@ class Node:
             RowService(*common),
             HistoryService(*common, history=self.history_reads),
             IdempotencyService(*common, store=self.store, lookups=self.lookups),
+            ChangesService(*common, history=self.history_reads, restorations=restorations),
             MarketService(*common, store=self.store),
             ProofService(
                 *common,
                 history=self.history_reads,
                 proofs=self.proofs,
                 steps=self.steps,
-                restorations=encode_all(self.identity.restorations).encode(),
+                restorations=restorations,
             ),
             MembershipProofService(*common, steps=self.steps),
             CertificatesService(

@@ -372,6 +372,16 @@ ENVELOPE_READERS: Final = 2
 MAX_WATCHES: Final = 512
 WATCH_INTERVAL_S: Final = 0.1
 WATCH_PROGRESS_S: Final = 5.0
+# Accounts per request of the change stream, and the product of accounts and searched records per
+# page, which takes a few tenths of a second.
+MAX_MERGED_ACCOUNTS: Final = 4_096
+MAX_MERGED_SEARCH: Final = 1 << 28
+# The node remembers when it applied this many blocks (2 MB), so that a watch can start in the past.
+APPLY_TIMES_KEPT: Final = 16_384
+# How long before the requested time such a watch may start: if the node was behind the leader, and
+# if only the records' timestamps, which come from another clock, can tell the position.
+POSITION_LAG_NS: Final = 5_000_000_000
+POSITION_SKEW_NS: Final = 250_000_000
 
 # --- clients --------------------------------------------------------------------------------------
 

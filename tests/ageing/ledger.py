@@ -25,11 +25,12 @@ from tallystick_cluster import manage
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.signing import read_token
 from tallystick_node.clients.access import RULES
-from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2
+from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2
 
 USD = 10**9
 RPCS = {x.rpartition("/")[2]: x for x in RULES if "tallystick" in x and ".Peer/" not in x}
-_MESSAGES = vars(idempotency_pb2) | vars(ledger_pb2) | vars(monitoring_pb2)
+_MESSAGES = vars(idempotency_pb2) | vars(ledger_pb2) | vars(monitoring_pb2) | vars(changes_pb2)
+_MESSAGES |= {f"WatchChanges{x}": _MESSAGES[f"ListChanges{x}"] for x in ("Request", "Response")}
 _NODE_SETTINGS = {
     "TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK": "true",  # to a node, a jump looks like a wrong clock
     "TALLYSTICK_RAFT__TICK_MS": "150",  # fewer heartbeats, and no elections on a busy machine
@@ -162,7 +163,7 @@ class Ledger:
         token = read_token.sign(self.auditor.key, self.client.ledger_id, method, request, until_ns)
         options = {"timeout": TIMEOUT_S, "metadata": [(read_token.METADATA_KEY, token.encode())]}
         try:
-            if method == RPCS["Watch"]:
+            if "/Watch" in method:
                 return [next(self._channels[address].unary_stream(method)(request, **options))]
             return [self._channels[address].unary_unary(method)(request, **options)]
         except grpc.RpcError as error:

@@ -80,6 +80,10 @@ class LogReads:
         page = self._ledger.rpc("ListRecords", **query)
         watched = self._ledger.rpc("Watch", **query, from_sequence=record.sequence)
         assert page.records == watched.records != b""
+        start = self._ledger.rpc("GetPosition", at_ns=record.timestamp_ns).next_sequence
+        query |= {"accounts": query.pop("account"), "from_sequence": min(start, record.sequence)}
+        for name in ("ListChanges", "WatchChanges"):
+            assert self._ledger.rpc(name, **query).records == page.records
         return page.records, page.effects, page.conts, watched.effects, watched.conts
 
     def _receipt(self, account: bytes, sequence: int):

@@ -5,7 +5,7 @@ node's index also finds accounts through their holds, but the tests do not depen
 """
 
 import struct
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from tallystick_ledger.encoding.envelope import Envelope
@@ -28,7 +28,7 @@ _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT
 
 
 class FakeHistory:
-    """ListRecords and Watch for one ledger. All matching records are returned in one page."""
+    """ListRecords for one ledger. All matching records are returned in one page."""
 
     def __init__(self, ledger: "FakeLedger") -> None:
         self._ledger = ledger
@@ -36,13 +36,15 @@ class FakeHistory:
     def handlers(
         self, authenticator: Authenticator
     ) -> "dict[str, grpc.RpcMethodHandler[Any, Any]]":
-        """Returns both RPC handlers by name, like `tallystick_node.clients.history_service`."""
+        """Returns the handlers that the SDK needs to read the history of an older node."""
         path = f"/{wire.SERVICE}/"
         return {
             "ListRecords": authenticator.unary(
                 path + "ListRecords", pb.ListRecordsRequest, self.list_records
             ),
-            "Watch": authenticator.unary_stream(path + "Watch", pb.WatchRequest, self.watch),
+            "GetCheckpoint": authenticator.unary(
+                path + "GetCheckpoint", pb.GetCheckpointRequest, self.checkpoint
+            ),
         }
 
     async def list_records(
@@ -69,18 +71,9 @@ class FakeHistory:
             next_sequence=self._ledger.state.next_sequence_number,
         )
 
-    async def watch(
-        self,
-        request: pb.WatchRequest,
-        caller: Caller,
-        context: Any,
-    ) -> AsyncIterator[pb.WatchResponse]:
-        del context
-        if self._may_read(caller, request.account):
-            for row, effects, conts in self._history(request.account):
-                if int.from_bytes(row[:8], "little") >= request.from_sequence:
-                    told = conts if request.with_conts else b""
-                    yield pb.WatchResponse(records=row, effects=effects, conts=told)
+    async def checkpoint(self, *_: object) -> pb.GetCheckpointResponse:
+        """Says that the ledger was never restored."""
+        return pb.GetCheckpointResponse()
 
     def _may_read(self, caller: Caller, account: bytes) -> bool:
         return access.ReaderView(self._ledger.rows, caller.reader()).has_account(account)

@@ -9,7 +9,7 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from tallystick.statements.posting import Posting, Side
+from tallystick.reading.posting import Posting, Side
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import process_of
 from tallystick_demo.app import app

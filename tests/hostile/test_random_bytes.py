@@ -20,7 +20,7 @@ from tests.hostile.arena import MIB, Arena, channel, report
 from tests.hostile.peers import peer_channel
 
 from tallystick_node import limits
-from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
+from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -41,6 +41,7 @@ EXPECTED = {
 
 def methods() -> Iterator[MethodDescriptor]:
     for module in (
+        changes_pb2,
         idempotency_pb2,
         ledger_pb2,
         monitoring_pb2,

@@ -33,11 +33,12 @@ PUBLIC: Final = _modules("""
         import_helpers import_report json_numbers ledger_records limits litellm meters
         model_name_matching overrides price_lines price_table_import pricing rate_card
         table_headings table_units time_windows usage
+    tallystick.reading: posting
     tallystick.resources: accounts audit_log cards channels claims confirmed_reads disputes grants
         history holds keys limits list_base mandates names netting payments price_lists principals
         proofs proposals rows rules units zones
     tallystick.statements: bills commission csv_files export_rows finops_focus_export grant_report
-        invoice parquet_files posting projection_sync reports sqlite_projection statement table
+        invoice parquet_files projection_sync reports sqlite_projection statement table
         usage
     tallystick.texts: address_book amounts hexadecimal id_resolution members_files name_validation
         proof_files time_zones timestamps zone_tables
@@ -59,6 +60,7 @@ PUBLIC: Final = _modules("""
     tallystick_ledger.state_rows: channel claim correction exchange idempotency key_recovery limit
         mandate membership money netting prices proposals quote read_permissions registry subsidy
     tallystick_proto.v1: idempotency_pb2_grpc ledger_pb2_grpc monitoring_pb2_grpc peer_pb2_grpc
+        changes_pb2_grpc
 """)
 # Of these modules, only the classes that a public module exports are public. Editors and pickle
 # name a class by the module that defines it.
@@ -68,7 +70,7 @@ CLASS_HOMES: Final = _modules("""
     tallystick.errors: batches key_lookups
     tallystick.prices.adapters: base
     tallystick.reading: audit_log history netting_state node_health node_status price_comparison
-        read_requests reused_references
+        read_requests reused_references change_pages cursors
     tallystick.statements: _sums
     tallystick.transport: bulk_submit_stream retry
     tallystick_ledger.records: base

@@ -19,6 +19,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument, ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
 from tallystick.reading.card_cache import CardCache
+from tallystick.reading.changes import ChangeReader
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.reading.membership import MembershipTracker
 from tallystick.reading.read_requests import Reader
@@ -96,6 +97,7 @@ class Connection:
             pool, self._questions, signers, environment.now_ns, attempt_timeout_s
         )
         self._queue = self._new_submitter()
+        self._changes = self._new_change_reader()
         # the loop that owns the connections and queue
         self._loop: asyncio.AbstractEventLoop | None = None
         self._process_id = 0
@@ -106,6 +108,11 @@ class Connection:
         self._bind_to_loop()
         self.members.refresh_if_due(self.finisher)
         return self._questions
+
+    @property
+    def changes(self) -> ChangeReader:
+        self._bind_to_loop()
+        return self._changes
 
     @property
     def confirmer(self) -> Confirmer:
@@ -147,9 +154,15 @@ class Connection:
                 )
             self.pool.drop_connections()
             self.finisher.clear()
+            self._changes = self._new_change_reader()
             if not self._queue.is_closed:
                 self._queue = self._new_submitter()
         self._loop, self._process_id = loop, os.getpid()
+
+    def _new_change_reader(self) -> ChangeReader:
+        return ChangeReader(
+            lambda: self.reader, self.pool, self.ledger_id, self.genesis, self.environment.now_ns
+        )
 
     def _new_submitter(self) -> Submitter:
         return Submitter(

@@ -19,7 +19,7 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.payments import BegunPayment
-from tallystick.errors import ConnectionFailed, TallystickError
+from tallystick.errors import ConnectionFailed, LedgerRestored, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.resources.history import History
@@ -173,6 +173,9 @@ class HoldWatcher:
             except asyncio.CancelledError:  # if there are still waiters, gRPC cancelled the call
                 watch.fail(ConnectionFailed("The client was closed."))
                 raise
+            except LedgerRestored as restored:  # the relayer closes the reopened holds again
+                position = watch.since = min(watch.since, restored.last_sequence + 1)
+                watch.ended.clear()
             except TallystickError as error:
                 if not isinstance(error, ConnectionFailed) or self._connection.submitter.is_closed:
                     watch.fail(error)

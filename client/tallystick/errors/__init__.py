@@ -6,6 +6,7 @@
     │   └── InvalidVoucher, InvalidQuote
     ├── LookupFailed (LookupError)    an object does not exist, or the key may not read it
     ├── ConnectionFailed              no node was reachable: nothing was committed or read
+    │   └── ArchiveUnavailable        the read needs old log, and the archive is unreachable
     ├── AccessDenied                  not authenticated or not authorized
     ├── ProtocolError                 a node's response violates the protocol
     ├── LedgerForked                  two signed histories of one ledger conflict

@@ -114,6 +114,13 @@ class ConnectionFailed(TallystickError):  # noqa: N818 - a public name
     )
 
 
+class ArchiveUnavailable(ConnectionFailed):
+    """A read needs log that the nodes have deleted, and they cannot reach their archive."""
+
+    summary = "Older records are not available at the moment."
+    default_advice = "Read a more recent period, or ask the operators to check the nodes' archive."
+
+
 class AccessDenied(TallystickError):  # noqa: N818 - a public name
     """The caller is not authenticated, or not authorized to make this request."""
 
@@ -160,20 +167,33 @@ class LedgerRestored(LedgerForked):
         last_sequence: The sequence number of the last record that survived the restore.
         lost: The number of envelopes in the earlier checkpoint that were lost.
         decisions: The operators' signed restore decisions. Keep them for `tallystick verify`.
+        cursor: If a read from a cursor or a watch raised the error, the cursor just after
+            `last_sequence`. `notes` are then empty, and `lost` is 0.
     """
 
     code = "LEDGER_RESTORED"
     default_advice = "Use your receipts to identify the lost records, and resubmit them."
 
     def __init__(
-        self, one: str, other: str, *, last_sequence: int, lost: int, decisions: str
+        self,
+        one: str,
+        other: str,
+        *,
+        last_sequence: int,
+        lost: int,
+        decisions: str,
+        cursor: str = "",
     ) -> None:
-        super().__init__(
-            one,
-            other,
-            "The operators restored this ledger from a backup. Everything in the earlier "
-            f"checkpoint after record {last_sequence:,} was lost: {lost:,} envelopes.",
+        loss = (
+            f"Everything after record {last_sequence:,} was lost, and those numbers are used again."
+            if cursor
+            else f"Everything in the earlier checkpoint after record {last_sequence:,} was lost: "
+            f"{lost:,} envelopes."
         )
+        super().__init__(one, other, f"The operators restored this ledger from a backup. {loss}")
+        if cursor:
+            self.advice = "Undo what you stored of the later records, and resume after that record."
+        self.cursor = cursor
         self.last_sequence = last_sequence
         self.lost = lost
         self.decisions = decisions

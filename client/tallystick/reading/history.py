@@ -29,7 +29,7 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.limits import EFFECT_BYTES, ID_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind, Raw, Record, decode, decode_head, head_fields
 from tallystick_ledger.results import Effect, decode_effects
-from tallystick_proto.v1 import ledger_pb2
+from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
 # ListRecordsResponse.records: numbers, flags, effects; envelope id, signer, code, detail, record.
 _ROW: Final = struct.Struct("<QQQHHI16s32sHHI8x128s16s")
@@ -195,7 +195,7 @@ def decode_page(answer: ledger_pb2.ListRecordsResponse, *, with_conts: bool) -> 
 
 
 def decode_records(
-    answer: ledger_pb2.ListRecordsResponse | ledger_pb2.WatchResponse, *, with_conts: bool
+    answer: ledger_pb2.ListRecordsResponse | changes_pb2.ListChangesResponse, *, with_conts: bool
 ) -> tuple[HistoryRecord, ...]:
     """Decodes a response's 240-byte history rows, with their effects and CONT records.
 

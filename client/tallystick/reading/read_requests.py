@@ -9,7 +9,7 @@ Nodes show balances and envelopes only to their owners, so each attempt carries 
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import partial
@@ -24,6 +24,7 @@ from tallystick.building.envelopes import Sendable, Stored
 from tallystick.environment import Environment
 from tallystick.errors import (
     AccessDenied,
+    ArchiveUnavailable,
     ConnectionFailed,
     InvalidArgument,
     ProtocolError,
@@ -32,10 +33,8 @@ from tallystick.errors import (
 )
 from tallystick.errors.batches import RowOutcome
 from tallystick.errors.refusals import refused
-from tallystick.reading.history import HistoryRecord, decode_records
 from tallystick.reading.netting_state import NettingState, decode_netting
 from tallystick.reading.node_status import NodeStatus, decode_status
-from tallystick.reading.pagination import Paged
 from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Receipt, outcome_of
 from tallystick.transport.node_pool import NodePool
@@ -48,7 +47,6 @@ from tallystick.transport.nodes import (
     GET_NETTING,
     GET_STATUS,
     LIST_RECORDS,
-    WATCH,
     Answer,
     Node,
     NotConnected,
@@ -240,54 +238,16 @@ class Reader:
     ) -> ledger_pb2.ListRecordsResponse:
         return await self.ask(LIST_RECORDS, request, key, deadline_s)
 
-    def watch(
-        self, request: ledger_pb2.WatchRequest, key: SigningKey, deadline_s: float
-    ) -> AsyncGenerator[HistoryRecord, None]:
-        """Streams an account's records, resuming on another node after a failure.
+    async def stream(
+        self, method: ReadMethod[Answer], request: Message, key: SigningKey
+    ) -> AsyncGenerator[Answer, None]:
+        """Yields one node's responses to a streaming read, until it ends or goes silent.
 
         Raises:
-            ConnectionFailed: No node responded for `deadline_s` seconds.
-            AccessDenied, ProtocolError: A node rejected the request itself.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        return Paged(self._watch_pages(request, key, deadline_s))
-
-    async def _watch_pages(
-        self, request: ledger_pb2.WatchRequest, key: SigningKey, deadline_s: float
-    ) -> AsyncGenerator[tuple[HistoryRecord, ...], None]:
-        loop = asyncio.get_running_loop()
-        backoff = Backoff(self._environment.jitter)
-        failing_since_s: float | None = None
-        while True:
-            node = self._pool.target
-            try:
-                await self._pool.connect(node, limits.CONNECT_TIMEOUT_S)
-                async for answer in self._stream_from_node(node, request, key):
-                    failing_since_s, backoff = None, Backoff(self._environment.jitter)
-                    if records := decode_records(answer, with_conts=request.with_conts):
-                        yield records
-                    request.from_sequence = answer.next_sequence
-                failure: TallystickError = ConnectionFailed(f"{node.address} stopped responding.")
-            except NotConnected as error:
-                failure = connection_error(str(error), error.advice)
-            except grpc.aio.AioRpcError as error:
-                failure = rpc_error(error, node.address)
-                if isinstance(failure, AccessDenied | ProtocolError):
-                    raise failure from error
-            self._pool.on_failure(node)
-            failing_since_s = failing_since_s or loop.time()
-            delay_s = backoff.next_delay_s()
-            if loop.time() + delay_s - failing_since_s >= deadline_s:
-                raise failure
-            await asyncio.sleep(delay_s)
-
-    async def _stream_from_node(
-        self, node: Node, request: ledger_pb2.WatchRequest, key: SigningKey
-    ) -> AsyncIterator[ledger_pb2.WatchResponse]:
-        """Yields one node's responses to a history subscription, until the stream ends or goes
-        silent.
-        """
-        sent = request.SerializeToString()
-        call = node.follow(WATCH, sent, self._read_token(WATCH.path, sent, key))
+        node, sent = self._pool.target, request.SerializeToString()
+        call = node.follow(method, sent, self._read_token(method.path, sent, key))
         answers = aiter(call)
         try:
             while True:
@@ -298,6 +258,11 @@ class Reader:
             return
         except TimeoutError:
             self._pool.on_unresponsive(node)
+            self._pool.on_failure(node)
+        except grpc.aio.AioRpcError as error:
+            if error.code() is grpc.StatusCode.UNAVAILABLE:
+                self._pool.on_failure(node)
+            raise rpc_error(error, node.address) from error
         finally:
             call.cancel()
 
@@ -441,6 +406,7 @@ class Reader:
         # Even with a short deadline, leave time to retry on another node or connection.
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
         attempts: ReadAttempts[Answer] = ReadAttempts()
+        archive_error: TallystickError | None = None  # says more than a later attempt's timeout
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
             left_s, started_ns = give_up_at - loop.time(), self._environment.now_ns()
@@ -463,6 +429,7 @@ class Reader:
                     continue  # the clock stepped or the process was paused, so the token expired
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error
+                archive_error = failure if type(failure) is ArchiveUnavailable else archive_error
             if address is None:
                 self._pool.on_failure(node)
             delay_s = backoff.next_delay_s()
@@ -470,7 +437,7 @@ class Reader:
             if late_response := await attempts.wait(min(delay_s, left_s)):
                 return late_response
             if delay_s >= left_s:
-                raise failure
+                raise archive_error or failure
 
 
 def id_batches(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:

@@ -2,24 +2,36 @@
 
 async for record in client.history("alice.usd"): ...
 async for record in client.history.watch("alice.usd"): ...
+async for page in client.history.changes(["alice.usd", "alice.eur"], cursor): ...
 paid_twice = await client.history.repeated("alice.usd", "alice.eur")
 async for record in client.history.of_ledger(signer=auditor): ...  # all accounts
 """
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
 
 from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.history import HistoryFilter, HistoryRecord, RecordPage, decode_page
+from tallystick.reading.change_pages import ChangePage, ChangeQuery, CursorPage
+from tallystick.reading.cursors import Cursor, parse_cursor
+from tallystick.reading.history import (
+    HistoryFilter,
+    HistoryRecord,
+    Outcome,
+    RecordPage,
+    decode_page,
+)
 from tallystick.reading.ledger_records import creator_keys, record_pages, with_created_id
 from tallystick.reading.pagination import Paged
 from tallystick.reading.reused_references import ReferenceUses, RepeatedReference, reference_filter
+from tallystick.reading.stream_postings import StreamPostings
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import Rows
 from tallystick.transport.nodes import GET_BLOCKS, LIST_RECORDS
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey
-from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.limits import ID_BYTES, MAX_U64
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AccountRow
 from tallystick_proto.v1 import ledger_pb2
@@ -29,7 +41,7 @@ class History(Resource):
     """Lists and watches the records of accounts.
 
     Requires a key of the account's owner, or an AUDIT key. Other keys see an empty history, as if
-    the account did not exist. `wanted` is an optional filter.
+    the account did not exist, and `changes` and `since` raise. `wanted` is an optional filter.
     """
 
     def __call__(
@@ -114,13 +126,11 @@ class History(Resource):
             InvalidArgument: An argument is out of range.
         """
         account = self._ids.account(account)
-        if not 1 <= page_size <= limits.MAX_PAGE_RECORDS:
-            raise InvalidArgument(f"page_size must be from 1 to {limits.MAX_PAGE_RECORDS}.")
         request = ledger_pb2.ListRecordsRequest(
             account=_validate_account(account),
             filter=(wanted or HistoryFilter()).message(),
             oldest_first=oldest_first,
-            page_size=page_size,
+            page_size=_validate_page_size(page_size),
             page_token=page_token,
             options=ledger_pb2.ReadOptions(stale=stale),
             with_conts=with_conts,
@@ -226,30 +236,147 @@ class History(Resource):
         """Streams an account's records as they are committed.
 
         The stream never ends. If a node stops responding, it continues on another without repeating
-        or skipping records. To resume after a restart, pass the last handled record's `sequence +
-        1` as `from_sequence`.
+        or skipping records. A client's watches share their calls, so it can have thousands.
+
+        To resume after a restart of your program, use `changes`. A bare sequence number cannot
+        reveal that the ledger was restored in the meantime.
 
         Args:
             account: The account's ID or name.
             wanted: An optional filter.
-            from_sequence: The first sequence number to return, or 0 for new records only.
+            from_sequence: The first sequence number to return, or 0 for the records that are
+                committed after this call, however late the iteration starts.
             with_conts: Whether to include CONT records.
             signer: Signs the request.
 
         Raises:
             AccessDenied: The key is not, or is no longer, allowed to read.
-            ConnectionFailed: No node responded within the client's `read_deadline_s`.
+            ConnectionFailed: No majority was reachable within the client's `read_deadline_s`.
+            LedgerRestored: A restore discarded log that the watch had passed. Undo what came after
+                the error's `last_sequence`, and watch from `last_sequence + 1`.
+            InvalidArgument: An argument is invalid.
         """
-        account = self._ids.account(account)
-        request = ledger_pb2.WatchRequest(
-            account=_validate_account(account),
-            filter=(wanted or HistoryFilter()).message(),
-            from_sequence=from_sequence,
-            with_conts=with_conts,
+        called_ns = self._connection.environment.now_ns()
+        if not 0 <= from_sequence <= MAX_U64:
+            raise InvalidArgument(f"Invalid from_sequence: {from_sequence}. Expected 0 or more.")
+        query = self._query([account], wanted, with_conts, signer)
+        return Paged(self._watch_pages(query, from_sequence, called_ns))
+
+    async def _watch_pages(
+        self, query: ChangeQuery, from_sequence: int, called_ns: int
+    ) -> AsyncGenerator[Sequence[HistoryRecord], None]:
+        changes, deadline_s = self._connection.changes, self._connection.read_deadline_s
+        if from_sequence:
+            end = await changes.end(query.key, deadline_s)
+            cursor = end.moved_to(min(from_sequence, end.next_sequence))
+        else:
+            cursor = await changes.end_at(called_ns, query.accounts[0], query.key, deadline_s)
+        async with aclosing(changes.follow(query, cursor, deadline_s)) as pages:
+            async for page in pages:
+                if records := [each for _, each in page.entries if each.sequence >= from_sequence]:
+                    yield records
+
+    def changes(
+        self,
+        accounts: AccountId | str | Iterable[AccountId | str],
+        cursor: str | None = None,
+        *,
+        follow: bool = True,
+        signer: Signer | SigningKey | None = None,
+    ) -> AsyncGenerator[ChangePage, None]:
+        """Streams the postings of accounts in pages: each posting once and in order, or an error.
+
+        Store each page's changes and its cursor in one transaction. Empty pages arrive every few
+        seconds. Store their cursors too, so that an idle account never needs the archive.
+
+        Args:
+            accounts: One account's ID or name, or up to 4,096 of them.
+            cursor: Where to resume, or None for the first record. For new postings only, pass the
+                result of `cursor()`.
+            follow: Whether to wait for new postings. If false, the stream ends once it has
+                everything that was committed before it began.
+            signer: Signs the requests.
+
+        Raises:
+            LedgerRestored: A restore discarded log before the cursor. Undo what came after the
+                error's `last_sequence`, and resume from the error's `cursor`.
+            InvalidArgument: The cursor is invalid, or an account does not exist or is not visible.
+            AccessDenied: The key is not, or is no longer, allowed to read.
+            ConnectionFailed: No majority was reachable within the client's `read_deadline_s`.
+                Resume from the last cursor.
+        """
+        names = [accounts] if isinstance(accounts, str | bytes) else accounts
+        query = self._query(names, HistoryFilter(outcome=Outcome.EXECUTED), True, signer)
+        return self._change_pages(query, parse_cursor(cursor, self._connection.ledger_id), follow)
+
+    async def _change_pages(
+        self, query: ChangeQuery, cursor: Cursor, follow: bool
+    ) -> AsyncGenerator[ChangePage, None]:
+        changes, deadline_s = self._connection.changes, self._connection.read_deadline_s
+        postings = StreamPostings(self._connection.reader, query.key, deadline_s)
+        async with aclosing(changes.follow(query, cursor, deadline_s, forever=follow)) as pages:
+            async for page in pages:
+                page.require_readable()
+                yield ChangePage(await postings.changes(page.entries), page.cursor, page.has_more)
+
+    async def since(
+        self,
+        account: AccountId | str,
+        cursor: str | None,
+        *,
+        wanted: HistoryFilter | None = None,
+        page_size: int = limits.MAX_PAGE_RECORDS,
+        with_conts: bool = False,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> CursorPage:
+        """Returns one page of an account's records after a cursor, without waiting for new ones.
+
+        See `changes` for the cursor and the errors, and `page` for the other arguments.
+        """
+        connection, query = self._connection, self._query([account], wanted, with_conts, signer)
+        page = await connection.changes.page(
+            replace(query, page_size=_validate_page_size(page_size)),
+            parse_cursor(cursor, connection.ledger_id),
+            connection.within_s(deadline_s),
         )
-        return self._connection.reader.watch(
-            request, self._connection.signers.key_to_read(signer), self._connection.read_deadline_s
-        )
+        page.require_readable()
+        return CursorPage(tuple(each for _, each in page.entries), page.cursor, page.has_more)
+
+    async def cursor(
+        self, *, signer: Signer | SigningKey | None = None, deadline_s: float | None = None
+    ) -> Cursor:
+        """Returns the cursor after everything that has been committed so far.
+
+        Raises:
+            AccessDenied, ConnectionFailed, ProtocolError: The read failed.
+        """
+        connection = self._connection
+        return await connection.changes.end(*connection.read_context(signer, deadline_s))
+
+    def _query(
+        self,
+        accounts: Iterable[AccountId | str],
+        wanted: HistoryFilter | None,
+        with_conts: bool,
+        signer: Signer | SigningKey | None,
+    ) -> ChangeQuery:
+        ids = sorted({_validate_account(self._ids.account(each)) for each in accounts})
+        if not 1 <= len(ids) <= limits.MAX_STREAM_ACCOUNTS:
+            raise InvalidArgument(
+                f"Invalid number of accounts: {len(ids):,}. "
+                f"Expected 1 to {limits.MAX_STREAM_ACCOUNTS:,} in one stream."
+            )
+        wanted = wanted or HistoryFilter()
+        wanted.message()  # validates the filter before the iteration starts
+        key = self._connection.signers.key_to_read(signer)
+        return ChangeQuery(tuple(ids), wanted, with_conts, key)
+
+
+def _validate_page_size(page_size: int) -> int:
+    if not 1 <= page_size <= limits.MAX_PAGE_RECORDS:
+        raise InvalidArgument(f"page_size must be from 1 to {limits.MAX_PAGE_RECORDS}.")
+    return page_size
 
 
 def _validate_account(account: AccountId) -> AccountId:

@@ -1,6 +1,5 @@
 """Account statements and exports, updated incrementally from the ledger.
 
-    posting      pure: the balance changes of one history entry
     usage        pure: the metered quantities of one history entry
     projection   a resumable, rebuildable SQLite file of postings with running balances
     follow       updates a projection from the ledger

@@ -11,10 +11,7 @@ from typing import Any, Final
 
 from tallystick import limits
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements import _sums
-from tallystick.statements._sums import EntryKind, Values
-from tallystick.statements._tables import Tables
-from tallystick.statements.posting import (
+from tallystick.reading.posting import (
     CHARGES,
     ESTIMATES,
     GIVES_BACK,
@@ -24,6 +21,9 @@ from tallystick.statements.posting import (
     Side,
     postings_of,
 )
+from tallystick.statements import _sums
+from tallystick.statements._sums import EntryKind, Values
+from tallystick.statements._tables import Tables
 from tallystick.statements.usage import Counted, Usage, is_using, usage_of
 from tallystick_ledger.ids import NO_ID, AccountId, NameId
 from tallystick_ledger.records import CaptureSource, Flags, Kind, Meter, Reserve

@@ -7,7 +7,7 @@ includes earlier captures and can exceed the hold.
 from dataclasses import dataclass
 
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import CHARGES, GIVES_BACK, Side, postings_of
+from tallystick.reading.posting import CHARGES, GIVES_BACK, Side, postings_of
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Extend
 

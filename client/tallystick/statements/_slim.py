@@ -23,10 +23,10 @@ from typing import Final
 
 from tallystick.errors import ConfigurationError
 from tallystick.reading.history import HistoryRecord
+from tallystick.reading.posting import CHARGES
 from tallystick.statements import _sums
 from tallystick.statements._sync_steps import Sync
 from tallystick.statements._tables import Tables
-from tallystick.statements.posting import CHARGES
 from tallystick.statements.sqlite_projection import (
     _BUSY_S,
     _SLIM_VERSION,

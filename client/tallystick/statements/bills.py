@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from datetime import date, tzinfo
 from typing import Final
 
+from tallystick.reading.posting import Side
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, sums_of
-from tallystick.statements.posting import Side
 
 _Unit = tuple[str, int]  # symbol and decimals
 _Sums = Iterable[tuple[Exported, Mapping[tuple[date, Side, bytes, bytes], Sum]]]

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import UTC, tzinfo
 from typing import Any, Final
 
-from tallystick.statements.posting import Authority, Posting, Side
+from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements.usage import Usage
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.ids import AccountId, PrincipalId, SequenceNumber, TimestampNs

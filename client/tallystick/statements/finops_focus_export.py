@@ -28,9 +28,9 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.errors import InvalidArgument
+from tallystick.reading.posting import Posting, Side
 from tallystick.statements.csv_files import Reader, write_rows
 from tallystick.statements.export_rows import NOBODY, NOTHING, Exported, Row, decimal_text
-from tallystick.statements.posting import Posting, Side
 from tallystick.texts.timestamps import format_instant, in_zone, month_of, start_of
 from tallystick_ledger.ids import SequenceNumber
 

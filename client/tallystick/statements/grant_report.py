@@ -17,8 +17,8 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from tallystick.client import Client
+from tallystick.reading.posting import GIVES_BACK, Posting, Side
 from tallystick.resources.grants import GrantState
-from tallystick.statements.posting import GIVES_BACK, Posting, Side
 from tallystick.statements.projection_sync import Compared, catch_up, compare
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Columns

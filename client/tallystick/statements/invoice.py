@@ -15,9 +15,9 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
+from tallystick.reading.posting import CHARGES, ESTIMATES, GIVES_BACK, Posting, Side
 from tallystick.statements.csv_files import Reader, write_rows
 from tallystick.statements.export_rows import NOBODY, Exported, Names, Row, decimal_text
-from tallystick.statements.posting import CHARGES, ESTIMATES, GIVES_BACK, Posting, Side
 from tallystick.statements.usage import Usage
 from tallystick.texts.timestamps import in_zone
 

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 
 from tallystick.errors import InvalidArgument
 from tallystick.errors.missing_extras import not_installed
+from tallystick.reading.posting import Posting
 from tallystick.statements.export_rows import (
     COLUMNS,
     USAGE_COLUMNS,
@@ -26,7 +27,6 @@ from tallystick.statements.export_rows import (
     row_of,
     usage_row_of,
 )
-from tallystick.statements.posting import Posting
 from tallystick.statements.usage import Usage
 from tallystick.texts.text_files import atomic_replace, locked
 from tallystick.texts.timestamps import in_zone

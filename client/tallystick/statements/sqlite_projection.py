@@ -27,10 +27,10 @@ from typing import Any, Final, Self
 
 from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.reading.history import HistoryRecord
+from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements import _sums
 from tallystick.statements._booking import Batch
 from tallystick.statements._tables import Tables, not_kept
-from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Statement, break_down, sum_up
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import (

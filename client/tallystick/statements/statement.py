@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
-from tallystick.statements.posting import Posting, Side
+from tallystick.reading.posting import Posting, Side
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import Origin, Posting, Side
+from tallystick.reading.posting import Origin, Posting, Side
 from tallystick_ledger.ids import AccountId, NameId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Capture, Kind, Meter, ServedUsage

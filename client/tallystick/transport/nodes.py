@@ -26,7 +26,7 @@ from tallystick.transport.persistent_stream import PersistentStream, StreamUnava
 from tallystick.transport.tls_failures import TlsFailure, tls_failure
 from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
-from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2
+from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2
 
 Answer = TypeVar("Answer")
 _Message = TypeVar("_Message", bound=Message)
@@ -77,8 +77,11 @@ NAME_LOST: Final = _read_method(ledger_pb2.NameLostResponse)
 GET_BLOCKS: Final = _read_method(ledger_pb2.GetBlocksResponse)
 GET_EPOCH_SIGNATURE: Final = _read_method(ledger_pb2.GetEpochSignatureResponse)
 LIST_READS: Final = _read_method(ledger_pb2.ListReadsResponse)
-WATCH: Final = _read_method(ledger_pb2.WatchResponse)
 FIND_RECORDS: Final = _read_method(idempotency_pb2.FindRecordsResponse, "tallystick.v1.Idempotency")
+_CHANGES: Final = "tallystick.v1.Changes"
+GET_POSITION: Final = _read_method(changes_pb2.GetPositionResponse, _CHANGES)
+LIST_CHANGES: Final = _read_method(changes_pb2.ListChangesResponse, _CHANGES)
+WATCH_CHANGES: Final = ReadMethod(f"/{_CHANGES}/WatchChanges", LIST_CHANGES.decode)
 _MONITORING: Final = "tallystick.v1.Monitoring"
 GET_HEALTH: Final = _read_method(monitoring_pb2.GetHealthResponse, _MONITORING)
 REPORT_BACKUP: Final = _read_method(monitoring_pb2.ReportBackupResponse, _MONITORING)

@@ -33,6 +33,7 @@ from tallystick.building.envelopes import Sendable, is_broken
 from tallystick.environment import MACHINE
 from tallystick.errors import (
     AccessDenied,
+    ArchiveUnavailable,
     ConnectionFailed,
     OutcomeUnknown,
     Overloaded,
@@ -54,6 +55,7 @@ from tallystick_proto.transport import wire
 Outcome = TypeVar("Outcome")
 Verdict = Receipt | TallystickError
 """An envelope's outcome according to one node: a receipt or an error."""
+_ARCHIVED: Final = "is in the archive, which is unavailable"
 
 
 class Lookup(Protocol):
@@ -300,6 +302,8 @@ def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
         return ProtocolError(message)
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and _TOO_LARGE in message:
         return ProtocolError(message, advice=_SIZE_ADVICE)
+    if _ARCHIVED in message:
+        return ArchiveUnavailable(message)
     return ConnectionFailed(message, advice=proxy_advice(address))
 
 

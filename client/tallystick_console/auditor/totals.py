@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import GIVES_BACK, OF_EFFECTS
+from tallystick.reading.posting import GIVES_BACK, OF_EFFECTS
 from tallystick.texts.text_files import write_text
 from tallystick.texts.timestamps import in_zone
 from tallystick_ledger.ids import NO_ID, issuance_account

@@ -16,7 +16,7 @@ from fractions import Fraction
 from typing import Final
 
 from tallystick.prices import Served
-from tallystick.statements.posting import Side
+from tallystick.reading.posting import Side
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.rate_cards import CardVersion
 from tallystick_demo.economy.request_plan import Job, PaymentMethod

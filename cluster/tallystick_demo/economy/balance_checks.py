@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from tallystick.statements.posting import Posting
+from tallystick.reading.posting import Posting
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.scenario_base import ScenarioContext
 from tallystick_demo.economy.statements import ClosingStatements

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 from tallystick import errors
 from tallystick.prices import Served
-from tallystick.statements.posting import Side
+from tallystick.reading.posting import Side
 from tallystick_cluster.errors import DemoError
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.hold_payments import CapturedJob, HoldPayments

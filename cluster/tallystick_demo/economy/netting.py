@@ -17,7 +17,7 @@ from typing import Final
 
 from tallystick import Signer, errors
 from tallystick.reading.netting_state import NettingState
-from tallystick.statements.posting import Posting, Side
+from tallystick.reading.posting import Posting, Side
 from tallystick_cluster.errors import DemoError
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.data.request_traces import Trace

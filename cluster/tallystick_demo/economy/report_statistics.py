@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from tallystick.statements.posting import Authority
+from tallystick.reading.posting import Authority
 from tallystick_demo.check_results import Check
 from tallystick_demo.economy.audit import MatchedCharge, charges_by_offer
 from tallystick_demo.economy.request_plan import Role

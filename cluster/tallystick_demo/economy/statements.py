@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import Client
-from tallystick.statements.posting import Posting
+from tallystick.reading.posting import Posting
 from tallystick.statements.projection_sync import compare
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Statement

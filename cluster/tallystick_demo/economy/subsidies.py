@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Final
 
 from tallystick import errors
-from tallystick.statements.posting import Posting, Side
+from tallystick.reading.posting import Posting, Side
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.audit import NOBODY
 from tallystick_demo.economy.participants import Party, Registrar

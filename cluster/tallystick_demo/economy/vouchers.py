@@ -17,8 +17,8 @@ from typing import Final
 from tallystick import errors
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
 from tallystick.reading.history import HistoryFilter
+from tallystick.reading.posting import Side
 from tallystick.resources.channels import Channel
-from tallystick.statements.posting import Side
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.audit import MatchedCharge, catalog_price, rounded
 from tallystick_demo.economy.participants import Registrar

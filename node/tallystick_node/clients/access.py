@@ -52,6 +52,7 @@ from tallystick_node.errors import DeniedError, UnauthenticatedError
 
 _LEDGER: Final = "/tallystick.v1.Ledger/"
 _IDEMPOTENCY: Final = "/tallystick.v1.Idempotency/"
+_CHANGES: Final = "/tallystick.v1.Changes/"
 _MONITORING: Final = "/tallystick.v1.Monitoring/"
 _PEER: Final = "/tallystick.v1.Peer/"
 _HEALTH: Final = "/grpc.health.v1.Health/"
@@ -124,6 +125,9 @@ RULES: Final[dict[str, AccessRule]] = {
     _LEDGER + "GetBlocks": AccessRule("AUDIT", TokenRequirement.REQUIRED),
     _LEDGER + "GetEpochSignature": AccessRule("AUDIT", TokenRequirement.REQUIRED),
     _IDEMPOTENCY + "FindRecords": AccessRule("the signer's principal; AUDIT"),
+    _CHANGES + "GetPosition": AccessRule("any active key"),
+    _CHANGES + "ListChanges": AccessRule("each account's owner; AUDIT"),
+    _CHANGES + "WatchChanges": AccessRule("each account's owner; AUDIT"),
     _MONITORING + "GetHealth": AccessRule(
         "anybody; with details: OPERATE, AUDIT", TokenRequirement.ON_DEMAND
     ),

@@ -52,6 +52,7 @@ _HINT: Final = (
 )
 # These replace the error's own message, which may contain a path on the node.
 _DAMAGED: Final = "this part of the log is damaged on this node: ask another node"
+# SDKs look for "is in the archive, which is unavailable".
 _ARCHIVED: Final = "this part of the log is in the archive, which is unavailable: try again later"
 _FAILED: Final = "the read failed on this node, whose log has the reason: ask another node"
 

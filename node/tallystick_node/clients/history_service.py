@@ -10,9 +10,10 @@ key's access each time. It runs until the client cancels, an error occurs or the
 
 import asyncio
 import math
-from collections.abc import AsyncIterator
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import grpc
@@ -24,6 +25,7 @@ from tallystick_node.clients.read_service import ReadService, Work, wait_for_sta
 from tallystick_node.limits import (
     DEFAULT_PAGE_RECORDS,
     MAX_PAGE_RECORDS,
+    MAX_PAGE_S,
     MAX_WATCHES,
     WATCH_INTERVAL_S,
     WATCH_PROGRESS_S,
@@ -53,7 +55,7 @@ class HistoryService(ReadService):
     async def list_records(
         self, request: pb.ListRecordsRequest, caller: Caller, context: RawContext
     ) -> pb.ListRecordsResponse:
-        listing = await _parse_query(request, not request.oldest_first, context)
+        listing = await parse_query(request, not request.oldest_first, context)
         limit = request.page_size or DEFAULT_PAGE_RECORDS
         if limit > MAX_PAGE_RECORDS:
             await abort(
@@ -88,7 +90,26 @@ class HistoryService(ReadService):
         self, request: pb.WatchRequest, caller: Caller, context: RawContext
     ) -> AsyncIterator[pb.WatchResponse]:
         """Streams an account's records from a sequence number on, as they are applied."""
-        listing = await _parse_query(request, False, context)
+        listing = await parse_query(request, False, context)
+        read = partial(self._read_page, caller, listing, limit=MAX_PAGE_RECORDS)
+        first = request.from_sequence or self.reads.next_sequence
+        async with aclosing(self._follow(caller, context, first, read)) as pages:
+            async for page, position in pages:
+                yield pb.WatchResponse(
+                    records=page.records,
+                    effects=page.effects,
+                    next_sequence=position,
+                    conts=page.conts,
+                )
+
+    async def _follow(
+        self,
+        caller: Caller,
+        context: RawContext,
+        position: int,
+        read: Callable[[tuple[int, int]], Awaitable[Page]],
+    ) -> AsyncGenerator[tuple[Page, int], None]:
+        """Yields the pages from `position` on as they are applied, each with its end."""
         reader = caller.reader()
         access.require_account_reader(reader)
         if not self._watches.try_acquire(reader.principal, MAX_WATCHES):
@@ -98,32 +119,27 @@ class HistoryService(ReadService):
                 "too many open watches for this principal on this node: try another node",
             )
         try:
-            position = request.from_sequence or self.reads.next_sequence
             told_s = -math.inf
             loop = asyncio.get_running_loop()
             while True:
-                end = self.reads.next_sequence
-                page = await self._read_page(caller, listing, (position, end), MAX_PAGE_RECORDS)
+                end, started_s = self.reads.next_sequence, loop.time()
+                page = await read((position, end))
+                pause_s = min(max(WATCH_INTERVAL_S, loop.time() - started_s), MAX_PAGE_S)
                 is_all = page.position is None
                 position = max(position, end) if page.position is None else page.position
                 if page.records or loop.time() - told_s >= WATCH_PROGRESS_S:
                     told_s = loop.time()
-                    yield pb.WatchResponse(
-                        records=page.records,
-                        effects=page.effects,
-                        next_sequence=position,
-                        conts=page.conts,
-                    )
+                    yield page, position
                 if is_all:
-                    await asyncio.sleep(WATCH_INTERVAL_S)
-                    await self._wait_for_record(end)
+                    await asyncio.sleep(pause_s)
+                    await self._wait_for_record(end, told_s + WATCH_PROGRESS_S - loop.time())
         finally:
             self._watches.release(reader.principal)
 
-    async def _wait_for_record(self, end: int) -> None:
-        """Waits up to `WATCH_PROGRESS_S` for the record `end` to be applied."""
+    async def _wait_for_record(self, end: int, timeout_s: float) -> None:
+        """Waits up to `timeout_s` for the record `end` to be applied."""
         with suppress(ReadTimeoutError):
-            await self.reads.wait_for_sequence(end, WATCH_PROGRESS_S)
+            await self.reads.wait_for_sequence(end, timeout_s)
 
     async def _read_page(
         self, caller: Caller, listing: HistoryQuery, within: tuple[int, int], limit: int
@@ -139,7 +155,7 @@ class HistoryService(ReadService):
         return await self.history.page(listing, *within, limit, reader.principal)
 
 
-async def _parse_query(
+async def parse_query(
     request: pb.ListRecordsRequest | pb.WatchRequest, newest_first: bool, context: RawContext
 ) -> HistoryQuery:
     """Validates a request's account and filter and returns them as a `HistoryQuery`."""

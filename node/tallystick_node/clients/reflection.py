@@ -18,6 +18,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 )
 
 from tallystick_node.clients.authentication import RawContext, abort
+from tallystick_node.clients.changes_service import ChangesService
 from tallystick_node.clients.idempotency_service import IdempotencyService
 from tallystick_node.clients.monitoring_service import MonitoringService
 from tallystick_node.limits import REQUEST_TIMEOUT_S
@@ -29,6 +30,7 @@ _HEALTH: Final[str] = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 _NAMES: Final = (
     wire.SERVICE,
     IdempotencyService.SERVICE.full_name,
+    ChangesService.SERVICE.full_name,
     MonitoringService.SERVICE.full_name,
     _HEALTH,
     reflection.SERVICE_NAME,

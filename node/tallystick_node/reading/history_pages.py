@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import groupby
-from typing import Final
+from typing import Final, TypeAlias
 
 from tallystick_core import (
     HistorySearch,
@@ -38,6 +38,7 @@ from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
     ACCOUNT_STARTS_KEPT,
     HISTORY_READERS,
+    MAX_MERGED_SEARCH,
     MAX_PAGE_BLOCK_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_CANDIDATES,
@@ -64,6 +65,9 @@ _NO_TAG: Final = bytes(_TAGS // 8)
 _KIND_MASK: Final = 0x3F
 _REFUSED: Final = 0x40
 _SWEPT: Final = 0x80
+
+# A record that may match: its sequence number, the number of its query, and its tag.
+_Candidate: TypeAlias = tuple[int, int, int]
 
 HOLD_EXPIRED: Final = 1
 ONLY_EXPIRED: Final = 2
@@ -103,16 +107,7 @@ class HistoryQuery:
 
     def tags(self) -> bytes:
         """Returns a bitmap of the record tags in the history index that can match this query."""
-        kinds = {history_tag_of_kind(kind) for kind in self.kinds}
-
-        def is_wanted(tag: int) -> bool:
-            if not kinds and self.executed and tag & _SWEPT:
-                return True
-            of_kind = not kinds or (tag & _KIND_MASK) in kinds
-            return of_kind and (self.refused if tag & _REFUSED else self.executed)
-
-        chosen = sum(1 << tag for tag in range(_TAGS) if is_wanted(tag))
-        return chosen.to_bytes(_TAGS // 8, "little")
+        return _matching_tags(self.kinds, executed=self.executed, refused=self.refused)
 
     @property
     def is_filtered(self) -> bool:
@@ -158,13 +153,16 @@ class Page:
     """One page of an account's history, in wire format (ledger.proto).
 
     Records have 240 bytes each, and effects and CONT records (if requested) 128. `position` is
-    where the next page starts (exclusive if newest first), or None at the end.
+    where the next page starts (exclusive if newest first), or None at the end. `accounts` and
+    `unreadable` are as in changes.proto.
     """
 
     records: bytes = b""
     effects: bytes = b""
     conts: bytes = b""
     position: int | None = None
+    accounts: bytes = b""
+    unreadable: bytes = b""
 
 
 class HistoryReads:
@@ -196,7 +194,19 @@ class HistoryReads:
         `high` must not exceed the next sequence number. `party` identifies the caller for fair
         queuing.
         """
-        return await self._turns.run(party, lambda: self._read_page(listing, low, high, limit))
+        return await self.merged_page([listing], low, high, limit, party)
+
+    async def merged_page(
+        self, listings: Sequence[HistoryQuery], low: int, high: int, limit: int, party: bytes
+    ) -> Page:
+        """Returns a page like `page`, for oldest-first queries that differ only in the account."""
+        if not listings or low >= high:
+            return Page()
+        return await self._turns.run(party, lambda: self._read_page(listings, low, high, limit))
+
+    async def sequence_at(self, time_ns: int, end: int, party: bytes) -> int:
+        """Returns the first sequence number at or after a time, at most `end`."""
+        return await self._turns.run(party, lambda: self._store.sequence_of_time(time_ns, end))
 
     async def find_hold(
         self, account: bytes, counterparty: bytes, hold: bytes, before: int, party: bytes
@@ -220,9 +230,14 @@ class HistoryReads:
             position, searched = page.position, searched + len(page.records) // _ROW.size
         return 0
 
-    def _narrow_to_period(self, listing: HistoryQuery, low: int, high: int) -> tuple[int, int]:
-        if low < (first_local := self._store.first_local_sequence) and first_local > 1:
-            low = max(low, self._opened_at(listing.account, first_local))
+    def _narrow_to_period(
+        self, listings: Sequence[HistoryQuery], low: int, high: int
+    ) -> tuple[int, int]:
+        listing, first_local = listings[0], self._store.first_local_sequence
+        if max(low, 1) < first_local and all(
+            self._opened_at(each.account, first_local) for each in listings
+        ):
+            low = min(self._opened_at(each.account, first_local) for each in listings)
         if listing.since_ns:
             low = max(low, self._store.sequence_of_time(listing.since_ns, high))
         if listing.until_ns:
@@ -248,32 +263,60 @@ class HistoryReads:
                         return sequence
         return 0
 
-    def _read_page(self, listing: HistoryQuery, low: int, high: int, limit: int) -> Page:
+    def _read_page(self, listings: Sequence[HistoryQuery], low: int, high: int, limit: int) -> Page:
         until_s = self._monotonic_s() + MAX_PAGE_S
-        low, high = self._narrow_to_period(listing, low, high)
+        low, high = self._narrow_to_period(listings, low, high)
         if low >= high:
             return Page()
-        if listing.counterparty:
-            wanted, end = self._counterparty_matches(listing, low, high, until_s)
+        most = MAX_PAGE_CANDIDATES if listings[0].is_filtered else limit
+        if len(listings) == 1:
+            found, end = self._matches(listings[0], low, high, most, until_s)
+            wanted = [(sequence, 0, tag) for sequence, tag in found]
         else:
-            most = MAX_PAGE_CANDIDATES if listing.is_filtered else limit
-            wanted, end = self._account_matches(listing, low, high, most, until_s)
-        records: list[bytes] = []
-        effects: list[bytes] = []
-        conts: list[bytes] = []
+            wanted, end = self._merged_matches(listings, low, high, most, until_s)
+            until_s = self._monotonic_s() + MAX_PAGE_S  # or a slow search would yield one record
+        rows: list[tuple[bytes, bytes, bytes, bytes]] = []
         looked_at = size = 0
-        for row, own_effects, own_conts in self._read_rows(listing, wanted):
+        for row, own_effects, own_conts in self._read_rows(listings, wanted):
+            sequence, number, _ = wanted[looked_at]
             looked_at += 1
             if row:
-                records.append(row)
-                effects += own_effects
-                conts.append(own_conts)
+                rows.append((row, b"".join(own_effects), own_conts, listings[number].account))
                 size += len(row) + EFFECT_BYTES * len(own_effects) + len(own_conts)
-            if len(records) >= limit or size >= MAX_PAGE_BYTES or self._monotonic_s() >= until_s:
+            if looked_at < len(wanted) and wanted[looked_at][0] == sequence:
+                continue  # a position cannot point between the rows of one record
+            if len(rows) >= limit or size >= MAX_PAGE_BYTES or self._monotonic_s() >= until_s:
                 break
         last = wanted[looked_at - 1][0] if looked_at < len(wanted) else end
-        position = None if last is None else last + (not listing.newest_first)
-        return Page(b"".join(records), b"".join(effects), b"".join(conts), position)
+        position = None if last is None else last + (not listings[0].newest_first)
+        if not rows:
+            return Page(position=position)
+        records, effects, conts, accounts = map(b"".join, zip(*rows, strict=True))
+        return Page(records, effects, conts, position, accounts)
+
+    def _merged_matches(
+        self, listings: Sequence[HistoryQuery], low: int, high: int, most: int, until_s: float
+    ) -> tuple[list[_Candidate], int | None]:
+        """Merges the results of `_matches`, as far as every account has been searched."""
+        reached = min(high, low + MAX_MERGED_SEARCH // len(listings))
+        merged: list[_Candidate] = []
+        for number, listing in enumerate(listings):
+            found, end = self._matches(listing, low, reached, most, until_s)
+            reached = reached if end is None else min(reached, end + 1)
+            merged += [(sequence, number, tag) for sequence, tag in found]
+            if found and len(merged) > 2 * most:
+                merged.sort()
+                reached = min(reached, merged[most][0] + 1)
+                del merged[bisect_left(merged, (reached, 0, 0)) :]
+        wanted = sorted(each for each in merged if each[0] < reached)
+        return wanted, None if reached == high else reached - 1
+
+    def _matches(
+        self, listing: HistoryQuery, low: int, high: int, most: int, until_s: float
+    ) -> tuple[list[tuple[int, int]], int | None]:
+        if listing.counterparty:
+            return self._counterparty_matches(listing, low, high, until_s)
+        return self._account_matches(listing, low, high, most, until_s)
 
     def _account_matches(
         self, listing: HistoryQuery, low: int, high: int, most: int, until_s: float
@@ -364,7 +407,7 @@ class HistoryReads:
         return search, None
 
     def _read_rows(
-        self, listing: HistoryQuery, wanted: Sequence[tuple[int, int]]
+        self, listings: Sequence[HistoryQuery], wanted: Sequence[_Candidate]
     ) -> Iterator[tuple[bytes, list[bytes], bytes]]:
         """Yields the row, effects and CONT records of each record that may match, up to the limit
         on reads.
@@ -378,11 +421,11 @@ class HistoryReads:
             postings = list(group)
             block = read_block(self._store, index)
             size += len(block.content)
-            sequences = struct.pack(f"<{len(postings)}Q", *(each for each, _ in postings))
+            sequences = struct.pack(f"<{len(postings)}Q", *(each for each, *_ in postings))
             cuts = _CUT.iter_unpack(cut_records(block.content, sequences))
-            conts, at = cut_conts(block.content, sequences) if listing.with_conts else b"", 0
-            for (sequence, tag), cut in zip(postings, cuts, strict=True):
-                row, effects = self._build_row(listing, block, sequence, tag, cut)
+            conts, at = cut_conts(block.content, sequences) if listings[0].with_conts else b"", 0
+            for (sequence, number, tag), cut in zip(postings, cuts, strict=True):
+                row, effects = self._build_row(listings[number], block, sequence, tag, cut)
                 end = at + RECORD_BYTES * int.from_bytes(cut[-1][_CONT_COUNT], "little")
                 yield row, effects, b"" if _is_hidden(row) else conts[at:end]
                 at = end
@@ -436,6 +479,20 @@ class HistoryReads:
         if principal is None:
             raise DamagedLogError(f"the envelope at record {first_sequence} is not in the id index")
         return object_id(self._ledger_id, PrincipalId(principal), EnvelopeId(envelope_id), index)
+
+
+@lru_cache(_TAGS)
+def _matching_tags(kinds: frozenset[int], *, executed: bool, refused: bool) -> bytes:
+    of_kinds = {history_tag_of_kind(kind) for kind in kinds}
+
+    def is_wanted(tag: int) -> bool:
+        if not kinds and executed and tag & _SWEPT:
+            return True
+        of_kind = not kinds or (tag & _KIND_MASK) in of_kinds
+        return of_kind and (refused if tag & _REFUSED else executed)
+
+    chosen = sum(1 << tag for tag in range(_TAGS) if is_wanted(tag))
+    return chosen.to_bytes(_TAGS // 8, "little")
 
 
 def shows_record(page: Page) -> bool:

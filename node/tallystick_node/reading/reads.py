@@ -13,6 +13,9 @@ checks, run on a fairly shared thread pool (shared_threads.py).
 import asyncio
 import heapq
 import itertools
+import time
+from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
@@ -28,7 +31,12 @@ from tallystick_ledger.limits import (
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.limits import MAX_QUICK_ROWS, READS_OF_ONE_STATE, STATE_READERS
+from tallystick_node.limits import (
+    APPLY_TIMES_KEPT,
+    MAX_QUICK_ROWS,
+    READS_OF_ONE_STATE,
+    STATE_READERS,
+)
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 
@@ -79,6 +87,7 @@ class Reads:
         source: ReadIndexSource,
         applied_index: int,
         on_wait: Callable[[], None] = lambda: None,
+        monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self.on_wait = on_wait
         self._kernel = kernel
@@ -88,6 +97,8 @@ class Reads:
         status = kernel.status()
         self._next_sequence = status.next_sequence
         self._log_time_ns = status.min_next_timestamp_ns
+        self._monotonic_s = monotonic_s
+        self._apply_times = deque([(monotonic_s(), self._next_sequence)], APPLY_TIMES_KEPT)
         self._turns = FairThreadPool(STATE_READERS, "reads")
         self._order = itertools.count()
         self._waiting_count = 0
@@ -115,11 +126,17 @@ class Reads:
     def is_waiting(self) -> bool:
         return self._waiting_count > 0
 
+    def next_sequence_before(self, age_s: float) -> int:
+        """Returns what `next_sequence` was `age_s` seconds ago, or 0 if that is not known."""
+        count = bisect_left(self._apply_times, (self._monotonic_s() - age_s, 0))
+        return self._apply_times[count - 1][1] if count else 0
+
     def on_applied(self, index: int, next_sequence: int, log_time_ns: int) -> None:
         """Records apply progress and wakes the waiting reads. Call on the event loop."""
         self._applied_index = max(self._applied_index, index)
         self._next_sequence = max(self._next_sequence, next_sequence)
         self._log_time_ns = max(self._log_time_ns, log_time_ns)
+        self._apply_times.append((self._monotonic_s(), self._next_sequence))
         for heap, reached in (
             (self._by_index, self._applied_index),
             (self._by_sequence, self._next_sequence - 1),

@@ -9,7 +9,7 @@ from tests.client.fake_node import OPERATOR
 from tallystick import AsyncClient, errors
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote, make_exchange_quote
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import Side, postings_of
+from tallystick.reading.posting import Side, postings_of
 from tallystick_ledger import records
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import (

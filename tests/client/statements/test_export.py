@@ -15,8 +15,8 @@ from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import END_NS, project
 
 from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.reading.posting import Authority, Posting, Side
 from tallystick.statements import finops_focus_export, table
-from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.table import Exported
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import AccountId, PrincipalId, SequenceNumber, TimestampNs

@@ -17,9 +17,9 @@ from tests.client.statements.test_export import MIDYEAR_NS, POSTING, USAGE, expo
 from tests.client.statements.test_projection import END_NS, project
 
 from tallystick.errors import InvalidArgument
+from tallystick.reading.posting import Posting, Side
 from tallystick.statements import finops_focus_export
 from tallystick.statements.invoice import write_invoice
-from tallystick.statements.posting import Posting, Side
 from tallystick.statements.table import (
     Exported,
     Names,

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from tests.client.statements.histories import Told, random_ledger
 from tests.client.statements.test_projection import END_NS, project
 
+from tallystick.reading.posting import GIVES_BACK, Authority, Posting, Side
 from tallystick.resources.grants import GrantState
 from tallystick.statements.finops_focus_export import is_charge
 from tallystick.statements.grant_report import GrantReport, report_of, with_passed
-from tallystick.statements.posting import GIVES_BACK, Authority, Posting, Side
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Columns
 from tallystick_ledger.ids import (

@@ -11,7 +11,7 @@ from tests.client.statements.histories import Told, random_ledger
 
 from tallystick.errors import ConfigurationError
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import MOVE_NOTHING, OF_EFFECTS, OF_RECORDS, Side
+from tallystick.reading.posting import MOVE_NOTHING, OF_EFFECTS, OF_RECORDS, Side
 from tallystick.statements.sqlite_projection import Projection, ProjectionDamaged
 from tallystick.statements.statement import Columns
 from tallystick_ledger.ids import AccountId, LedgerId, PrincipalId, UnitId

@@ -16,11 +16,11 @@ from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import BLOCKS, END_NS, project
 
 from tallystick.errors import InvalidArgument
+from tallystick.reading.posting import CHARGES, GIVES_BACK, Side
 from tallystick.statements import reports, sqlite_projection
 from tallystick.statements._booking import Batch
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, sums_of
-from tallystick.statements.posting import CHARGES, GIVES_BACK, Side
 from tallystick.statements.reports import Check, Dimension, EntryKind, Group, Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import in_zone, parse_instant, parse_zone, start_of

@@ -15,10 +15,10 @@ from tests.client.statements.test_reports import booked as fully_booked
 
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.reading.history import RecordPage
+from tallystick.reading.posting import Side
 from tallystick.statements import _old_charges, _sums, reports
 from tallystick.statements._old_charges import ChargeReader, OldChargesUnreadable
 from tallystick.statements._slim import Retention, SlimProjection, SlimSync
-from tallystick.statements.posting import Side
 from tallystick.statements.reports import Dimension, EntryKind, Selection
 from tallystick.statements.sqlite_projection import DAY_NS, Projection
 from tallystick.texts.timestamps import parse_zone, start_of

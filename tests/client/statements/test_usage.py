@@ -15,7 +15,7 @@ from tests.client.statements.test_projection import END_NS, project
 
 from tallystick.errors import ConfigurationError
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import Side
+from tallystick.reading.posting import Side
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Consumed
 from tallystick.statements.usage import Usage

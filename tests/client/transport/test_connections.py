@@ -22,7 +22,7 @@ from tallystick_ledger.records import Transfer
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.limits import CLIENT_PING_INTERVAL_MS
 from tallystick_proto.transport import wire
-from tallystick_proto.v1 import ledger_pb2
+from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
 PROXIES = ("grpc_proxy", "https_proxy", "http_proxy", "no_grpc_proxy", "no_proxy")
 ELSEWHERE = "ledger.example:7401"
@@ -116,23 +116,25 @@ async def test_streams_recover_from_dead_connections(
 async def test_watch_recovers_from_a_dead_connection() -> None:
     asked: asyncio.Queue[int] = asyncio.Queue()
 
-    async def watch(request: bytes, context: object) -> AsyncIterator[bytes]:
-        del context
-        from_sequence = ledger_pb2.WatchRequest.FromString(request).from_sequence
-        asked.put_nowait(from_sequence)
-        yield ledger_pb2.WatchResponse(next_sequence=from_sequence + 7).SerializeToString()
+    async def position(*_: object) -> bytes:
+        return changes_pb2.GetPositionResponse(next_sequence=1).SerializeToString()
+
+    async def page(*_: object) -> bytes:
+        return changes_pb2.ListChangesResponse(next_sequence=7).SerializeToString()
+
+    async def watch(request: bytes, _: object) -> AsyncIterator[bytes]:
+        asked.put_nowait(changes_pb2.ListChangesRequest.FromString(request).from_sequence)
+        yield await page()
         await asyncio.Event().wait()
 
-    async with Server({"Watch": watch}) as address, Relay(address) as relay:
+    methods = {"GetPosition": position, "ListChanges": page, "WatchChanges": watch}
+    async with Server(methods, "tallystick.v1.Changes") as address, Relay(address) as relay:
         key = SigningKey(bytes(32))
-        client = AsyncClient(
-            [relay.address], bytes(32), tls=None, read_key=key, read_deadline_s=0.2
-        )
-        watching = asyncio.ensure_future(anext(client.watch(AccountId(bytes(16)))))
-        assert [await asked.get()] == [0]
+        client = AsyncClient([relay.address], bytes(32), tls=None, read_key=key)
+        watching = asyncio.ensure_future(anext(client.watch(AccountId(bytes(16)), from_sequence=1)))
+        assert await asked.get() == 7
         relay.forget()
-        # 7 if the first response arrived before the connection ended
-        assert await asked.get() in (0, 7)
+        assert await asked.get() == 7
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
         assert relay.connections == 2
@@ -274,8 +276,8 @@ async def _refused(node: Node, timeout_s: float, *, patient: bool = False) -> No
 class Server:
     """A node that responds to these methods with raw bytes."""
 
-    def __init__(self, methods: dict[str, object]) -> None:
-        self._methods = methods
+    def __init__(self, methods: dict[str, object], service: str = wire.SERVICE) -> None:
+        self._methods, self._service = methods, service
 
     async def __aenter__(self) -> str:
         self._grpc = grpc.aio.server(options=[("grpc.max_send_message_length", 64 << 20)])
@@ -288,7 +290,7 @@ class Server:
             for name, method in self._methods.items()
         }
         self._grpc.add_generic_rpc_handlers(
-            (grpc.method_handlers_generic_handler(wire.SERVICE, handlers),)
+            (grpc.method_handlers_generic_handler(self._service, handlers),)
         )
         port = self._grpc.add_insecure_port("127.0.0.1:0")
         await self._grpc.start()

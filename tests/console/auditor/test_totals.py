@@ -8,8 +8,8 @@ import pytest
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import BLOCKS, END_NS, project
 
+from tallystick.reading.posting import Side
 from tallystick.statements.grant_report import report_of
-from tallystick.statements.posting import Side
 from tallystick.statements.statement import Columns
 from tallystick.texts.timestamps import parse_zone
 from tallystick_console.auditor.totals import Totals

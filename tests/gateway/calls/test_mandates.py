@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from tallystick import ConfigurationError, MandateRow
+from tallystick.reading.cursors import Restore, combine
 from tallystick.statements._expiries import DAY_NS, Expiry, mandate_expiry
-from tallystick.statements._restores import Restore, combine
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
 from tallystick_gateway.calls.mandates import find_renewal, find_repeat

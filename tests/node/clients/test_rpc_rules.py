@@ -13,7 +13,7 @@ from tallystick_node.clients.access import RULES
 from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.clients.read_service import ReadService
 from tallystick_node.fair_queue import ConnectionTable
-from tallystick_proto.v1 import idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
+from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
 
 
 def declared() -> set[str]:
@@ -21,6 +21,7 @@ def declared() -> set[str]:
     return {
         f"/{service.full_name}/{method.name}"
         for module in (
+            changes_pb2,
             idempotency_pb2,
             ledger_pb2,
             monitoring_pb2,
@@ -40,6 +41,7 @@ def test_each_declared_rpc_has_a_rule() -> None:
 def test_each_read_rpc_has_exactly_one_method() -> None:
     assert Node  # importing it defines all services
     ours = [each for each in ReadService.__subclasses__() if "tallystick_node" in each.__module__]
+    ours += [each for base in ours for each in base.__subclasses__()]
     served = [name for each in ours for name in object.__new__(each).methods()]
     paths = [x for x in declared() if x.startswith("/tallystick.") and ".Peer/" not in x]
     assert sorted([*served, "Submit", "SubmitStream"]) == sorted(x.split("/")[2] for x in paths)

@@ -21,6 +21,7 @@ from tests.node.history_world import PATH, World, grown_world
 
 from tallystick import HistoryFilter, HistoryRecord, Outcome, SigningKey, errors
 from tallystick.keys.keyfile import new_key_file, write_key_file
+from tallystick.transport.nodes import ReadMethod
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, CardId, NameId, TimestampNs
 from tallystick_ledger.records import (
@@ -463,8 +464,8 @@ async def test_number_of_open_watches_is_capped(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "MAX_WATCHES", 0)
-    monkeypatch.setattr(world.client._connection, "read_deadline_s", 0.2)
-    watch = world.client.watch(world.alice, signer=world.market.alice)
+    method, request = ReadMethod(PATH + "Watch", bytes), pb.WatchRequest(account=world.alice)
+    watch = world.client._connection.reader.stream(method, request, world.market.alice.key)
     with pytest.raises(errors.ConnectionFailed, match="too many open watches"):
         await anext(watch)
 

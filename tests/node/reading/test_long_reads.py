@@ -25,6 +25,7 @@ ELSEWHERE: Final = {
     *("GetEnvelope", "ListRecords", "Watch", "GetReceipt", "GetLabels"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
     *("GetEpochSignature", "GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),
+    *(f"/tallystick.v1.Changes/{x}" for x in ("GetPosition", "ListChanges", "WatchChanges")),
 }
 
 

@@ -1,7 +1,6 @@
 """Planted faults in which reads miss earlier acknowledged writes."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
@@ -9,13 +8,10 @@ from tallystick_core import ReadNotReady
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import programs, reads
 
-from tallystick.reading.read_requests import Reader
-from tallystick.transport.nodes import Node
-from tallystick_ledger.signing.keys import SigningKey
+from tallystick.reading.changes import ChangeReader
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.reading.reads import Reads
-from tallystick_proto.v1.ledger_pb2 import WatchRequest, WatchResponse
 
 
 @planted(says="was acknowledged before it asked", scene=reads.a_former_leader_is_asked)
@@ -73,15 +69,12 @@ def reads_share_a_question_under_way(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="a watcher saw", scene=programs.a_watcher_changes_nodes)
 def a_watch_begins_anew_at_another_node(patch: pytest.MonkeyPatch) -> None:
-    follow = Reader._stream_from_node
+    page = ChangeReader.page
 
-    def follow_from_now(
-        reader: Reader, node: Node, request: WatchRequest, key: SigningKey
-    ) -> AsyncIterator[WatchResponse]:
-        asked = WatchRequest(account=request.account, filter=request.filter)
-        return follow(reader, node, asked, key)
+    async def page_from_now(changes, query, _, deadline_s):
+        return await page(changes, query, await changes.end(query.key, deadline_s), deadline_s)
 
-    patch.setattr(Reader, "_stream_from_node", follow_from_now)
+    patch.setattr(ChangeReader, "page", page_from_now)
 
 
 @planted(says="was acknowledged before it asked", scene=reads.a_read_index_arrives_late)

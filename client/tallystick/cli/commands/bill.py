@@ -31,10 +31,10 @@ from tallystick.cli.support.report_period import (
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices.meters import BY_LABEL
+from tallystick.reading.posting import Side
 from tallystick.statements.bills import Bill, bills_from, purchases_from
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, by_name
-from tallystick.statements.posting import Side
 from tallystick.statements.projection_sync import compare
 from tallystick.statements.reports import Selection, invoice_sums
 from tallystick.statements.sqlite_projection import Projection

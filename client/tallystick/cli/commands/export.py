@@ -31,12 +31,12 @@ from tallystick.cli.support.report_period import (
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.reading.posting import Posting
 from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, provider_names
 from tallystick.statements import finops_focus_export
 from tallystick.statements._export_store import Store, is_url, open_store
 from tallystick.statements._finished_days import FinishedDays, restore_epoch
 from tallystick.statements.csv_files import write_rows
-from tallystick.statements.posting import Posting
 from tallystick.statements.projection_sync import compare
 from tallystick.statements.reports import write_invoice_of
 from tallystick.statements.sqlite_projection import Projection

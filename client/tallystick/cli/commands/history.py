@@ -37,7 +37,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
-from tallystick.statements.posting import OF_RECORDS
+from tallystick.reading.posting import OF_RECORDS
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.codes import Code
 from tallystick_ledger.config.toml_json_parsing import did_you_mean

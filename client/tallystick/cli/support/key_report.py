@@ -13,8 +13,8 @@ from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.report_period import Period, iter_exports
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
+from tallystick.reading.posting import Side
 from tallystick.statements import reports
-from tallystick.statements.posting import Side
 from tallystick.statements.reports import Dimension, Selection
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.amounts import format_amount

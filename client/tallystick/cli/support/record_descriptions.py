@@ -21,7 +21,7 @@ from tallystick.cli.support.session import Session
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.routing import amount_formatter
 from tallystick.errors import ConfigurationError
-from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
+from tallystick.reading.posting import OF_EFFECTS, OF_RECORDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
 from tallystick_ledger.proofs.labels import Labels

@@ -6,7 +6,7 @@ from datetime import tzinfo
 from typing import Final
 
 from tallystick.cli.support.record_descriptions import EFFECTS, Names, payer_verb
-from tallystick.statements.posting import Authority
+from tallystick.reading.posting import Authority
 from tallystick.statements.statement import Flow, Statement
 from tallystick.texts.timestamps import LAST_NS, format_instant
 from tallystick_ledger.ids import AccountId

@@ -1,0 +1,230 @@
+"""Reads the change stream: the merged histories of accounts, from a cursor on.
+
+Every request starts at an absolute position, so a retry on any node continues without a gap or a
+repeat. Every response is checked against the cursor's restore epoch before it is used.
+"""
+
+import asyncio
+import math
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import closing, contextmanager
+
+import grpc
+import grpc.aio
+from google.protobuf.message import Message
+
+from tallystick import limits
+from tallystick.errors import ConnectionFailed, ProtocolError
+from tallystick.reading import legacy_changes
+from tallystick.reading.change_pages import ChangeQuery, EntryPage
+from tallystick.reading.cursors import Cursor, RestoreHistory
+from tallystick.reading.legacy_changes import Ask
+from tallystick.reading.read_requests import Reader
+from tallystick.reading.shared_streams import SharedStream, Subscription
+from tallystick.transport.node_pool import NodePool
+from tallystick.transport.nodes import (
+    GET_CHECKPOINT,
+    GET_POSITION,
+    LIST_CHANGES,
+    Answer,
+    ReadMethod,
+)
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.ids import AccountId, LedgerId
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_proto.v1 import changes_pb2, ledger_pb2
+
+
+class ChangeReader:
+    """Serves all of a client's cursors and watches. Use it only from one event loop."""
+
+    def __init__(
+        self,
+        reader: Callable[[], Reader],
+        pool: NodePool,
+        ledger_id: LedgerId,
+        genesis: Genesis | None,
+        now_ns: Callable[[], int],
+    ) -> None:
+        self._reader, self._pool, self._now_ns = reader, pool, now_ns
+        self._ledger = ledger_id, genesis
+        self._restores = RestoreHistory(b"", ledger_id, genesis)
+        self._read_slots = asyncio.Semaphore(limits.MAX_CHANGE_READS)
+        self._streams: list[SharedStream] = []
+        self._paused_reads = 0
+        self._legacy_until_s = -math.inf
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Makes all followers raise `ConnectionFailed`."""
+        self._is_closed = True
+        for stream in self._streams:
+            stream.close()
+
+    async def restores(self, deadline_s: float) -> RestoreHistory:
+        """Returns one node's restore decisions. Needs no key."""
+        request = ledger_pb2.GetCheckpointRequest()
+        response = await self._asker(None, deadline_s)(GET_CHECKPOINT, request)
+        return self._restores_of(response.restorations)
+
+    async def end(self, key: SigningKey, deadline_s: float) -> Cursor:
+        """Returns the cursor after the ledger's last record."""
+        ask = self._asker(key, deadline_s)
+        if not self._is_legacy:
+            with self._detecting_legacy():
+                return self._cursor_of(await ask(GET_POSITION, changes_pb2.GetPositionRequest()))
+        restores = await self.restores(deadline_s)  # first, so that a later restore is noticed
+        return restores.start.moved_to(await legacy_changes.read_position(ask))
+
+    async def end_at(
+        self, local_ns: int, account: AccountId, key: SigningKey, deadline_s: float
+    ) -> Cursor:
+        """Returns where an account's history ended at a past time of this machine's clock."""
+        if not self._is_legacy:
+            with self._detecting_legacy():
+                async with self._read_slots:
+                    return await self._position_at(local_ns, key, deadline_s)
+        restores, ask = await self.restores(deadline_s), self._asker(key, deadline_s)
+        return restores.start.moved_to(await legacy_changes.read_position(ask, account, local_ns))
+
+    async def _position_at(self, local_ns: int, key: SigningKey, deadline_s: float) -> Cursor:
+        """Converts a time to a node's clock, and returns the node's position at that time.
+
+        As in NTP, each response bounds the offset between the clocks. A position counts only if its
+        own response confirms the offset. The first request may include a handshake, so it only
+        measures.
+        """
+        request, offset_ns = changes_pb2.GetPositionRequest(client_at_ns=local_ns), 0
+        for _ in range(limits.POSITION_ATTEMPTS):
+            sent_ns = self._now_ns()
+            response = await self._open_reader().ask(GET_POSITION, request, key, deadline_s)
+            low_ns, high_ns = response.responded_ns - self._now_ns(), response.received_ns - sent_ns
+            width_ns = min(high_ns - low_ns, limits.MAX_OFFSET_ERROR_NS)
+            if abs(offset_ns - low_ns) > width_ns:
+                offset_ns = low_ns  # which errs towards an earlier start
+            elif request.at_ns:
+                return self._cursor_of(response)
+            request.at_ns = max(1, local_ns + offset_ns)
+        raise ConnectionFailed(
+            "Failed to find the start of the watch, because the nodes' responses kept disagreeing "
+            "about the time.",
+            advice="Check the clocks, or pass from_sequence.",
+        )
+
+    async def page(self, query: ChangeQuery, cursor: Cursor, deadline_s: float) -> EntryPage:
+        """Returns the page after a cursor. The read is linearizable.
+
+        Raises:
+            LedgerRestored: A restore has discarded records before the cursor.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+        """
+        page = await self._read_page(query, cursor, deadline_s)
+        if page.cursor.next_sequence < cursor.next_sequence:
+            raise ProtocolError(
+                f"The ledger ends at record {page.cursor.next_sequence - 1:,}, before the cursor "
+                f"{cursor}, and no restore decision explains it.",
+                advice="Check the cursor, and check the nodes with `tallystick audit`.",
+            )
+        return page
+
+    async def _read_page(self, query: ChangeQuery, cursor: Cursor, deadline_s: float) -> EntryPage:
+        ask = self._asker(query.key, deadline_s)
+        if not self._is_legacy:
+            with self._detecting_legacy():
+                response = await ask(LIST_CHANGES, query.request(cursor))
+                restores = self._restores_of(response.restorations)
+                return query.decode(response, self._in_epoch(cursor, restores))
+        while True:  # a page counts only if the epoch was the same before and after it
+            page = await legacy_changes.read_page(ask, query, cursor)
+            before, cursor = cursor, self._in_epoch(cursor, await self.restores(deadline_s))
+            if cursor.epoch == before.epoch:
+                end = cursor.moved_to(page.cursor.next_sequence)
+                return EntryPage(page.entries, end, page.has_more, page.unreadable)
+
+    async def follow(
+        self, query: ChangeQuery, cursor: Cursor, deadline_s: float, *, forever: bool = True
+    ) -> AsyncGenerator[EntryPage, None]:
+        """Yields the pages after a cursor. See `page` for the errors."""
+        while True:
+            page = await self.page(query, cursor, deadline_s)
+            cursor = page.cursor
+            if page.has_more:
+                yield page
+                continue
+            # Subscribe before yielding, or a slow consumer would join with an outdated cursor.
+            if forever and (subscription := self._subscribe(query, cursor)):
+                with closing(subscription):
+                    yield page
+                    while pushed := await subscription.next_page():
+                        yield pushed
+                cursor = subscription.cursor
+            else:
+                yield page
+            if not forever:
+                return
+            await self._pause(len(query.accounts) if self._is_legacy else 1)
+
+    def _subscribe(self, query: ChangeQuery, cursor: Cursor) -> Subscription | None:
+        """Returns None if the follower must poll."""
+        if self._is_legacy:
+            return None
+        self._streams = [each for each in self._streams if each.is_open]
+        stream = next((each for each in self._streams if each.accepts(query, cursor)), None)
+        if stream is None and len(self._streams) < limits.MAX_SHARED_STREAMS:
+            stream = SharedStream(self._open_reader(), query, cursor.epoch, self._restores_of)
+            self._streams.append(stream)
+        return None if stream is None else stream.subscribe(query, cursor)
+
+    async def _pause(self, read_count: int) -> None:
+        """Waits before a follower's next reads, longer if many followers are waiting."""
+        self._open_reader()
+        self._paused_reads += read_count
+        try:
+            await asyncio.sleep(max(limits.POLL_PAUSE_S, self._paused_reads / limits.POLLS_PER_S))
+        finally:
+            self._paused_reads -= read_count
+
+    def _in_epoch(self, cursor: Cursor, restores: RestoreHistory) -> Cursor:
+        """Returns the same position in a node's restore epoch, if the position has survived."""
+        try:
+            restores.check(cursor)
+        except ConnectionFailed:
+            self._pool.on_failure(self._pool.target)
+            raise
+        return restores.start.moved_to(cursor.next_sequence)
+
+    def _cursor_of(self, response: changes_pb2.GetPositionResponse) -> Cursor:
+        return self._restores_of(response.restorations).start.moved_to(response.next_sequence)
+
+    def _restores_of(self, encoded: bytes) -> RestoreHistory:
+        if encoded != self._restores.encoded:
+            self._restores = RestoreHistory(encoded, *self._ledger)
+        return self._restores
+
+    def _open_reader(self) -> Reader:
+        if self._is_closed:
+            raise ConnectionFailed("The client was closed.", advice="Create a new client.")
+        return self._reader()
+
+    def _asker(self, key: SigningKey | None, deadline_s: float) -> Ask:
+        async def ask(method: ReadMethod[Answer], request: Message) -> Answer:
+            async with self._read_slots:
+                return await self._open_reader().ask(method, request, key, deadline_s)
+
+        return ask
+
+    @property
+    def _is_legacy(self) -> bool:
+        return asyncio.get_running_loop().time() < self._legacy_until_s
+
+    @contextmanager
+    def _detecting_legacy(self) -> Iterator[None]:
+        """Suppresses the error of a node without the Changes service, and remembers it."""
+        try:
+            yield
+        except ProtocolError as error:
+            cause = error.__cause__
+            code = cause.code() if isinstance(cause, grpc.aio.AioRpcError) else None
+            if code is not grpc.StatusCode.UNIMPLEMENTED:
+                raise
+            self._legacy_until_s = asyncio.get_running_loop().time() + limits.LEGACY_RECHECK_S

@@ -1,0 +1,126 @@
+"""The RPCs of ``tallystick.v1.Changes``, which read many accounts' histories as one stream.
+
+Every response has the node's restore decisions, which never change while it runs. A client
+therefore knows which history a response's sequence numbers belong to.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+import grpc
+from google.protobuf.descriptor import ServiceDescriptor
+
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.state_rows import AccountRow, Table
+from tallystick_node import limits
+from tallystick_node.clients import access
+from tallystick_node.clients.audited_calls import split_ids
+from tallystick_node.clients.authentication import Caller, RawContext, abort
+from tallystick_node.clients.history_service import HistoryService, parse_query
+from tallystick_node.clients.read_service import Work, wait_for_state
+from tallystick_node.reading.history_pages import HistoryQuery, Page
+from tallystick_proto.v1 import changes_pb2 as pb
+from tallystick_proto.v1.ledger_pb2 import ReadOptions, WatchRequest
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChangesService(HistoryService):
+    SERVICE: ClassVar[ServiceDescriptor] = pb.DESCRIPTOR.services_by_name["Changes"]
+
+    restorations: bytes
+
+    def methods(self) -> dict[str, Work]:
+        return {
+            "GetPosition": self.get_position,
+            "ListChanges": self.list_changes,
+            "WatchChanges": self.watch_changes,
+        }
+
+    async def get_position(
+        self, request: pb.GetPositionRequest, caller: Caller, context: RawContext
+    ) -> pb.GetPositionResponse:
+        received_ns = self.authenticator.clock_ns()
+        applied = self.reads.next_sequence_before((received_ns - request.at_ns) / 1e9)
+        await wait_for_state(self.reads, ReadOptions(), context)
+        party, position = caller.reader().principal, self.reads.next_sequence
+        if request.at_ns:
+            # The timestamps also limit how early the position is if this node was catching up.
+            margin_ns = limits.POSITION_LAG_NS if applied else limits.POSITION_SKEW_NS
+            since_ns = max(0, min(request.at_ns, request.client_at_ns or request.at_ns) - margin_ns)
+            position = max(applied, 1, await self.history.sequence_at(since_ns, position, party))
+        return pb.GetPositionResponse(
+            next_sequence=position,
+            restorations=self.restorations,
+            received_ns=received_ns,
+            responded_ns=self.authenticator.clock_ns(),
+        )
+
+    async def list_changes(
+        self, request: pb.ListChangesRequest, caller: Caller, context: RawContext
+    ) -> pb.ListChangesResponse:
+        queries = await _parse_queries(request, context)
+        await wait_for_state(self.reads, ReadOptions(), context)
+        end = self.reads.next_sequence
+        page = await self._read_merged(request, caller, queries, (request.from_sequence, end))
+        return self._response(page, end if page.position is None else page.position)
+
+    async def watch_changes(
+        self, request: pb.ListChangesRequest, caller: Caller, context: RawContext
+    ) -> AsyncIterator[pb.ListChangesResponse]:
+        read = partial(self._read_merged, request, caller, await _parse_queries(request, context))
+        reached = 0
+        async with aclosing(self._follow(caller, context, request.from_sequence, read)) as pages:
+            async for page, position in pages:
+                if position == reached:  # either the ledger is idle, or this node is cut off
+                    await wait_for_state(self.reads, ReadOptions(), context)
+                reached = position
+                yield self._response(page, position)
+
+    async def _read_merged(
+        self,
+        request: pb.ListChangesRequest,
+        caller: Caller,
+        queries: Sequence[HistoryQuery],
+        within: tuple[int, int],
+    ) -> Page:
+        reader = caller.reader()
+        read = partial(access.ReaderView(self.kernel, reader).rows, Table.ACCOUNT, request.accounts)
+        is_quick = len(queries) <= limits.MAX_QUICK_ROWS
+        rows = read() if is_quick else await self.reads.run(reader.principal, read)
+        pairs = list(zip(queries, map(any, AccountRow.split(rows)), strict=True))
+        visible = [query for query, is_visible in pairs if is_visible]
+        unreadable = b"".join(query.account for query, is_visible in pairs if not is_visible)
+        limit = request.page_size or limits.MAX_PAGE_RECORDS
+        page = await self.history.merged_page(visible, *within, limit, reader.principal)
+        return replace(page, unreadable=unreadable)
+
+    def _response(self, page: Page, next_sequence: int) -> pb.ListChangesResponse:
+        return pb.ListChangesResponse(
+            records=page.records,
+            effects=page.effects,
+            conts=page.conts,
+            accounts=page.accounts,
+            next_sequence=next_sequence,
+            has_more=page.position is not None,
+            restorations=self.restorations,
+            unreadable=page.unreadable,
+        )
+
+
+async def _parse_queries(request: pb.ListChangesRequest, context: RawContext) -> list[HistoryQuery]:
+    """Validates a request, and returns a query for each of its accounts."""
+    accounts, refusal = list(split_ids(request.accounts)), None
+    if len(request.accounts) % ID_BYTES or not 1 <= len(accounts) <= limits.MAX_MERGED_ACCOUNTS:
+        refusal = f"invalid accounts: expected 1 to {limits.MAX_MERGED_ACCOUNTS} ids of 16 bytes"
+    elif len(set(accounts)) < len(accounts):
+        refusal = "invalid accounts: an id is repeated"
+    elif request.page_size > limits.MAX_PAGE_RECORDS:
+        refusal = f"invalid page size: expected at most {limits.MAX_PAGE_RECORDS} records per page"
+    if refusal is not None:
+        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, refusal)
+    first = WatchRequest(account=accounts[0], filter=request.filter, with_conts=request.with_conts)
+    query = await parse_query(first, False, context)
+    return [replace(query, account=account) for account in accounts]
