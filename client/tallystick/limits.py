@@ -139,6 +139,8 @@ MAX_PAGE_RECORDS: Final = 1_000
 DEFAULT_PAGE_RECORDS: Final = 100
 # The pause between a follower's updates of the projection. Each takes at least four reads.
 FOLLOW_INTERVAL_MS: Final = 1_000
+# Nodes keep at least 97 days of log, so a read of this period never needs their archive.
+LOCAL_LOG_NS: Final = 96 * 86_400 * 1_000_000_000
 # The maximum page size for a node's audit log.
 MAX_PAGE_READS: Final = 500
 # Nodes report a watch's position every 5 s. After this much silence, the client switches nodes.
@@ -157,6 +159,8 @@ CURSOR_UPDATE_S: Final = 4.0
 # Followers without a stream poll: each after this pause, and all together at about this rate.
 POLL_PAUSE_S: Final = 0.1
 POLLS_PER_S: Final = 200
+# Once a page from older nodes has this many records, the other accounts are read in small pages.
+MAX_MERGED_RECORDS: Final = 10_000
 # How long a client assumes that the nodes still lack the Changes service.
 LEGACY_RECHECK_S: Final = 60.0
 # Requests for the start of a watch, and the largest uncertainty about a node's clock that is

@@ -10,6 +10,7 @@ requests get the same 404.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -53,7 +54,10 @@ async def _timeout_middleware(
 class _RequestHandlers:
     def __init__(self, routes: Mapping[str, Route]) -> None:
         self._routes = routes
-        self._turns = asyncio.Semaphore(limits.RECEIPTS_AT_ONCE)
+        # By the payee's ledger, so that an unreachable ledger delays no other.
+        self._slots = defaultdict[bytes, asyncio.Semaphore](
+            lambda: asyncio.Semaphore(limits.RECEIPTS_AT_ONCE)
+        )
 
     async def offers(self, request: web.Request) -> web.Response:
         routes = self._matching_routes(request, lambda route: route.terms.from_ledger)
@@ -68,7 +72,7 @@ class _RequestHandlers:
 
     async def members(self, request: web.Request) -> web.Response:
         route = self._matching_routes(request, lambda route: route.terms.to_ledger)[0]
-        async with self._turns:
+        async with self._slots[route.terms.to_ledger]:
             file = await route.target.ledger.client.proofs.members()
         if not file.steps:
             raise web.HTTPNotFound
@@ -77,7 +81,7 @@ class _RequestHandlers:
     async def receipt(self, request: web.Request) -> web.Response:
         routes = self._matching_routes(request, lambda route: route.terms.to_ledger)
         sequence, hold = int(request.match_info["sequence"]), request.match_info["hold"]
-        async with self._turns:
+        async with self._slots[routes[0].terms.to_ledger]:
             (record,) = await routes[0].target.ledger.client.confirmed.records([sequence])
             for route in routes:
                 if payee_transfers.referenced_hold(route, record) == bytes.fromhex(hold):

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Final
 
-from tallystick import HistoryFilter, HistoryRecord, HoldId, Kind, Outcome, Reserve
+from tallystick import Cursor, HistoryFilter, HistoryRecord, HoldId, Kind, Outcome, Reserve
 from tallystick_bridge import limits
 from tallystick_bridge.ledger_connections import decoded_record
 from tallystick_bridge.routes import Route
@@ -30,10 +30,10 @@ async def open_holds(route: Route) -> list[HistoryRecord]:
     return found
 
 
-async def new_holds(route: Route, sequence: int) -> AsyncIterator[HistoryRecord]:
-    """Streams the RESERVE records of the route's new holds, from `sequence` on."""
+async def new_holds(route: Route, cursor: Cursor) -> AsyncIterator[HistoryRecord]:
+    """Streams the RESERVE records of the route's new holds, until a restore."""
     account = route.source.account
-    async for entry in route.source.ledger.follow(account, _RESERVES, sequence):
+    async for entry in route.source.ledger.follow(account, _RESERVES, cursor):
         record, has_id = decoded_record(entry), len(entry.made) == len(account)
         if isinstance(record, Reserve) and record.payee_account == account and has_id:
             yield entry

@@ -12,9 +12,12 @@ from tallystick import (
     AccountId,
     AsyncClient,
     ConfigurationError,
+    Cursor,
     Draft,
     HistoryFilter,
     HistoryRecord,
+    LedgerRestored,
+    ProtocolError,
     Receipt,
     Record,
     Signer,
@@ -24,6 +27,7 @@ from tallystick import (
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import is_key_file
 from tallystick.profile import find_key, find_profile
+from tallystick.reading.change_pages import ChangeQuery
 from tallystick.texts.address_book import load_book
 from tallystick.texts.escaping import escape_logs
 from tallystick_bridge import limits
@@ -87,23 +91,30 @@ class Ledger:
             draft.add(record)
         return await self.client.submit(draft.seal(), deadline_s=limits.LEDGER_DEADLINE_S)
 
-    async def next_sequence(self, account: AccountId) -> int:
-        """Returns the sequence number at which a history subscription must start to see all new
-        records.
-        """
-        return (await self.client.history.page(account, page_size=1)).next_sequence
-
     async def follow(
-        self, account: AccountId, wanted: HistoryFilter, sequence: int
+        self, account: AccountId, wanted: HistoryFilter, cursor: Cursor
     ) -> AsyncIterator[HistoryRecord]:
-        """Streams an account's history from `sequence` on, retrying after failures."""
+        """Streams an account's history after a cursor, retrying after failures.
+
+        The stream ends after a restore, and the caller must then start over.
+        """
+        query = ChangeQuery((account,), wanted, False, self.client.signer.key)
+        changes = self.client._connection.changes  # noqa: SLF001 - records, with their cursors
         while True:
             async with retrying():
-                watch = self.client.history.watch(account, wanted=wanted, from_sequence=sequence)
-                async with aclosing(watch) as entries:
-                    async for entry in entries:
-                        sequence = entry.sequence + 1
-                        yield entry
+                pages = changes.follow(query, cursor, limits.LEDGER_DEADLINE_S)
+                try:
+                    async with aclosing(pages):
+                        async for page in pages:
+                            if page.cursor.epoch != cursor.epoch:
+                                return
+                            cursor = page.cursor
+                            for _, entry in page.entries:
+                                yield entry
+                except (LedgerRestored, ProtocolError) as error:
+                    LOG.warning("Reading %s again: %s", self.name, error.details)
+                    await asyncio.sleep(limits.RETRY_FIRST_S)
+                    return
 
     def time_of(self, at_ns: int, other: "Ledger") -> int:
         """Returns a time on this ledger's clock that is certain to come before `at_ns` on the clock

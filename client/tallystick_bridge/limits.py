@@ -49,6 +49,9 @@ POSITION_EVERY_S: Final = 5.0
 # A payer waits 3 s for offers, including its connection. If the ledgers take longer than this, an
 # offer uses the previous poll, unless a later poll has failed or is overdue.
 OFFER_WAIT_S: Final = 1.5
+# A poll is overdue once it has taken this many times as long as the previous poll. That allows for
+# a new connection to a farther node.
+OVERDUE_POLL_FACTOR: Final = 5
 # Long enough for a person to read and accept an offer.
 OFFER_LIFE_S: Final = 120
 # The arrival estimate in offers until the first payment has been measured.

@@ -10,8 +10,8 @@ Anyone can put any reference on a transfer to the relayer, so only transfers fro
 account count, and only once two nodes confirm them.
 """
 
-from collections.abc import Collection, Mapping
-from contextlib import aclosing
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 
 from tallystick import (
@@ -21,6 +21,7 @@ from tallystick import (
     HistoryFilter,
     HoldId,
     Kind,
+    ProtocolError,
     Transfer,
     reference_of,
 )
@@ -93,6 +94,25 @@ async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId,
         for (hold, sequence), record in zip(sequences.items(), records, strict=True)
         if isinstance(record, Transfer) and referenced_hold(route, record) == hold
     }
+
+
+async def find_payments(route: Route, holds: Sequence[HoldId]) -> dict[HoldId, ConfirmedTransfer]:
+    """Returns the payments whose idempotency keys the payee's ledger still retains.
+
+    The other holds need `look_up`: their keys may have expired, and only the history has the reason
+    for a mark.
+    """
+    there, found = route.target.ledger, {}
+    with suppress(ProtocolError):  # nodes of release 0.5.0 cannot find keys
+        keys = [reference_of(hold) for hold in holds]
+        uses = await there.client.payments.find_many(keys, signer=there.spender)
+        for hold, use in zip(holds, uses, strict=True):
+            record = use.record
+            is_own = referenced_hold(route, record) == hold
+            if is_own and isinstance(record, Transfer) and record.credit_account != route.spare:
+                paid = use.sequence, record.credit_account, record.amount
+                found[hold] = ConfirmedTransfer(*paid, is_mark=False)
+    return found
 
 
 async def look_up(

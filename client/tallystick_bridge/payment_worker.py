@@ -8,7 +8,7 @@ The worker runs in rounds, each on the oldest holds that are due:
    an earlier transfer.
 3. The worker pays the payee, with the hold's ID as the idempotency key. If the terms forbid the
    payment or the payee cannot receive it, it sends the mark with that key instead
-   (`payee_transfers.py`). If the key is already used, the history shows which of the two used it.
+   (`payee_transfers.py`). If the key is already used, a look-up shows which of the two used it.
 4. It captures paid holds and releases marked ones.
 
 The payee's ledger thus decides each hold exactly once, even across restarts, concurrent relayers
@@ -122,16 +122,17 @@ class PaymentWorker:
         metrics.register_gauge("oldest_seconds", self._oldest_age_s)
 
     async def find(self) -> None:
-        """Queues the route's open holds, and then new ones as they arrive."""
-        entries = None
-        while entries is None:
+        """Queues the route's open holds, and then new ones as they arrive.
+
+        A restore can reopen holds, so it starts the search again.
+        """
+        while True:
             async with retrying(f"Route {self._route.name}"):
-                sequence = await self._here.next_sequence(self._route.source.account)
-                entries = await incoming_holds.open_holds(self._route)
-        for entry in entries:
-            await self._add(entry)
-        async for entry in incoming_holds.new_holds(self._route, sequence):
-            await self._add(entry)
+                cursor = await self._here.client.history.cursor()
+                for entry in await incoming_holds.open_holds(self._route):
+                    await self._add(entry)
+                async for entry in incoming_holds.new_holds(self._route, cursor):
+                    await self._add(entry)
 
     async def process_forever(self) -> None:
         """Processes due payments in rounds, until the task is cancelled."""
@@ -309,9 +310,12 @@ class PaymentWorker:
         return refused
 
     async def _look_up(self, payments: list[_PaymentState], until_ns: int = 0) -> None:
-        """Searches the history of the payee's ledger for earlier transfers for the given
-        payments.
-        """
+        """Finds the payments' earlier transfers, by key or else in the payee ledger's history."""
+        if payments and not until_ns:
+            paid = await payee_transfers.find_payments(self._route, [it.hold for it in payments])
+            for each in payments:
+                each.done = paid.get(each.hold)
+            payments = [each for each in payments if each.done is None]
         made_ns = min((each.row.created_at_ns for each in payments if each.row), default=0)
         since_ns = min((each.read_until_ns for each in payments if until_ns), default=0)
         wanted = {each.hold for each in payments}

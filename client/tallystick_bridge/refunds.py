@@ -20,6 +20,7 @@ from tallystick import (
     Capture,
     Code,
     CorrectionRow,
+    Cursor,
     HistoryFilter,
     HistoryRecord,
     HoldId,
@@ -71,12 +72,12 @@ class Refunds:
         self._route = route
         self._here, self._there = route.source.ledger, route.target.ledger
         self._returned = Counter[int]()  # amounts refunded, by the payment's sequence number
-        self._next_sequence = 0
+        self._cursor = Cursor.at(1)
 
     async def unfinished(self) -> list[ReceivedRefund]:
         """Returns the recent refunds that have not been forwarded yet."""
         self._returned.clear()
-        self._next_sequence = await self._there.next_sequence(self._route.target.account)
+        self._cursor = await self._there.client.history.cursor()
         passed_on = {
             record.reference
             for entry in await _recent_refunds(self._here, self._route.source.account)
@@ -85,7 +86,9 @@ class Refunds:
         }
         entries = await _recent_refunds(self._there, self._route.target.account)
         received = [
-            self._extract_refund(each) for each in entries if each.sequence < self._next_sequence
+            self._extract_refund(each)
+            for each in entries
+            if each.sequence < self._cursor.next_sequence
         ]
         return [each for each in received if each and self._reference(each) not in passed_on]
 
@@ -125,6 +128,10 @@ class Refunds:
 
     async def forward_forever(self, metrics: RouteMetrics) -> None:
         """Forwards pending and new refunds, until the task is cancelled."""
+        while True:
+            await self._forward_until_restore(metrics)
+
+    async def _forward_until_restore(self, metrics: RouteMetrics) -> None:
         found = None
         while found is None:
             async with retrying():
@@ -140,14 +147,15 @@ class Refunds:
 
         async def follow() -> None:
             account = self._route.target.account
-            async for entry in self._there.follow(account, _REFUNDS, self._next_sequence):
+            async for entry in self._there.follow(account, _REFUNDS, self._cursor):
                 if returned := self._extract_refund(entry):
                     waiting[returned.refund.cited].refunds.append(returned)
                     news.set()
 
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(follow())
-            while True:
+            following = tasks.create_task(follow())
+            following.add_done_callback(lambda _: news.set())
+            while not following.done():
                 news.clear()
                 due = [item for item in waiting.items() if item[1].due_s <= time.monotonic()]
                 for cited, queue in due:

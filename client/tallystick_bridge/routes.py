@@ -118,7 +118,7 @@ class Route:
         self.arrival_s = limits.FIRST_ARRIVAL_S
         self._last_read: tuple[float, RouteBalances] | None = None  # with its monotonic time
         self._position: asyncio.Task[RouteBalances] | None = None
-        self._position_s = -math.inf
+        self._position_s = self._last_began_s = -math.inf  # when those two reads began
 
         def read(field: str, how: Callable[[str], int], default: int = 0) -> int:
             with _setting_errors(settings, f"routes.{name}.{field}"):
@@ -223,7 +223,9 @@ class Route:
         except TimeoutError:
             if self._last_read is not None:
                 read_s, position = self._last_read
-                if time.monotonic() - read_s < 2 * limits.POSITION_EVERY_S:
+                now_s, usual_s = time.monotonic(), read_s - self._last_began_s
+                is_overdue = now_s - self._position_s > limits.OVERDUE_POLL_FACTOR * usual_s
+                if not is_overdue and now_s - read_s < 2 * limits.POSITION_EVERY_S:
                     return position
             raise
 
@@ -244,6 +246,7 @@ class Route:
     def _remember_position(self, read: asyncio.Task[RouteBalances]) -> None:
         has_failed = read.cancelled() or read.exception()
         self._last_read = None if has_failed else (time.monotonic(), read.result())
+        self._last_began_s = self._position_s
 
     async def _read_position(self) -> RouteBalances:
         there = self.target.ledger

@@ -114,9 +114,9 @@ class Hub:
         ledger.command("gateway new-key bot --customer team --daily '1 USD'")
         self.member_tag = ledger.json("gateway keys")["api_keys"][-1]["tag"]
 
-    def start(self) -> None:
+    def start(self, *, with_auditor: bool = True) -> None:
         audit = f"console audit --dir audit --listen {self.audit_address} -k operator.audit"
-        for line in ("gateway run", audit):
+        for line in ("gateway run", audit) if with_auditor else ("gateway run",):
             self._ledger.serve(self._servers, line, LOG)
 
     def stop(self) -> None:

@@ -49,7 +49,7 @@ class _FewKeys(GenesisParameters):
 class Ledger:
     """`keys` has the current signers by name. `used` has the RPCs, commands and pages that ran."""
 
-    def __init__(self, stack: ExitStack, rng: random.Random) -> None:
+    def __init__(self, stack: ExitStack, rng: random.Random, node_count: int = 3) -> None:
         self.stack, self.rng = stack, rng
         self.directory = manage.cluster_directory(None).resolve()
         self.keys: dict[str, Signer] = {}
@@ -58,7 +58,9 @@ class Ledger:
         self._node_rng = random.Random(rng.random())
         os.environ.update(_NODE_SETTINGS)
         terms = _FewKeys(rules_version=2)
-        layout = create_cluster(self.directory, node_count=3, now_ns=time.time_ns(), terms=terms)
+        layout = create_cluster(
+            self.directory, node_count=node_count, now_ns=time.time_ns(), terms=terms
+        )
         endpoints = tuple(layout.endpoints)
         write_profile(self.directory / FILE_NAME, endpoints=endpoints, key="keys/operator.key")
         stack.callback(lambda: manage.stop_nodes(self.layout))

@@ -57,6 +57,9 @@ async def test_a_slow_ledger_has_offers_while_the_last_poll_is_recent(scene, mon
         await is_reading.wait()
         monkeypatch.setattr(limits, "OFFER_WAIT_S", 0.01)
         monkeypatch.setattr(limits, "POSITION_EVERY_S", 600)
+        monkeypatch.setattr(limits, "OVERDUE_POLL_FACTOR", 1e-9)
+        assert await offers(scene, agent) == []
+        monkeypatch.setattr(limits, "OVERDUE_POLL_FACTOR", 1e9)
         assert len(await offers(scene, agent)) == 1
         monkeypatch.setattr(limits, "POSITION_EVERY_S", 0.001)
         assert await offers(scene, agent) == []

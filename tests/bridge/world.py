@@ -153,7 +153,7 @@ class Company:
                 "from": f"{self.parties[start].account.hex()}@{names[start]}",
                 "to": f"{self.parties[end].account.hex()}@{names[end]}",
                 "spare": self.spares[end].hex(),
-                "rate": "7 CNY = 1 USD" if start else "1 USD = 7 CNY",
+                "rate": f"7 {here} = 1 {there}" if start else f"1 {here} = 7 {there}",
                 "fee": f"0.05 {here}",
                 "max_amount": f"1000 {there}",
             }

@@ -1,4 +1,4 @@
-"""Programs that follow accounts in each public way, and the check of what they were told.
+"""Programs that follow accounts in each public way, and the check of what they received.
 
 Each program keeps a mirror, and undoes only what `LedgerRestored` says was lost. In the end, each
 mirror must equal the transfers in the log, which is read without the history index. Every transfer

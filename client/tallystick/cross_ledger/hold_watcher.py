@@ -21,6 +21,7 @@ from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.payments import BegunPayment
 from tallystick.errors import ConnectionFailed, LedgerRestored, TallystickError
 from tallystick.keys.keyfile import Signer
+from tallystick.reading.change_pages import ChangeQuery
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.resources.history import History
 from tallystick_ledger.results import Cause
@@ -157,24 +158,26 @@ class HoldWatcher:
 
         Retries indefinitely, because each payment has its own deadline.
         """
-        position = watch.since
+        changes, deadline_s = self._connection.changes, self._connection.read_deadline_s
+        query, cursor = (
+            ChangeQuery((payment.account,), _history_filter(payment), False, reader),
+            None,
+        )
         while True:
             try:
-                records = self._history.watch(
-                    payment.account,
-                    wanted=_history_filter(payment),
-                    from_sequence=position,
-                    signer=reader,
-                )
-                async with aclosing(records):
-                    async for record in records:
-                        watch.note(record)
-                        position = record.sequence + 1
+                if cursor is None:
+                    end = await changes.end(reader, deadline_s)
+                    cursor = end.moved_to(min(watch.since, end.next_sequence))
+                async with aclosing(changes.follow(query, cursor, deadline_s)) as pages:
+                    async for page in pages:
+                        cursor = page.cursor
+                        for _, record in page.entries:
+                            watch.note(record)
             except asyncio.CancelledError:  # if there are still waiters, gRPC cancelled the call
                 watch.fail(ConnectionFailed("The client was closed."))
                 raise
             except LedgerRestored as restored:  # the relayer closes the reopened holds again
-                position = watch.since = min(watch.since, restored.last_sequence + 1)
+                cursor, watch.since = None, min(watch.since, restored.last_sequence + 1)
                 watch.ended.clear()
             except TallystickError as error:
                 if not isinstance(error, ConnectionFailed) or self._connection.submitter.is_closed:

@@ -72,9 +72,11 @@ class EntryPage:
 
     def require_readable(self) -> None:
         if self.unreadable:
+            shown = ", ".join(each.hex() for each in self.unreadable)
             raise InvalidArgument(
-                f"Account {self.unreadable[0].hex()} not found, or not visible to this key.",
-                advice="Use a key of its owner, or an AUDIT key.",
+                f"Account {shown} not found, or not visible to this key.",
+                advice="Use a key of its owner, or an AUDIT key. If a restore has lost the "
+                "account, leave it out.",
             )
 
 
@@ -109,6 +111,8 @@ class ChangeQuery:
         is_in_range = all(start.next_sequence <= sequence < end for sequence, _ in keys)
         if len(accounts) != len(records) or keys != sorted(set(keys)) or not (is_in_range and end):
             raise ProtocolError("Invalid history response from a node: its rows are out of order.")
+        if not set(accounts).issubset(self.accounts):
+            raise ProtocolError("Invalid history response from a node: it has other accounts.")
         entries = tuple(zip(accounts, records, strict=True))
         unreadable = _split_ids(response.unreadable)
         return EntryPage(entries, start.moved_to(end), response.has_more, unreadable)

@@ -6,15 +6,15 @@ repeat. Every response is checked against the cursor's restore epoch before it i
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager
 
 import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.errors import ConnectionFailed, ProtocolError
+from tallystick.errors import ArchiveUnavailable, ConnectionFailed, ProtocolError
 from tallystick.reading import legacy_changes
 from tallystick.reading.change_pages import ChangeQuery, EntryPage
 from tallystick.reading.cursors import Cursor, RestoreHistory
@@ -50,6 +50,7 @@ class ChangeReader:
         self._ledger = ledger_id, genesis
         self._restores = RestoreHistory(b"", ledger_id, genesis)
         self._read_slots = asyncio.Semaphore(limits.MAX_CHANGE_READS)
+        self._last_failure: ConnectionFailed | None = None  # unless a later read succeeded
         self._streams: list[SharedStream] = []
         self._paused_reads = 0
         self._legacy_until_s = -math.inf
@@ -74,7 +75,7 @@ class ChangeReader:
             with self._detecting_legacy():
                 return self._cursor_of(await ask(GET_POSITION, changes_pb2.GetPositionRequest()))
         restores = await self.restores(deadline_s)  # first, so that a later restore is noticed
-        return restores.start.moved_to(await legacy_changes.read_position(ask))
+        return restores.start.moved_to(await legacy_changes.read_end(ask))
 
     async def end_at(
         self, local_ns: int, account: AccountId, key: SigningKey, deadline_s: float
@@ -82,10 +83,10 @@ class ChangeReader:
         """Returns where an account's history ended at a past time of this machine's clock."""
         if not self._is_legacy:
             with self._detecting_legacy():
-                async with self._read_slots:
-                    return await self._position_at(local_ns, key, deadline_s)
+                return await self._position_at(local_ns, key, deadline_s)
         restores, ask = await self.restores(deadline_s), self._asker(key, deadline_s)
-        return restores.start.moved_to(await legacy_changes.read_position(ask, account, local_ns))
+        first = await legacy_changes.read_position(ask, account, local_ns, self._now_ns)
+        return restores.start.moved_to(first)
 
     async def _position_at(self, local_ns: int, key: SigningKey, deadline_s: float) -> Cursor:
         """Converts a time to a node's clock, and returns the node's position at that time.
@@ -145,11 +146,15 @@ class ChangeReader:
         self, query: ChangeQuery, cursor: Cursor, deadline_s: float, *, forever: bool = True
     ) -> AsyncGenerator[EntryPage, None]:
         """Yields the pages after a cursor. See `page` for the errors."""
+        end = None if forever else await self.end(query.key, deadline_s)
         while True:
-            page = await self.page(query, cursor, deadline_s)
-            cursor = page.cursor
-            if page.has_more:
+            async with self.read_slot(deadline_s):
+                page = await self.page(query, cursor, deadline_s)
+            is_stalled, cursor = page.cursor == cursor, page.cursor
+            if page.has_more and (end is None or cursor.next_sequence < end.next_sequence):
                 yield page
+                if is_stalled:
+                    await self._pause(1)
                 continue
             # Subscribe before yielding, or a slow consumer would join with an outdated cursor.
             if forever and (subscription := self._subscribe(query, cursor)):
@@ -163,6 +168,22 @@ class ChangeReader:
             if not forever:
                 return
             await self._pause(len(query.accounts) if self._is_legacy else 1)
+
+    @asynccontextmanager
+    async def read_slot(self, deadline_s: float) -> AsyncIterator[None]:
+        """Limits the followers' concurrent reads. In an outage, those that wait fail together."""
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        async with self._read_slots:
+            failure = self._last_failure
+            if failure is not None and loop.time() - began_s >= deadline_s / 2:
+                raise ConnectionFailed(failure.details, advice=failure.advice)
+            try:
+                yield
+            except ConnectionFailed as error:
+                self._last_failure = None if isinstance(error, ArchiveUnavailable) else error
+                raise
+            self._last_failure = None
 
     def _subscribe(self, query: ChangeQuery, cursor: Cursor) -> Subscription | None:
         """Returns None if the follower must poll."""
@@ -208,8 +229,7 @@ class ChangeReader:
 
     def _asker(self, key: SigningKey | None, deadline_s: float) -> Ask:
         async def ask(method: ReadMethod[Answer], request: Message) -> Answer:
-            async with self._read_slots:
-                return await self._open_reader().ask(method, request, key, deadline_s)
+            return await self._open_reader().ask(method, request, key, deadline_s)
 
         return ask
 

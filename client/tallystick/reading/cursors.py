@@ -17,8 +17,9 @@ from tallystick_ledger.governance.restore import Restoration, check_all, parse_a
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import MAX_U64
 
-# The next sequence number, the epoch, the last record that all restores kept, and the ledger.
-_FORMAT: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})-([0-9]{1,20})-([0-9a-f]{8}|any)")
+# The next sequence number, the epoch, the last record that all restores kept, the previous epoch,
+# the last record that was kept of that epoch, and the ledger.
+_FORMAT: Final = re.compile(r"([0-9]{1,20})(-[0-9]{1,20}){4}-([0-9a-f]{8}|any)")
 _LEDGER_BYTES: Final = 4
 _ANY_LEDGER: Final = "any"
 
@@ -37,7 +38,7 @@ class Cursor(str):
         Raises:
             InvalidArgument: The text is not a cursor.
         """
-        found = _FORMAT.fullmatch(text) if isinstance(text, str) else None
+        found = _FORMAT.fullmatch(str(text))
         if found is None or not 1 <= int(found[1]) <= MAX_U64:
             raise InvalidArgument(
                 f"Invalid cursor: {text!r}.",
@@ -48,7 +49,7 @@ class Cursor(str):
     @classmethod
     def at(cls, next_sequence: int, epoch: int = 0) -> Self:
         """Returns the cursor just before a record, by its sequence number in a restore epoch."""
-        return cls(f"{next_sequence}-{epoch}-0-{_ANY_LEDGER}")
+        return cls(f"{next_sequence}-{epoch}-0-0-0-{_ANY_LEDGER}")
 
     @property
     def next_sequence(self) -> int:
@@ -77,7 +78,7 @@ def parse_cursor(text: str | None, ledger_id: LedgerId) -> Cursor:
         InvalidArgument: The text is not a cursor of this ledger.
     """
     cursor = Cursor.at(1) if text is None else Cursor(text)
-    if cursor.split("-")[3] not in (_ANY_LEDGER, ledger_id[:_LEDGER_BYTES].hex()):
+    if cursor.split("-")[-1] not in (_ANY_LEDGER, ledger_id[:_LEDGER_BYTES].hex()):
         raise InvalidArgument(
             f"The cursor {cursor} belongs to another ledger than {ledger_id.hex()}.",
             advice="Use that ledger's profile, or start again without a cursor.",
@@ -136,7 +137,9 @@ class RestoreHistory:
         self.encoded = encoded
         total = combine(self.decisions, 0) or Restore(0, 0)
         ledger = ledger_id[:_LEDGER_BYTES].hex()
-        self.start = Cursor(f"1-{total.epoch}-{total.last_sequence}-{ledger}")
+        previous = self.decisions[-2].time_ns if len(self.decisions) > 1 else 0
+        kept = self.decisions[-1].last_sequence if self.decisions else 0
+        self.start = Cursor(f"1-{total.epoch}-{total.last_sequence}-{previous}-{kept}-{ledger}")
 
     def check(self, cursor: Cursor) -> None:
         """Requires that the node has every record before the cursor.
@@ -145,7 +148,11 @@ class RestoreHistory:
             LedgerRestored: A restore has discarded some of those records.
             ConnectionFailed: The node has missed a restore.
         """
-        restore = combine(self.decisions, cursor.epoch, kept_by_all_restores(cursor))
+        decisions, kept = self.decisions, kept_by_all_restores(cursor)
+        previous, kept_of_previous = map(int, cursor.split("-")[3:5])
+        if previous in (epochs := [each.time_ns for each in decisions[:-1]]):
+            decisions, kept = decisions[epochs.index(previous) + 1 :], kept_of_previous
+        restore = combine(decisions, cursor.epoch, kept)
         if restore is None and cursor.epoch != self.start.epoch:
             raise ConnectionFailed(
                 "A node still has the ledger as it was before the latest restore.",

@@ -7,7 +7,8 @@ token. All releases use the same format.
 import asyncio
 import hashlib
 import struct
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Final, Protocol
 
 from google.protobuf.message import Message
@@ -39,6 +40,8 @@ async def read_page(ask: Ask, query: ChangeQuery, cursor: Cursor) -> EntryPage:
     accounts = query.accounts if end > cursor.next_sequence else ()
     for first in range(0, len(accounts), limits.MAX_CHANGE_READS):
         batch = accounts[first : first + limits.MAX_CHANGE_READS]
+        if len(entries) >= limits.MAX_MERGED_RECORDS:
+            query = replace(query, page_size=min(query.page_size, limits.DEFAULT_PAGE_RECORDS))
         pages = await asyncio.gather(*(_read_account(ask, query, each, cursor) for each in batch))
         for account, page in zip(batch, pages, strict=True):
             end = min(end, _end_of(page))
@@ -48,11 +51,18 @@ async def read_page(ask: Ask, query: ChangeQuery, cursor: Cursor) -> EntryPage:
     return EntryPage(tuple(entries), cursor.moved_to(end), end < state.next_sequence, unreadable)
 
 
-async def read_position(ask: Ask, account: AccountId | None = None, since_ns: int = 0) -> int:
+async def read_end(ask: Ask) -> int:
+    return (await ask(GET_STATUS, ledger_pb2.GetStatusRequest(linearizable=True))).next_sequence
+
+
+async def read_position(
+    ask: Ask, account: AccountId, since_ns: int, now_ns: Callable[[], int]
+) -> int:
     """Returns the sequence number of an account's first record since a time, or the log's end."""
     status = await ask(GET_STATUS, ledger_pb2.GetStatusRequest(linearizable=True))
-    if account is None or status.log_time_ns <= since_ns:
+    if status.log_time_ns <= since_ns:
         return status.next_sequence
+    since_ns += max(0, status.log_time_ns - now_ns())  # the local clock is at least this far behind
     wanted = HistoryFilter(since_ns=since_ns).message()
     request = ledger_pb2.ListRecordsRequest(
         account=account, filter=wanted, oldest_first=True, page_size=1
@@ -64,12 +74,11 @@ async def read_position(ask: Ask, account: AccountId | None = None, since_ns: in
 async def _read_account(
     ask: Ask, query: ChangeQuery, account: AccountId, cursor: Cursor
 ) -> RecordPage:
-    share = max(limits.DEFAULT_PAGE_RECORDS, query.page_size // len(query.accounts))
     request = ledger_pb2.ListRecordsRequest(
         account=account,
         filter=query.wanted.message(),
         oldest_first=True,
-        page_size=min(share, query.page_size),
+        page_size=query.page_size,
         page_token=_page_token(account, query.wanted, cursor.next_sequence),
         with_conts=query.with_conts,
     )

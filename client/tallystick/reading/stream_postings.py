@@ -8,7 +8,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 
 from tallystick import limits
-from tallystick.errors import ConnectionFailed
+from tallystick.errors import ArchiveUnavailable, ConnectionFailed
 from tallystick.reading.change_pages import Change, Entry
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome, decode_page
 from tallystick.reading.posting import _ORIGIN, _UNIT, Origin, Side, postings_of
@@ -78,15 +78,30 @@ class StreamPostings:
         kind = Kind.RESERVE if record.kind is Kind.EXTEND else Kind.CHANNEL
         wanted = HistoryFilter((kind,), Outcome.EXECUTED, until_ns=record.timestamp_ns)
         request = ledger_pb2.ListRecordsRequest(account=account, filter=wanted.message())
+        try:
+            origin = await self._search(request, named)
+        except ArchiveUnavailable:  # the effects that ended it name both accounts too
+            later = HistoryFilter(since_ns=record.timestamp_ns).message()
+            request = ledger_pb2.ListRecordsRequest(
+                account=account, filter=later, oldest_first=True
+            )
+            if (origin := await self._search(request, named)) is None:
+                raise
+        if origin is None:
+            raise ConnectionFailed(
+                f"No node returned the {kind.name} that record {record.sequence:,} refers to.",
+                advice="The ledger may just have been restored. Resume from your cursor.",
+            )
+        return origin
+
+    async def _search(self, request: ledger_pb2.ListRecordsRequest, named: bytes) -> Origin | None:
         while True:
-            response = await self._reader.records(request, *self._context)
-            page = decode_page(response, with_conts=False)
-            for opening in (each for each in page.records if each.made == named):
-                if origin := postings_of(opening, account, {}).learned.get(named):
+            page = decode_page(
+                await self._reader.records(request, *self._context), with_conts=False
+            )
+            for each in page.records:
+                if origin := postings_of(each, AccountId(request.account), {}).learned.get(named):
                     return origin
             if not page.page_token:
-                raise ConnectionFailed(
-                    f"No node returned the {kind.name} that record {record.sequence:,} refers to.",
-                    advice="The ledger may just have been restored. Resume from your cursor.",
-                )
+                return None
             request.page_token, request.page_size = page.page_token, limits.MAX_PAGE_RECORDS

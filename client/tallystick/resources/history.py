@@ -266,11 +266,12 @@ class History(Resource):
         self, query: ChangeQuery, from_sequence: int, called_ns: int
     ) -> AsyncGenerator[Sequence[HistoryRecord], None]:
         changes, deadline_s = self._connection.changes, self._connection.read_deadline_s
-        if from_sequence:
-            end = await changes.end(query.key, deadline_s)
-            cursor = end.moved_to(min(from_sequence, end.next_sequence))
-        else:
-            cursor = await changes.end_at(called_ns, query.accounts[0], query.key, deadline_s)
+        async with changes.read_slot(deadline_s):
+            if from_sequence:
+                end = await changes.end(query.key, deadline_s)
+                cursor = end.moved_to(min(from_sequence, end.next_sequence))
+            else:
+                cursor = await changes.end_at(called_ns, query.accounts[0], query.key, deadline_s)
         async with aclosing(changes.follow(query, cursor, deadline_s)) as pages:
             async for page in pages:
                 if records := [each for _, each in page.entries if each.sequence >= from_sequence]:

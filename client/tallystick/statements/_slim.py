@@ -1,6 +1,6 @@
 """The console's projection, whose size depends on the rate of calls and not on the ledger's age.
 
-    the last entry    its postings and usage, by which `Sync` notices a restore
+    the last entry    its postings and usage, by which `Sync` tells whether a restore has lost it
     while needed      a hold, until the ledger can no longer charge it
     `keep_days`       single charges; `_old_charges` reads older ones from the ledger
     permanently       the sums by day and month

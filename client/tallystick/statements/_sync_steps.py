@@ -1,11 +1,8 @@
 """Updates the projection from the ledger one page at a time, and repairs it after a restore.
 
-Timestamps are unique and increase with sequence numbers, so the unapplied entries are exactly those
-after the last applied timestamp. Nodes find them by index, without a scan.
-
-Each page starts with the last applied entry. If the ledger no longer has that entry, a restore has
-lost it. So no page is ever applied on top of lost entries, whenever the restore happens. One
-node's word is not enough: only what a restore decision of the operators discards is removed.
+Each page is stored with the change stream's cursor, so an idle account needs no old log, and no
+page is ever applied on top of entries that a restore has lost. One node's word is not enough: only
+what a restore decision of the operators discards is removed.
 """
 
 import logging
@@ -14,11 +11,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick.client import Client
-from tallystick.errors import InvalidArgument, ProtocolError
+from tallystick.errors import InvalidArgument, LedgerRestored
 from tallystick.keys.keyfile import Signer
 from tallystick.limits import DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS
+from tallystick.reading.change_pages import CursorPage
+from tallystick.reading.cursors import Cursor, kept_by_all_restores
 from tallystick.reading.history import HistoryFilter, HistoryRecord
-from tallystick.statements._restores import Restore, blocking_restore_since
+from tallystick.statements._cursors import StoredCursors
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick.statements.statement import Columns
 from tallystick_ledger.governance.restore import Restoration
@@ -26,8 +25,6 @@ from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountRow
 
 _LOG: Final = logging.getLogger("tallystick")
-# How far a lost record's timestamp can be after the decision, which has an operator's clock.
-_DECISION_SKEW_NS: Final = 3_600 * 10**9
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,16 +76,12 @@ class Sync:
     def _trim(self, accounts: Sequence[AccountId]) -> None:
         """Called whenever `compare` needs no earlier postings. A full projection keeps them."""
 
-    def discarded_from_ns(self, state: Followed, skew_ns: int = 0) -> int:
+    def discarded_from_ns(self, state: Followed) -> int:
         """Returns the time from which the restores that were decided after an account's last entry
-        discard its entries, or `resume_ns` if there are none.
+        discard its entries, or `resume_ns` if there are none. Needs no key for the account.
         """
-        if self.client.genesis is None:
-            restores = [*filter(None, [blocking_restore_since(self.client, 0)])]
-        else:
-            decisions = (Restoration.parse(x.text) for x in self.client.proofs.restorations())
-            restores = [Restore(each.time_ns, each.last_sequence) for each in decisions]
-        kept = [each.last_sequence for each in restores if each.epoch + skew_ns >= state.resume_ns]
+        decisions = (Restoration.parse(x.text) for x in self.client.proofs.restorations())
+        kept = [each.last_sequence for each in decisions if each.time_ns >= state.resume_ns]
         return self.projection.time_after(state.account, min(kept)) if kept else state.resume_ns
 
     def rewind(self, state: Followed, from_ns: int) -> None:
@@ -102,53 +95,70 @@ class Sync:
 
     def _sync_account(self, account: AccountId) -> Iterator[None]:
         # The first page is small, so that every attempt makes progress even on a slow node.
-        size, token, wanted, is_first = DEFAULT_PAGE_RECORDS, b"", HistoryFilter(), True
+        size, cursors = DEFAULT_PAGE_RECORDS, StoredCursors(self.projection)
         while state := self.projection.followed(account):
-            if not token:
-                wanted, is_first = HistoryFilter(since_ns=max(0, state.resume_ns - 1)), True
-            page = self.client.history.page(
-                account,
-                wanted=wanted,
-                oldest_first=True,
+            cursor = cursors.get(state)
+            page = self._next_page(state, cursor, size)
+            if isinstance(page, CursorPage):
+                if cursors.advance(state, cursor, page.cursor, page.records) and not page.has_more:
+                    return
+                size = MAX_PAGE_RECORDS
+            elif resumed := self._repair(state, page):
+                cursors.advance(state, cursor, resumed)
+                continue
+            yield
+
+    def _next_page(self, state: Followed, cursor: Cursor | None, size: int) -> CursorPage | Cursor:
+        """Returns the next page or, if entries may be lost, the end of the surviving log."""
+        if cursor is None and state.resume_ns:
+            return self._end_of_original_log()
+        is_by_time = cursor is not None and cursor.next_sequence == 1
+        try:
+            page = self.client.history.since(
+                state.account,
+                cursor,
+                wanted=HistoryFilter(since_ns=state.resume_ns if is_by_time else 0),
                 page_size=size,
-                page_token=token,
                 with_conts=True,
                 signer=self.signer,
                 deadline_s=self.deadline_s,
             )
-            # A node can end a page before its first new entry. Only then is its token needed.
-            size, token = MAX_PAGE_RECORDS, page.page_token if len(page.records) < 2 else b""
-            if token and not page.records:
-                pass
-            elif is_first and state.resume_ns and not self._is_contiguous(state, page.records):
-                self.rewind(state, self._first_lost_ns(state))
-                token = b""
-            else:
-                # Only the last page shows how far the history is complete.
-                reached, is_first = 0 if page.page_token else page.next_sequence, False
-                self.projection.book(account, page.records, reached)
-                if not page.page_token:
-                    return
-            yield
+        except LedgerRestored as restored:
+            return Cursor(restored.cursor)
+        if is_by_time and cursor and cursor.epoch != page.cursor.epoch:
+            return self._end_of_original_log()
+        return page
 
-    def _is_contiguous(self, state: Followed, page: Sequence[HistoryRecord]) -> bool:
-        """Whether a page has the last applied entry."""
-        last = next((each for each in page if each.timestamp_ns == state.resume_ns - 1), None)
-        return last is not None and all(self._matches(state.account, last))
+    def _end_of_original_log(self) -> Cursor:
+        """Returns the cursor after the records that no restore has ever discarded."""
+        end = self.client.history.cursor(signer=self.signer)
+        return end.moved_to(kept_by_all_restores(end) + 1) if end.epoch else end
 
-    def _first_lost_ns(self, state: Followed) -> int:
+    def _repair(self, state: Followed, survived: Cursor) -> Cursor | None:
+        """Returns where an account resumes, or else removes its lost entries and returns None.
+
+        A cursor at the first record means that only the time to resume from is known.
+        """
+        account, first = state.account, min(state.next_sequence, survived.next_sequence)
+        earliest_ns = self.projection.time_after(account, survived.next_sequence - 1)
+        if survived.epoch and earliest_ns < state.resume_ns:
+            last = self._last_surviving_entry(state, earliest_ns)
+            if last is None or last.timestamp_ns + 1 < state.resume_ns:
+                self.rewind(state, earliest_ns if last is None else last.timestamp_ns + 1)
+                return None
+            first = max(first, last.sequence + 1)
+        return survived.moved_to(
+            max(first, self.projection.last_sequence(account, state.resume_ns) + 1)
+        )
+
+    def _last_surviving_entry(self, state: Followed, from_ns: int) -> HistoryRecord | None:
         self._rows([state.account])  # a key that may not read the account sees no history either
-        earliest_ns = self.discarded_from_ns(state, _DECISION_SKEW_NS)
-        if earliest_ns >= state.resume_ns:
-            raise ProtocolError(
-                f"A node's history of account {state.account.hex()} lacks a cached record, and no "
-                "restore decision discards it.",
-                advice="Check the nodes with `tallystick audit`, or rebuild the cache.",
-            )
-        wanted = HistoryFilter(since_ns=earliest_ns, until_ns=state.resume_ns)
-        entries = self.client.history(state.account, wanted=wanted, signer=self.signer)
-        kept = (each for each in entries if {*self._matches(state.account, each)} == {True})
-        return next((each.timestamp_ns + 1 for each in kept), earliest_ns)
+        wanted = HistoryFilter(since_ns=from_ns, until_ns=state.resume_ns)
+        for entry in self.client.history(state.account, wanted=wanted, signer=self.signer):
+            matches = self._matches(state.account, entry)
+            if all(matches) and (matches or entry.timestamp_ns + 1 == state.resume_ns):
+                return entry
+        return None
 
     def _matches(self, account: AccountId, entry: HistoryRecord) -> list[bool]:
         """Returns, for each posting with an entry's timestamp, whether it came from that entry."""

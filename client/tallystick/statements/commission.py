@@ -6,15 +6,12 @@ of the account's captures, less refunds of them, and so is rounded once. The hub
 and the provider that checks it both use this module.
 """
 
-import asyncio
-from contextlib import aclosing
 from dataclasses import dataclass, replace
 from typing import Final
 
-from tallystick import limits
 from tallystick.async_client import AsyncClient
-from tallystick.errors import ConnectionFailed
 from tallystick.keys.keyfile import Signer
+from tallystick.reading.cursors import Cursor
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.ids import AccountId, CardId
@@ -28,7 +25,6 @@ KINDS: Final = (Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUT
 _RETURNS: Final = (Cause.REFUND, Cause.DISPUTE, Cause.REPRICE)
 # Each correction costs a read of the record that it cites, so each step limits their number.
 _MAX_LOOKUPS: Final = 20
-_LOOKUP_DEADLINE_S: Final = 30
 
 
 def rounded(millionths: int) -> int:
@@ -84,14 +80,16 @@ class Position:
     Attributes:
         totals: The totals so far.
         sequence: The last record in the totals; 0 if unknown.
-        since_ns: The start of the current or next search; 0 to start after the totals.
-        page_token: Where that search continues, in hexadecimal.
+        since_ns: Without a cursor, no record before this time is missing from the totals.
+        page_token: Ignored. Earlier releases stored it.
+        cursor: Where the history continues, or empty to start after the totals.
     """
 
     totals: Totals = Totals()
     sequence: int = 0
     since_ns: int = 0
     page_token: str = ""
+    cursor: str = ""
 
 
 def cited_by(entry: HistoryRecord) -> int:
@@ -124,36 +122,30 @@ async def follow(
 async def advance(
     client: AsyncClient, account: AccountId, fee_card: CardId, start: Position, signer: Signer
 ) -> tuple[Position, bool]:
-    """Adds at most one page of history. Returns the new position, and whether it is the end."""
+    """Adds at most one page of history. Returns the new position, and whether it is the end.
+
+    Raises:
+        LedgerRestored: A restore has discarded log before `start`.
+    """
     totals, sequence, lookups = start.totals, start.sequence, 0
-    since_ns = start.since_ns or totals.until_ns + 1
-    log_time_ns = (await client.status(linearizable=True)).log_time_ns
-    page = await client.history.page(
-        account,
-        wanted=HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=since_ns),
-        oldest_first=True,
-        page_size=limits.MAX_PAGE_RECORDS,
-        page_token=bytes.fromhex(start.page_token),
-        signer=signer,
-    )
+    since_ns = 0 if start.cursor else max(start.since_ns, totals.until_ns and totals.until_ns + 1)
+    wanted = HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=since_ns)
+    page = await client.history.since(account, start.cursor or None, wanted=wanted, signer=signer)
     captures = {0: False} | {each.sequence: each.kind is Kind.CAPTURE for each in page.records}
     for entry in page.records:
         if (cited := cited_by(entry)) not in captures:
             if (lookups := lookups + 1) > _MAX_LOOKUPS:
-                return Position(totals, sequence), False
-            captures[cited] = await _is_capture(client, account, cited, signer)
+                return Position(
+                    totals, sequence, cursor=page.cursor.moved_to(entry.sequence)
+                ), False
+            captures[cited] = await _is_capture(
+                client, account, page.cursor.moved_to(cited), signer
+            )
         totals = totals.after(entry, account, fee_card, cites_capture=captures[cited])
         sequence = entry.sequence
-    if page.page_token:
-        return Position(totals, sequence, since_ns, page.page_token.hex()), False
-    # Records of other kinds are not searched again.
-    return Position(totals, sequence, max(log_time_ns, totals.until_ns + 1)), True
+    return Position(totals, sequence, cursor=page.cursor), not page.has_more
 
 
-async def _is_capture(client: AsyncClient, account: AccountId, cited: int, signer: Signer) -> bool:
-    watch = client.history.watch(account, from_sequence=cited, signer=signer)
-    try:
-        async with aclosing(watch), asyncio.timeout(_LOOKUP_DEADLINE_S):
-            return (await anext(watch)).kind is Kind.CAPTURE
-    except TimeoutError:  # for example, a restore has just lost it
-        raise ConnectionFailed(f"No node returned record {cited} in time.") from None
+async def _is_capture(client: AsyncClient, account: AccountId, at: Cursor, signer: Signer) -> bool:
+    page = await client.history.since(account, at, page_size=1, signer=signer)
+    return any(x.sequence == at.next_sequence and x.kind is Kind.CAPTURE for x in page.records)

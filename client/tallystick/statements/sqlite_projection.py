@@ -258,6 +258,9 @@ class Projection:
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
+        if self._db.in_transaction:
+            yield
+            return
         self._db.execute("BEGIN IMMEDIATE")
         with self._db:  # commits, or rolls back on error
             yield

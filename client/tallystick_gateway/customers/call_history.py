@@ -6,20 +6,25 @@ search from newer records to older ones finds both.
 Searches share the event loop and the nodes with paid calls. They therefore read small pages at a
 limited rate, one search for each account at a time. A repeated search reads only what is new,
 and one that is too long for a request continues when the request is retried.
+
+While the archive is unreachable, a page ends with the log that the nodes have.
 """
 
 import asyncio
 import time
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
 from tallystick import (
     AccessDenied,
     AccountId,
+    ArchiveUnavailable,
     AsyncClient,
     Capture,
+    ConnectionFailed,
     HistoryFilter,
     HistoryRecord,
     Kind,
@@ -29,9 +34,11 @@ from tallystick import (
     Reserve,
     Signer,
 )
+from tallystick.limits import LOCAL_LOG_NS
 from tallystick.statements._charges import added_to_hold, billed, moved_amounts
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.payer import Payee, Payer
+from tallystick_gateway.errors import ApiError
 
 _T = TypeVar("_T")
 _KINDS: Final = (Kind.RESERVE, Kind.EXTEND, Kind.CAPTURE)
@@ -40,6 +47,8 @@ _MAX_PAUSE_S: Final = 1.0  # a slower page has waited for a node, and not worked
 _MAX_PAGES: Final = 100  # of one search in one request
 _MAX_SUSPENDED: Final = 8  # searches, of up to 8 MB each
 _SUSPENDED_LIFE_S: Final = 60.0  # so that a retry does not get an old list
+_FIRST_DEADLINE_S: Final = 4.0  # of a page, after which an unreachable archive is given up
+_ARCHIVE_RETRY_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,10 +88,12 @@ class _FoundCalls:
 class _CaptureSearch:
     """Collects captures back to `oldest_ns`, and then reads on until it has found their holds.
 
-    `waiting` has the records of each hold whose RESERVE is still missing.
+    `waiting` has the records of each hold whose RESERVE is still missing. No record before
+    `since_ns` is read.
     """
 
     cached: _FoundCalls
+    since_ns: int = 0
     found: _FoundCalls = field(default_factory=_FoundCalls)
     waiting: dict[bytes, list[HistoryRecord]] = field(default_factory=dict)
     is_collecting: bool = True
@@ -110,6 +121,13 @@ class _CaptureSearch:
             found.reached_ns, self.is_collecting = self.oldest_ns, False
         return not (self.is_collecting or waiting)
 
+    def result(self, size: int) -> _FoundCalls:
+        found = self.found
+        if self.since_ns:  # the next page has the captures whose holds are older
+            unmatched = (each[0].timestamp_ns + 1 for each in self.waiting.values())
+            found.reached_ns = max(found.reached_ns, self.since_ns * self.is_collecting, *unmatched)
+        return _FoundCalls(found.newest, *_merge([found], size))
+
 
 def history_views(payer: Payer, payees: Iterable[Payee]) -> list[HistoryView]:
     """Returns the payer's own account, or under mandates the accounts of its providers."""
@@ -127,6 +145,7 @@ class CallHistory:
         self._cache: dict[Hashable, _FoundCalls] = {}
         self._suspended: dict[Hashable, _CaptureSearch] = {}
         self._next_page_at = 0.0
+        self._archive_retry_at = 0.0
 
     async def read(
         self, payer: Payer, sources: list[HistoryView], before_ns: int, size: int
@@ -135,7 +154,8 @@ class CallHistory:
         which to continue (0 at the end). A page can be short, because its search is bounded.
 
         Raises:
-            ApiError: This search, or the account's earlier ones, took too long.
+            ApiError: This search, or the account's earlier ones, took too long, or the page needs
+                an unreachable archive.
         """
         lock = self._locks.setdefault(payer.account, asyncio.Lock())
         try:
@@ -152,19 +172,45 @@ class CallHistory:
     async def _search(
         self, payer: Payer, view: HistoryView, before_ns: int, size: int
     ) -> _FoundCalls:
-        key = payer.account, payer.tag, view.account, before_ns, size
+        if time.monotonic() < self._archive_retry_at and (
+            found := await self._search_recent(payer, view, before_ns, size)
+        ):
+            return found
+        try:
+            return await self._search_period(payer, view, 0, before_ns, size)
+        except ArchiveUnavailable as error:
+            self._archive_retry_at = time.monotonic() + _ARCHIVE_RETRY_S
+            if found := await self._search_recent(payer, view, before_ns, size):
+                return found
+            message = "Older calls are in the ledger's archive, which is unreachable. Retry later."
+            raise ApiError(503, "archive_unavailable", message) from error
+
+    async def _search_recent(
+        self, payer: Payer, view: HistoryView, before_ns: int, size: int
+    ) -> _FoundCalls | None:
+        """Searches only the log that the nodes have. Returns None if the page begins before it."""
+        since_ns = self._client.now_ns() - LOCAL_LOG_NS
+        if 0 < before_ns <= since_ns:
+            return None
+        found = await self._search_period(payer, view, since_ns, before_ns, size)
+        return None if 0 < before_ns <= found.reached_ns else found
+
+    async def _search_period(
+        self, payer: Payer, view: HistoryView, since_ns: int, before_ns: int, size: int
+    ) -> _FoundCalls:
+        key = payer.account, payer.tag, view.account, bool(since_ns), before_ns, size
         search = self._suspended.pop(key, None)
         if search is None or search.expires_at < time.monotonic():
-            search = _CaptureSearch(self._cache.pop(key, _FoundCalls()))
+            search = _CaptureSearch(self._cache.pop(key, _FoundCalls()), since_ns)
         for _ in range(_MAX_PAGES):
             try:
-                page = await self._page(view, before_ns, search.page_token)
+                page = await self._page(view, search, before_ns)
             except AccessDenied:
                 if view.counterparty is None:
                     raise
                 return _FoundCalls()  # the provider has left
             if any(search.add(x, payer, view, size) for x in page.records) or not page.page_token:
-                found = _FoundCalls(search.found.newest, *_merge([search.found], size))
+                found = search.result(size)
                 _cache_put(self._cache, key, found, limits.MAX_CACHED_SEARCHES)
                 return found
             search.page_token = page.page_token
@@ -173,18 +219,26 @@ class CallHistory:
             _cache_put(self._suspended, key, search, _MAX_SUSPENDED)
         raise refusals.rate_limited("The search for your calls is unfinished. Retry to continue.")
 
-    async def _page(self, view: HistoryView, before_ns: int, token: bytes) -> RecordPage:
+    async def _page(self, view: HistoryView, search: _CaptureSearch, before_ns: int) -> RecordPage:
         started_at = max(time.monotonic(), self._next_page_at)
         self._next_page_at = started_at + 1 / limits.HISTORY_PAGES_PER_S
         await asyncio.sleep(started_at - time.monotonic())
-        page = await self._client.history.page(
+        period = search.since_ns, before_ns
+        read = partial(
+            self._client.history.page,
             view.account,
-            wanted=HistoryFilter(_KINDS, Outcome.EXECUTED, None, view.counterparty, 0, before_ns),
+            wanted=HistoryFilter(_KINDS, Outcome.EXECUTED, None, view.counterparty, *period),
             page_size=limits.HISTORY_PAGE_RECORDS,
-            page_token=token,
+            page_token=search.page_token,
             with_conts=True,
             signer=view.signer,
         )
+        try:
+            page = await read(deadline_s=_FIRST_DEADLINE_S)
+        except ArchiveUnavailable:
+            raise
+        except ConnectionFailed:
+            page = await read()
         spent_s = time.monotonic() - started_at
         await asyncio.sleep(min(spent_s / limits.HISTORY_SHARE - spent_s, _MAX_PAUSE_S))
         return page

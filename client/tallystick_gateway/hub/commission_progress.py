@@ -3,6 +3,7 @@
 from dataclasses import astuple, dataclass, field, replace
 from typing import Any, Final, Self
 
+from tallystick import Cursor
 from tallystick.statements._expiries import DAY_NS
 from tallystick.statements._restores import Restore
 from tallystick.statements.commission import Position, Totals
@@ -28,12 +29,18 @@ class CommissionCursor:
         """Returns the latest progress that includes no lost record."""
         known = (*self.earlier, self.position)
         *earlier, last = Position(), *(x for x in known if 0 < x.sequence <= restore.last_sequence)
-        return CommissionCursor(Position(last.totals, last.sequence), restore.epoch, tuple(earlier))
+        resumed = Position(last.totals, last.sequence)
+        if last is self.position and last.cursor:
+            first = min(Cursor(last.cursor).next_sequence, restore.last_sequence + 1)
+            resumed = replace(resumed, cursor=Cursor.at(first, restore.epoch))
+        return CommissionCursor(resumed, restore.epoch, tuple(earlier))
 
     def encode(self) -> object:
-        return {"epoch": self.epoch, "positions": [*map(astuple, (*self.earlier, self.position))]}
+        # The cursor has its own key, so that replicas of earlier releases can read the positions.
+        positions = [astuple(each)[:-1] for each in (*self.earlier, self.position)]
+        return {"epoch": self.epoch, "positions": positions, "cursor": self.position.cursor}
 
     @classmethod
     def decode(cls, stored: dict[str, Any]) -> Self:
         *earlier, last = (Position(Totals(*totals), *rest) for totals, *rest in stored["positions"])
-        return cls(last, stored["epoch"], tuple(earlier))
+        return cls(replace(last, cursor=stored.get("cursor", "")), stored["epoch"], tuple(earlier))

@@ -16,8 +16,8 @@ from tallystick import (
     AsyncClient,
     CardId,
     ConnectionFailed,
+    LedgerRestored,
     NoLeader,
-    ProtocolError,
     TallystickError,
 )
 from tallystick.statements._restores import Restore, restore_since
@@ -236,10 +236,8 @@ class ProviderMonitor:
                 at, is_current = await advance(
                     self._client, payee.account, fee_card, at, payee.signer
                 )
-            except ProtocolError:
-                if not at.page_token:
-                    raise
-                at = Position(at.totals, at.sequence)  # an upgrade or a restore outdated the token
+            except LedgerRestored:  # the caller rewinds
+                return at, False
             if is_current:
                 break
             await asyncio.sleep(time.monotonic() - started_at)  # calls get half of the time

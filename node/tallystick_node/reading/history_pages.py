@@ -16,7 +16,7 @@ import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import groupby
 from typing import Final, TypeAlias
 
@@ -230,14 +230,23 @@ class HistoryReads:
             position, searched = page.position, searched + len(page.records) // _ROW.size
         return 0
 
-    def _narrow_to_period(
-        self, listings: Sequence[HistoryQuery], low: int, high: int
-    ) -> tuple[int, int]:
-        listing, first_local = listings[0], self._store.first_local_sequence
-        if max(low, 1) < first_local and all(
-            self._opened_at(each.account, first_local) for each in listings
-        ):
-            low = min(self._opened_at(each.account, first_local) for each in listings)
+    def _first_opening(
+        self, listings: Sequence[HistoryQuery], low: int, until_s: float
+    ) -> int | None:
+        """Returns `low`, or the first record of the accounts if they are all recent.
+
+        Returns None once the page's time is up. The cache then lets the next page get further.
+        """
+        first_local, openings = self._store.first_local_sequence, list[int]()
+        for listing in listings if max(low, 1) < first_local else ():
+            if openings and self._monotonic_s() >= until_s:
+                return None
+            openings.append(self._opened_at(listing.account, first_local))
+            if not openings[-1]:
+                return low
+        return min(openings, default=low)
+
+    def _narrow_to_period(self, listing: HistoryQuery, low: int, high: int) -> tuple[int, int]:
         if listing.since_ns:
             low = max(low, self._store.sequence_of_time(listing.since_ns, high))
         if listing.until_ns:
@@ -265,7 +274,9 @@ class HistoryReads:
 
     def _read_page(self, listings: Sequence[HistoryQuery], low: int, high: int, limit: int) -> Page:
         until_s = self._monotonic_s() + MAX_PAGE_S
-        low, high = self._narrow_to_period(listings, low, high)
+        if (first := self._first_opening(listings, low, until_s)) is None:
+            return Page(position=low)
+        low, high = self._narrow_to_period(listings[0], first, high)
         if low >= high:
             return Page()
         most = MAX_PAGE_CANDIDATES if listings[0].is_filtered else limit
@@ -424,8 +435,10 @@ class HistoryReads:
             sequences = struct.pack(f"<{len(postings)}Q", *(each for each, *_ in postings))
             cuts = _CUT.iter_unpack(cut_records(block.content, sequences))
             conts, at = cut_conts(block.content, sequences) if listings[0].with_conts else b"", 0
+            effects_at = lru_cache(1)(partial(_effects_by_account, block))
             for (sequence, number, tag), cut in zip(postings, cuts, strict=True):
-                row, effects = self._build_row(listings[number], block, sequence, tag, cut)
+                own = effects_at(*cut[:2]).get(listings[number].account, [])
+                row, effects = self._build_row(listings[number], block, sequence, tag, cut, own)
                 end = at + RECORD_BYTES * int.from_bytes(cut[-1][_CONT_COUNT], "little")
                 yield row, effects, b"" if _is_hidden(row) else conts[at:end]
                 at = end
@@ -437,15 +450,11 @@ class HistoryReads:
         sequence: int,
         tag: int,
         cut: tuple[int, int, int, bytes, bytes, bytes],
+        effects: list[bytes],
     ) -> tuple[bytes, list[bytes]]:
-        envelope, index, first, envelope_id, signer, record = cut
+        _, index, first, envelope_id, signer, record = cut
         if tag & _REFUSED and not listing.refused:
             tag &= ~_KIND_MASK  # show a preceding expiry, but not the record itself
-        effects = [
-            effect
-            for effect in block.applied.effects_of_record(envelope, index)
-            if listing.account in _effect_accounts(effect)
-        ]
         if not tag & _KIND_MASK:
             effects = [effect for effect in effects if effect[0] in _SWEEPS]
             if listing.counterparty:
@@ -504,6 +513,15 @@ def shows_record(page: Page) -> bool:
 
 def _is_hidden(row: bytes) -> bool:
     return not row or bool(_ROW.unpack(row)[3] & ONLY_EXPIRED)
+
+
+def _effects_by_account(block: AppliedBlock, envelope: int, index: int) -> dict[bytes, list[bytes]]:
+    """Groups one record's effects, of which a sweep can have thousands."""
+    grouped: dict[bytes, list[bytes]] = {}
+    for effect in block.applied.effects_of_record(envelope, index):
+        for account in set(_effect_accounts(effect)):
+            grouped.setdefault(account, []).append(effect)
+    return grouped
 
 
 def _effect_accounts(effect: bytes) -> tuple[bytes, bytes]:

@@ -7,35 +7,45 @@ import pytest
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import BLOCKS, project
 
-from tallystick import RecordPage
+from tallystick import ArchiveUnavailable, Kind, RecordPage
 from tallystick.reading import stream_postings
 from tallystick.reading.stream_postings import StreamPostings
 
 
-def reader_of(made, *, is_pruned):
+def reader_of(made, source):
     def rows(table):
         async def get(ids, *_):
-            return [None if is_pruned else table.get(each) for each in ids]
+            return [table.get(each) if source == "state" else None for each in ids]
 
         return get
 
     async def records(request, *_):
+        if source == "recent history" and not request.filter.since_ns:
+            raise ArchiveUnavailable("unreachable")
         return RecordPage(made.histories[request.account], b"", 0)
 
     state = made.state
     return SimpleNamespace(holds=rows(state.holds), channels=rows(state.channels), records=records)
 
 
+def entries_of(made, account):
+    """Shows a FAIL to every account that it changed, as a node does."""
+    fails = {x.sequence: x.data for x in made.records if x.ok and x.kind is Kind.FAIL}
+    return [
+        (account, replace(x, data=fails.get(x.sequence, x.data))) for x in made.histories[account]
+    ]
+
+
 @pytest.mark.thorough
-@pytest.mark.parametrize("is_pruned", [False, True])
-async def test_a_stream_that_resumes_at_each_record_has_the_same_postings(is_pruned, monkeypatch):
+@pytest.mark.parametrize("source", ["state", "history", "recent history"])
+async def test_a_stream_that_resumes_at_each_record_has_the_same_postings(source, monkeypatch):
     monkeypatch.setattr(stream_postings, "decode_page", lambda page, **_: page)
     causes = set()
     for made in (random_ledger(seed, BLOCKS) for seed in range(8)):
-        reader = reader_of(made, is_pruned=is_pruned)
+        reader = reader_of(made, source)
         with project(made) as projection:
             for account in projection.accounts():
-                entries, resumed = [(account, each) for each in made.histories[account]], ()
+                entries, resumed = entries_of(made, account), ()
                 for entry in entries:
                     resumed += await StreamPostings(reader, None, 1).changes([entry])
                 assert resumed == await StreamPostings(reader, None, 1).changes(entries)

@@ -5,19 +5,20 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from tests.client.statements.fake_stream import FakeStream
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import BLOCKS, project
 
-from tallystick.errors import ConnectionFailed, InvalidArgument, ProtocolError
-from tallystick.reading.history import RecordPage
+from tallystick.errors import ConnectionFailed, InvalidArgument
 from tallystick.statements.projection_sync import catch_up
 from tallystick.statements.sqlite_projection import Projection
-from tallystick_ledger.governance.restore import Restoration
 
 
 def content(projection):
     """Returns the rows that reports read, and the balances."""
-    rows = {x for x in projection.rows() if x[0] not in {"account", "origin", "tagged", "day"}}
+    rows = {
+        x for x in projection.rows() if x[0] not in {"account", "origin", "tagged", "day", "cursor"}
+    }
     ends = [
         (projection.followed(x).columns, projection.columns_at(x, 2**62))
         for x in projection.accounts()
@@ -42,14 +43,11 @@ def test_a_rewound_projection_equals_one_that_never_had_the_entries(seed):
         assert content(projection) == whole
 
 
-class Node:
+class Node(FakeStream):
     """A client that serves one account's history, in pages of the given lengths."""
 
     def __init__(self, row, entries, lengths, decisions=()):
-        texts = [Restoration("origin", 1, bytes(32), *each).encode() for each in decisions]
-        self.proofs = SimpleNamespace(restorations=lambda: [SimpleNamespace(text=x) for x in texts])
-        self.genesis = object()
-        self.entries, self.lengths, self.history = entries, lengths, self
+        super().__init__(entries, decisions, lengths)
         self.accounts = SimpleNamespace(get_many=lambda *_, **__: [row])
 
     def __call__(self, _, wanted, **__):
@@ -58,12 +56,6 @@ class Node:
             for each in self.entries[::-1]
             if wanted.since_ns <= each.timestamp_ns < wanted.until_ns
         )
-
-    def page(self, _, wanted, page_token, page_size, **__):
-        found = [each for each in self.entries if each.timestamp_ns >= wanted.since_ns]
-        start = int(page_token or 0)
-        end = start + self.lengths(page_size)
-        return RecordPage(found[start:end], b"%d" % end if end < len(found) else b"", 0)
 
 
 @pytest.fixture
@@ -84,9 +76,8 @@ def test_restore_is_detected_after_sequence_numbers_are_reused(busiest, delay_ns
     ]
     decisions = [(entries[half - 1].sequence, entries[-1].timestamp_ns)]
     for history in (entries[:3], entries, entries, restored, restored):
-        catch_up(
-            Node(row, history, lambda _: rng.randrange(4), decisions), projection, [row.account]
-        )
+        known = decisions if history is restored else []
+        catch_up(Node(row, history, lambda _: rng.randrange(4), known), projection, [row.account])
     assert caplog.text.count("was restored") == 1
     corrected = content(projection)
     projection.forget(row.account)
@@ -105,13 +96,28 @@ def test_catch_up_on_an_unreadable_account_fails_and_keeps_its_rows(busiest):
 
 def test_a_node_that_omits_history_cannot_remove_what_no_decision_discards(busiest):
     projection, row, entries = busiest
-    catch_up(Node(row, entries, int), projection, [row.account])
-    before, last = content(projection), entries[-1]
-    old, lossless = (1, last.timestamp_ns - 7_200 * 10**9), (last.sequence, last.timestamp_ns)
-    for decisions in ([], [old], [old, lossless]):
-        with pytest.raises(ProtocolError, match="no restore decision"):
-            catch_up(Node(row, [], int, decisions), projection, [row.account])
+    old, lossless = (1, 1), (entries[-1].sequence, 2)
+    catch_up(Node(row, entries, int, [old]), projection, [row.account])
+    before = content(projection)
+    for decisions in ([old], [old, lossless]):
+        catch_up(Node(row, [], int, decisions), projection, [row.account])
         assert content(projection) == before
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+@pytest.mark.parametrize("lost", [0, 9])
+def test_a_cache_without_a_cursor_continues(busiest, is_restored, lost):
+    projection, row, entries = busiest
+    surviving = entries[: len(entries) - lost]
+    decisions = [(1, 1)] * is_restored + [(surviving[-1].sequence, 2)] * bool(lost)
+    catch_up(Node(row, surviving, int, decisions), projection, [row.account])
+    expected = content(projection)
+    projection.forget(row.account)
+    projection.add(row.account, row.owner, row.unit)
+    projection.book(row.account, entries[:-2], entries[-2].sequence)
+    catch_up(node := Node(row, surviving, int, decisions), projection, [row.account])
+    assert content(projection) == expected
+    assert node.count < len(entries) / 2
 
 
 def test_each_attempt_makes_progress_if_large_pages_time_out(busiest):
@@ -122,7 +128,7 @@ def test_each_attempt_makes_progress_if_large_pages_time_out(busiest):
             raise ConnectionFailed("timeout")
         return 2
 
-    for entry in entries[1:4]:
+    for entry in entries[1:7:2]:
         with pytest.raises(ConnectionFailed):
             catch_up(Node(row, entries, lengths), projection, [row.account])
         assert projection.followed(row.account).resume_ns == entry.timestamp_ns + 1

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls, an_id
+from tests.client.statements.fake_stream import FakeStream
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import BLOCKS, project
 from tests.client.statements.test_reports import ACME, BETA, KEY, LARGE, OTHER_KEY, SEEDS, SMALL
@@ -22,7 +23,6 @@ from tallystick.statements._slim import Retention, SlimProjection, SlimSync
 from tallystick.statements.reports import Dimension, EntryKind, Selection
 from tallystick.statements.sqlite_projection import DAY_NS, Projection
 from tallystick.texts.timestamps import parse_zone, start_of
-from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.results import Cause, Effect
 
 ZONE = "America/New_York"
@@ -31,16 +31,14 @@ START_NS = start_of(date(2026, 9, 20), parse_zone(ZONE))
 SALES = Selection([SHOP])
 
 
-class Node:
+class Node(FakeStream):
     """A client that serves one account's history in short pages, and counts what it returns."""
 
     ledger_id, genesis = LEDGER, True
 
     def __init__(self, entries, decisions=(), error=None):
-        texts = [Restoration("origin", 1, bytes(32), *each).encode() for each in decisions]
-        self.proofs = SimpleNamespace(restorations=lambda: [SimpleNamespace(text=x) for x in texts])
-        self.entries, self.error, self.count = entries, error, 0
-        self.history = self.accounts = self
+        super().__init__(entries, decisions, lambda size: min(size, 25))
+        self.error, self.accounts = error, self
 
     def get(self, account, **_):
         if self.error:

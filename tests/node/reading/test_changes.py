@@ -1,8 +1,8 @@
 """The change stream and watches on a whole node, with and without its Changes service."""
 
 import asyncio
+import copy
 import math
-import pickle
 from contextlib import aclosing
 
 import pytest
@@ -74,12 +74,12 @@ async def test_since_applies_filters_and_reaches_the_end(world, client):
             records += page.records
         assert records == await world.listed(wanted=wanted, oldest_first=True)
         assert page.cursor == await client.history.cursor()
-    assert pickle.loads(pickle.dumps(page.cursor)).next_sequence == world.node.reads.next_sequence
+    assert copy.deepcopy(page.cursor).next_sequence == world.node.reads.next_sequence
 
 
 async def test_bad_input_raises(world, client):
     end = await client.history.cursor()
-    for cursor in ("", "7", 7, end[:-1], end[:-8] + "0" * 8, f"{2**64}-0-0-any"):
+    for cursor in ("", "7", 7, end[:-1], end[:-8] + "0" * 8, f"{2**64}-0-0-0-0-any"):
         with pytest.raises(errors.InvalidArgument, match="cursor"):
             client.history.changes(world.alice, cursor)
     for count in (0, 4_097):

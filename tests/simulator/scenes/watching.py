@@ -1,5 +1,7 @@
 """Scenes in which programs follow accounts. `watchers.py` compares their mirrors with the log."""
 
+import asyncio
+
 from tests.simulator.network import CLIENT
 from tests.simulator.restoring import back_up
 from tests.simulator.simulation import Simulation
@@ -54,3 +56,13 @@ async def a_watched_node_is_cut_off(simulation: Simulation) -> None:
     await simulation.sleep(3.0)
     simulation.network.isolate(nodes[0].raft_id, list(simulation.nodes))
     await watchers.check()
+
+
+async def many_watches_find_no_node(simulation: Simulation) -> None:
+    """All of them raise near their deadline, although only a few may read at a time."""
+    party = simulation.customers.parties[1]
+    history = simulation.client(party.signer).history
+    simulation.network.isolate(CLIENT, list(simulation.nodes))
+    watches = (anext(history.watch(party.account)) for _ in range(200))
+    errors = asyncio.gather(*watches, return_exceptions=True)
+    await simulation.until(errors.done, "errors", within_s=20.0)

@@ -22,9 +22,9 @@ from tallystick.cli.support.report_period import (
     Period,
     RebuildOption,
     ZoneOption,
+    current_projection,
     iter_exports,
     name_texts,
-    open_projection,
     parse_period,
     resolve_accounts,
 )
@@ -35,7 +35,6 @@ from tallystick.reading.posting import Side
 from tallystick.statements.bills import Bill, bills_from, purchases_from
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, by_name
-from tallystick.statements.projection_sync import compare
 from tallystick.statements.reports import Selection, invoice_sums
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.escaping import for_terminal
@@ -78,8 +77,9 @@ def bill(
         principal = opened.client.signer.principal
         own_name = opened.book.principal_name(principal)
         accounts = resolve_accounts(opened, None, principal.hex())
-        with open_projection(opened, accounts, rebuild=rebuild) as kept:
-            if compare(opened.client, kept, accounts).differing:
+        current = current_projection(opened, accounts, period.from_ns, rebuild=rebuild)
+        with current as (kept, compared):
+            if compared.differing:
                 raise CommandFailed(
                     "The local history cache does not match the ledger.",
                     advice="Rebuild it with --rebuild.",

@@ -21,9 +21,9 @@ from tallystick.cli.support.report_period import (
     RebuildOption,
     ToOption,
     ZoneOption,
+    current_projection,
     iter_exports,
     names_of_grants,
-    open_projection,
     owner_selector,
     parse_period,
     resolve_accounts,
@@ -37,7 +37,6 @@ from tallystick.statements import finops_focus_export
 from tallystick.statements._export_store import Store, is_url, open_store
 from tallystick.statements._finished_days import FinishedDays, restore_epoch
 from tallystick.statements.csv_files import write_rows
-from tallystick.statements.projection_sync import compare
 from tallystick.statements.reports import write_invoice_of
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.table import (
@@ -145,8 +144,8 @@ def export(
     with options.session(owner=owner_selector(account, principal)) as opened:
         epoch = restore_epoch(opened.client) if store else 0
         accounts = resolve_accounts(opened, account, principal, period)
-        with open_projection(opened, accounts, rebuild=rebuild) as kept:
-            compared = compare(opened.client, kept, accounts)
+        from_ns = 0 if store else period.from_ns  # finished days are compared with earlier ones
+        with current_projection(opened, accounts, from_ns, rebuild=rebuild) as (kept, compared):
             if compared.differing:
                 raise CommandFailed(
                     "The local history cache does not match the ledger; nothing was written.",

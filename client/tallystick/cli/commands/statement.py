@@ -22,8 +22,8 @@ from tallystick.cli.support.report_period import (
     RebuildOption,
     ToOption,
     ZoneOption,
+    current_projection,
     names_of_grants,
-    open_projection,
     owner_selector,
     parse_period,
     resolve_accounts,
@@ -31,7 +31,7 @@ from tallystick.cli.support.report_period import (
 )
 from tallystick.cli.support.session import Session
 from tallystick.cli.support.statement_layout import StatementFormatter
-from tallystick.statements.projection_sync import Compared, compare, follow
+from tallystick.statements.projection_sync import Compared, follow
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
 from tallystick_ledger.ids import AccountId
@@ -68,8 +68,8 @@ def statement(
     period = parse_period(start, end, zone)
     with options.session(owner=owner_selector(account, principal)) as opened:
         accounts = resolve_accounts(opened, account, principal, period)
-        with open_projection(opened, accounts, rebuild=rebuild) as kept:
-            compared = compare(opened.client, kept, accounts)
+        current = current_projection(opened, accounts, period.from_ns, rebuild=rebuild)
+        with current as (kept, compared):
             made = [
                 kept.statement(each, period.from_ns, period.to_ns, log_time_ns=compared.log_time_ns)
                 for each in accounts

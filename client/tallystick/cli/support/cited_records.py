@@ -11,7 +11,6 @@ from typing import Final
 
 from tallystick.cli.support.posted_records import (
     fetch_posted,
-    first_or_none,
     try_read,
 )
 from tallystick.cli.support.session import Session
@@ -109,12 +108,16 @@ def find_record(
     opened: Session, account: AccountId, sequence: SequenceNumber, signer: Signer | None = None
 ) -> HistoryRecord | None:
     """Returns the record at `sequence` in an account's history, or None."""
-    newest = first_or_none(opened.client.history(account, page_size=1, signer=signer))
-    if newest is None or newest.sequence < sequence:
-        return None  # the watch below would block
-    watch = opened.client.history.watch
-    found = first_or_none(watch(account, from_sequence=sequence, with_conts=True, signer=signer))
-    return found if found is not None and found.sequence == sequence else None
+    history = opened.client.history
+    end = history.cursor(signer=signer)
+    if not 0 < sequence < end.next_sequence:
+        return None
+    try:
+        start = end.moved_to(sequence)
+        page = history.since(account, start, page_size=1, with_conts=True, signer=signer)
+    except InvalidArgument:  # the key cannot read the account
+        return None
+    return next((each for each in page.records if each.sequence == sequence), None)
 
 
 def _party_accounts(

@@ -2,21 +2,26 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import tzinfo
 from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Annotated, Final, TypeAlias
 
 import typer
 
 from tallystick.cli.support.session import Owns, Session
 from tallystick.cli.support.sponsored_grants import sponsored_grants
-from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
+from tallystick.errors import AccessDenied, ArchiveUnavailable, InvalidArgument, ProtocolError
+from tallystick.limits import LOCAL_LOG_NS
 from tallystick.reading.history import HistoryFilter
 from tallystick.resources.grants import GrantState
+from tallystick.statements._recent import RecentProjection
 from tallystick.statements.export_rows import Exported
-from tallystick.statements.sqlite_projection import Projection
+from tallystick.statements.projection_sync import Compared, compare
+from tallystick.statements.sqlite_projection import DAY_NS, Projection
 from tallystick.texts.text_files import locked
 from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
@@ -129,14 +134,25 @@ def _accounts_of(opened: Session, owner: PrincipalId, period: Period | None) -> 
     client, special = opened.client, AccountFlags.ISSUANCE | AccountFlags.GRANT
     noted = client.accounts.get_many([entry.id for entry in opened.book.accounts.values()])
     found = dict.fromkeys(row.account for row in noted if row is not None and row.owner == owner)
-    before = HistoryFilter(until_ns=period.to_ns) if period else None
+    is_past = period is not None and period.to_ns < client.now_ns()
     with suppress(AccessDenied, ProtocolError):  # another's key, or a node of an early release
         for row in client.rows(AccountRow, owner):
             if row.flags & special or row.account in found:
                 continue
-            if not before or any(client.history(row.account, wanted=before, page_size=1)):
+            if not (period and is_past) or _existed_before(opened, row.account, period.to_ns):
                 found[row.account] = None
     return [*found]
+
+
+def _existed_before(opened: Session, account: AccountId, at_ns: int) -> bool:
+    try:
+        return any(
+            opened.client.history(account, wanted=HistoryFilter(until_ns=at_ns), page_size=1)
+        )
+    except ArchiveUnavailable:  # the account is older than the nodes' log
+        if at_ns < opened.client.now_ns() - LOCAL_LOG_NS:
+            raise
+        return True
 
 
 def iter_exports(
@@ -228,3 +244,33 @@ def open_projection(
             for account in accounts:
                 made.forget(account)
         yield made
+
+
+@contextmanager
+def current_projection(
+    opened: Session, accounts: list[AccountId], from_ns: int, *, rebuild: bool
+) -> Iterator[tuple[Projection, Compared]]:
+    """Yields the updated cache and its comparison with the ledger, for a report from `from_ns` on.
+
+    If the update needs an unreachable archive, a temporary cache of the recent log takes its place.
+
+    Raises:
+        ArchiveUnavailable: The report itself needs the archive.
+    """
+    client = opened.client
+    with ExitStack() as stack:
+        kept = stack.enter_context(open_projection(opened, accounts, rebuild=rebuild))
+        try:
+            compared = compare(client, kept, accounts)
+        except ArchiveUnavailable:
+            now_ns = client.now_ns()
+            since_ns = now_ns - LOCAL_LOG_NS
+            if from_ns < since_ns + DAY_NS:
+                raise
+            path = Path(stack.enter_context(TemporaryDirectory())) / FILE_NAME
+            recent = RecentProjection(path, client, since_ns, min(from_ns, now_ns))
+            kept = stack.enter_context(recent)
+            if not recent.load(accounts):
+                raise
+            compared = compare(client, kept, accounts)
+        yield kept, compared
