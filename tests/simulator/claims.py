@@ -50,7 +50,7 @@ class Claims:
         self.histories: list[list[bytes]] = []
         self.names: dict[int, str] = {}  # how each amount is paid
         self._paid: list[tuple[int, int | None, range]] = []
-        self._not_paid: list[tuple[int, int, str]] = []
+        self._not_paid: list[tuple[int, slice, str]] = []
 
     @property
     def now(self) -> int:
@@ -61,14 +61,15 @@ class Claims:
         self._simulation.seen["claims: paid"] += 1
         self._paid.append((amount, sequence, range(since, self.now + 1)))
 
-    def not_paid(self, amount: int, why: object) -> None:
+    def not_paid(self, amount: int, why: object, *, until_restore: bool = False) -> None:
         self._simulation.seen["claims: not paid"] += 1
-        self._not_paid.append((amount, self.now, repr(why)))
+        histories = slice(self.now, self.now + 1 if until_restore else None)
+        self._not_paid.append((amount, histories, repr(why)))
 
     def check(self) -> None:
         fail, logs = self._simulation.checks.fail, [*map(self._executed, self.histories)]
-        for amount, first, why in self._not_paid:
-            if any(log[amount] for log in logs[first:]):
+        for amount, histories, why in self._not_paid:
+            if any(log[amount] for log in logs[histories]):
                 fail(f"{self.names[amount]} of {amount} was paid, but the SDK said {why}")
         for amount, sequence, during in self._paid:
             places = [place for history in during for place in logs[history][amount]]
@@ -108,6 +109,7 @@ class Programs:
             *(partial(self.pay, *each) for each in self._payers.unkeyed.items()),
             *(partial(self.pay_with_key, *each) for each in self._payers.keyed.items()),
             *[self.batch, self.batch, self.payout, self.submit_many] * 2,
+            partial(self.batch, with_keys=True),
             self.resubmit,
         ]
         return self._random.sample(programs, len(programs))
@@ -150,22 +152,25 @@ class Programs:
             self._claims.paid(other, receipt.sequence, since)  # if a restore has freed the key
         except ts.ReferenceConflict as error:
             self._claims.paid(amount, error.original_sequence, since)
+            if since == self._claims.now:
+                self._claims.not_paid(other, error, until_restore=True)
         except ts.ReferenceUsed as error:
             if since == self._claims.now:
                 self._simulation.checks.fail(
                     f"{name} cannot tell a repeat from a conflict: {error}"
                 )
 
-    async def batch(self) -> None:
+    async def batch(self, *, with_keys: bool = False) -> None:
         amounts, since = [self._amount("transfer_many") for _ in range(_ROWS)], self._claims.now
         atomic = self._random.random() < 0.15
         amounts = amounts[:2] if atomic else amounts
         invalid = [-1] * (self._random.random() < 0.1)
         options = self._deadline() | {"atomic": atomic}
+        options["idempotency_keys"] = amounts + invalid if with_keys else None
         try:
             result = await self._payers.transfer_many(amounts + invalid, **options)
         except ts.TallystickError as error:
-            if error.retryable:
+            if error.retryable and not with_keys:
                 for amount in amounts:
                     self._claims.not_paid(amount, "retryable")
             await self._believe(error, amounts, since)
@@ -208,6 +213,7 @@ class Programs:
                 await asyncio.sleep(0.02)
         for amounts, future in sent:
             if error := future.exception():
+                assert not getattr(error, "envelope_id", b""), "one envelope stands for a message"
                 await self._believe(error, amounts, since)
             else:
                 await self._believe_each(future.result(), amounts, since)

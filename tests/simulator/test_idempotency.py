@@ -15,6 +15,7 @@ from tests.simulator.simulation import Simulation
 import tallystick as ts
 from tallystick.building import transfer_batches
 from tallystick.reading.key_lookup import KeyFinder
+from tallystick.transport.nodes import Node
 from tallystick_ledger.records import ReferenceWindow
 from tallystick_ledger.rules import NEWEST
 from tallystick_ledger.time_zones import DAY_NS
@@ -39,6 +40,11 @@ async def raised(kind, call, match=None):
     with pytest.raises(kind, match=match) as caught:
         await call
     return caught.value
+
+
+def lose_responses(simulation):
+    for raft_id in simulation.nodes:
+        simulation.network.cut(raft_id, CLIENT)
 
 
 async def auditor_of(payers):
@@ -90,10 +96,14 @@ async def test_a_hold_is_replayed_as_it_is_now_until_it_ends(payers):
     async with reserve(100, idempotency_key="a", note_id=noted.append) as again:
         assert (again.id, again.maximum, again.captured) == (first.id, 120, 30)
         assert (first.replayed, again.replayed, noted[-1]) == (False, True, first.id)
+        await again.observe(10)
+        await again.observe(40)
+    assert again.captured == 40
     await raised(ts.ReferenceUsed, reserve(100, idempotency_key="a"), "hold has ended")
     await reserve(100, idempotency_key="b", expires_in_s=2)
     sized = partial(reserve, idempotency_key="b", sizing=ts.RollingP95(ts.PastCaptures()))
-    assert (await sized(500)).maximum == 100
+    assert (await sized(100)).replayed
+    assert (await raised(ts.ReferenceUsed, sized(500), "smaller")).same_request is None
     await raised(ts.ReferenceConflict, sized(99))
     await simulation.sleep(2.0)
     await raised(ts.ReferenceUsed, reserve(100, idempotency_key="b"), "hold has ended")
@@ -132,7 +142,9 @@ async def test_only_the_principal_and_auditors_find_a_record(payers):
 async def test_one_node_cannot_decide_a_lookup(payers):
     pay, ask = partial(payers.keyed["transfer"], 5, idempotency_key="a"), KeyFinder._ask
     receipt, nodes = await pay(), payers.client.endpoints
-    lie, old = FindRecordsResponse(records=[KeyedRecord()]), ts.ProtocolError("UNIMPLEMENTED")
+    since_ns = (await payers.client.payments.find("a")).complete_since_ns
+    lie = FindRecordsResponse(records=[KeyedRecord()], complete_since_ns=since_ns)
+    old = ts.ProtocolError("UNIMPLEMENTED")
 
     def responding(*responses):
         async def fixed(self, address, *more):
@@ -148,11 +160,23 @@ async def test_one_node_cannot_decide_a_lookup(payers):
         await raised(ts.ConnectionFailed, payers.client.payments.find("a", deadline_s=1))
         error = await raised(ts.ReferenceUsed, pay(replay=True, deadline_s=1))
         assert (error.same_request, error.retryable) == (None, True)
+        assert not (await raised(ts.ReferenceUsed, pay(deadline_s=1))).retryable
+    with responding(FindRecordsResponse(records=[KeyedRecord()], complete_since_ns=2**64 - 1)):
+        assert (await payers.client.payments.find("b")).complete_since_ns < receipt.timestamp_ns
+    with responding(old, ts.ConnectionFailed("It is being upgraded.")):
+        waiting = payers.simulation.start(pay(replay=True))
+        await raised(ts.ProtocolError, payers.client.payments.find("a", deadline_s=1))
+    assert (await waiting).replayed
     with responding(old, old):
         error = await raised(ts.ReferenceUsed, pay(replay=True))
         assert (error.same_request, error.original_sequence, error.retryable) == (None, None, False)
         (row,) = (await payers.transfer_many([5], idempotency_keys=["a"])).rows
         assert row.status is ts.RowStatus.KEY_USED
+        lose_responses(payers.simulation)
+        batch = payers.transfer_many([5, 6], idempotency_keys=[*"ab"], atomic=True, deadline_s=3)
+        error = await raised(ts.BatchInterrupted, batch)
+        payers.simulation.repair()
+        assert {x.status for x in (await payers.client.resolve(error)).rows} == {row.status}
 
 
 @simulated
@@ -207,8 +231,8 @@ async def test_a_batch_with_keys_can_run_again(payers):
     atomic = partial(payers.transfer_many, [1, 2], atomic=True)
     assert (await atomic(idempotency_keys=["a", "b"])).rows == again.rows[:2]
     for keys in (["a", "new"], ["new", "b"], ["a", "c"]):
-        await raised(ts.ReferenceConflict, atomic(idempotency_keys=keys))
-    for keys in ("ab", ["a"], ["a", None]):
+        assert (await raised(ts.ReferenceConflict, atomic(idempotency_keys=keys))).original_sequence
+    for keys in ("ab", {"a", "b"}, ["a"], ["a", None]):
         await raised(ts.InvalidArgument, atomic(idempotency_keys=keys))
 
 
@@ -227,6 +251,9 @@ async def test_a_list_is_checked_first_and_an_iterator_stays_lazy(payers):
         info = await client.resolve(error)
         assert (info.presence, [x.status for x in info.rows]) == (ts.Presence.PARTIAL, statuses)
         await raised(ts.InvalidArgument, client.resolve(error.envelope_id))
+    await client.close()
+    error = await raised(ts.BatchInterrupted, client.submit_many(envelopes(stored)), "index 1 on")
+    assert (await payers.simulation.client(payers.payer).resolve(error)).rows[0].status is PAID
 
 
 @simulated
@@ -265,8 +292,7 @@ async def test_an_unknown_outcome_is_retryable_only_if_a_repeat_pays_nothing(pay
     simulation = payers.simulation
     block = payers.client.holds.reserve(*payers.accounts, 9, payee=payers.payee)
     await (await block.__aenter__()).observe(5)
-    for raft_id in simulation.nodes:
-        simulation.network.cut(raft_id, CLIENT)
+    lose_responses(simulation)
     assert not (await raised(ts.OutcomeUnknown, block.__aexit__(None, None, None))).retryable
     for name, pay in payers.unkeyed.items():
         error = await raised(ts.OutcomeUnknown, pay(5, deadline_s=2.5))
@@ -274,3 +300,30 @@ async def test_an_unknown_outcome_is_retryable_only_if_a_repeat_pays_nothing(pay
     for name, pay in payers.keyed.items():
         error = await raised(ts.OutcomeUnknown, pay(5, idempotency_key=name, deadline_s=2.5))
         assert error.retryable
+
+
+@simulated
+async def test_an_error_that_leaves_a_holds_block_is_not_retryable(payers):
+    async def serve():
+        async with payers.client.holds.reserve(*payers.accounts, 9, payee=payers.payee) as hold:
+            await hold.observe(5)
+            raise ts.ConnectionFailed("A read failed.")
+
+    assert not (await raised(ts.ConnectionFailed, serve())).retryable
+
+
+@simulated
+async def test_one_node_cannot_report_another_envelope_under_the_id(payers):
+    ask, liar = Node.ask, ""
+
+    async def lying(node, *arguments, **options):
+        response = await ask(node, *arguments, **options)
+        if node.address == liar and getattr(response, "envelope", b""):
+            response.envelope = payers.seal(3).envelope
+        return response
+
+    for stored in (payers.seal(1), payers.seal(FUNDS)):
+        receipt = await payers.client.submit(stored)
+        with patch.object(Node, "ask", lying):
+            for liar in payers.client.endpoints:
+                assert (await payers.client.resolve(stored)).receipt == receipt, liar

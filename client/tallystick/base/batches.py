@@ -31,6 +31,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
+from tallystick.transport.unconfirmed_refusals import outcome_unknown
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
@@ -115,11 +116,19 @@ async def submit_all(
     submitter, failure = connection.submitter, None
     futures: list[asyncio.Future[Receipt]] = []
     indexes: list[Sequence[int]] = []
+    without_receipt: dict[asyncio.Future[Receipt], Stored] = {}
+
+    def forget(future: asyncio.Future[Receipt]) -> None:
+        if not future.cancelled() and future.exception() is None:
+            del without_receipt[future]
+
     try:
         for stored in envelopes:
             await submitter.wait_for_room()
             indexes.append(head_indexes(stored.envelope[ENVELOPE_PREFIX_BYTES:]))
             futures.append(submitter.enqueue(stored, submitter.give_up_at(stored, deadline_s)))
+            without_receipt[futures[-1]] = stored
+            futures[-1].add_done_callback(forget)
     except Exception as error:  # noqa: BLE001 - from the caller's iterator, and raised below
         failure = error
     outcomes: list[Receipt | TallystickError] = []
@@ -129,16 +138,26 @@ async def submit_all(
         outcomes.append(outcome)
     if failure is None:
         return outcomes
-    rest = BatchPart((), InvalidArgument("The remaining envelopes were not read."))
-    raise _batch_error([*map(BatchPart, indexes, outcomes), rest], failure, retryable=False)
+    if not outcomes:
+        raise failure
+    # The caller may have submitted an envelope before, so this call's error does not decide it.
+    parts = [
+        BatchPart(rows, x if isinstance(x, Receipt) else outcome_unknown(without_receipt[future]))
+        for rows, x, future in zip(indexes, outcomes, futures, strict=True)
+    ]
+    rest = InvalidArgument(f"The items from index {len(parts)} on were not sent, and have no rows.")
+    interruption = BatchInterrupted([*parts, BatchPart((), rest)], f"{failure!r}. {rest.details}")
+    interruption.advice = "Submit the same envelopes again, including those that were not sent."
+    raise interruption from failure
 
 
-def _batch_error(parts: Sequence[BatchPart], failure: Exception, *, retryable: bool) -> Exception:
+def _batch_error(
+    parts: Sequence[BatchPart], failure: TallystickError, *, retryable: bool
+) -> TallystickError:
     """Returns `failure` if no envelope can be committed, and otherwise a `BatchInterrupted`."""
     if not any(part.may_be_committed for part in parts):
         return failure
-    cause = failure.details if isinstance(failure, TallystickError) else f"{failure!r}."
-    error = BatchInterrupted(parts, cause)
+    error = BatchInterrupted(parts, failure.details)
     error.retryable, error.__cause__ = retryable, failure
     return error
 
@@ -162,13 +181,19 @@ async def with_repeats(
                 if isinstance(record, Record) and getattr(record, "unique", False):
                     groups[record.GROUP][index] = record
     repeats: dict[int, RowOutcome] = {}
-    with suppress(TallystickError):
-        for group, rows in groups.items():
-            numbers = [getattr(record, "reference", 0) for record in rows.values()]
-            for index, original in zip(rows, await finder.find(group, numbers), strict=True):
-                if original:
-                    key = keys[index] if keys else 0
-                    repeats[index] = _repeated_row(receipt, index, rows[index], key, original)
+    for group, rows in groups.items():
+        try:
+            originals = await finder.find(
+                group, [getattr(x, "reference", 0) for x in rows.values()]
+            )
+        except TallystickError:
+            aborted = [index for index in rows if codes[index] is Code.ATOMIC_ABORTED]
+            repeats |= dict.fromkeys(aborted, RowOutcome(RowStatus.KEY_USED, error=receipt.error()))
+            continue
+        for index, original in zip(rows, originals, strict=True):
+            if original:
+                key = keys[index] if keys else 0
+                repeats[index] = _repeated_row(receipt, index, rows[index], key, original)
     return replace(part, repeats=repeats)
 
 
@@ -176,7 +201,7 @@ def _repeated_row(
     receipt: Receipt, index: int, record: Record, key: Reference, original: KeyLookup
 ) -> RowOutcome:
     if original.record is not None and is_same_request(record, original.record):
-        return RowOutcome(RowStatus.PAID, original.sequence, replayed=True)
+        return RowOutcome(RowStatus.PAID, original.sequence, original)
     error = compared(ReferenceUsed(Code.REFERENCE_USED, index, 0, receipt), record, original)
     status = RowStatus.KEY_USED if error.same_request is None else RowStatus.NOT_PAID
     return RowOutcome(status, error=with_spelling(error, key))
@@ -192,6 +217,7 @@ def _require_replayed(result: BatchResult) -> None:
             raise row.error
     if replayed:
         error = ReferenceConflict(Code.REFERENCE_USED, replayed[0], 0, result[0])
+        error.original = result.rows[replayed[0]].original
         error.say("This row was paid before, but other rows of the batch were not.", is_alone=False)
         error.advice = "Find the paid rows with payments.find_many(), and leave them out."
         raise error

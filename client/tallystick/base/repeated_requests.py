@@ -10,6 +10,7 @@ from typing import Final
 from tallystick.building.references import Reference, is_ambiguous, reference_number
 from tallystick.errors import (
     AmbiguousKey,
+    ConnectionFailed,
     InvalidArgument,
     RecordRefused,
     ReferenceConflict,
@@ -55,7 +56,7 @@ async def with_original(error: RecordRefused, record: Record, finder: KeyFinder)
     try:
         (original,) = await finder.find(record.GROUP, [getattr(record, "reference", 0)])
     except TallystickError as failure:
-        error.retryable, error.__cause__ = failure.retryable, failure
+        error.__cause__ = failure
         return error
     return compared(error, record, original) if original else error
 
@@ -65,11 +66,11 @@ def compared(rejection: RecordRefused, record: Record, original: KeyLookup) -> R
     is_same = None if original.record is None else is_same_request(record, original.record)
     kind = ReferenceConflict if is_same is False else ReferenceUsed
     error = kind(Code.REFERENCE_USED, rejection.index, 0, rejection.receipt)
-    error.original, error.same_request, error.retryable = original, is_same, is_same is None
+    error.original, error.same_request = original, is_same
     relation, error.advice = {
         True: ("for the same request", "Do not pay again. replay=True returns the first result."),
         False: ("for a different request", "If this is really a new payment, give it a new key."),
-        None: ("which the nodes cannot read now", "Try again when their archive is reachable."),
+        None: ("which is in an unreachable archive", "Check that record before you pay again."),
     }[is_same]
     reason = f"The idempotency key was already used by record {original.sequence}, {relation}."
     error.say(reason, is_alone=True)
@@ -97,6 +98,8 @@ def first_result(error: ReferenceUsed, key: Reference, *, replay: bool) -> Creat
     original = error.original
     if replay and error.same_request and original is not None and original.receipt is not None:
         return Created(original.made, original.receipt)
+    # Without `replay`, a retry could succeed only by paying again, after the key has expired.
+    error.retryable = replay and isinstance(error.__cause__, ConnectionFailed)
     raise with_spelling(error, key) from error.__cause__
 
 

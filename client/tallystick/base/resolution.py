@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from tallystick import limits
@@ -97,7 +98,9 @@ class Resolver:
         return info
 
     async def _envelope(self, stored: Stored) -> EnvelopeInfo:
-        info = await self._find(stored.envelope_id, stored.principal, stored.valid_until_ns)
+        info = await self._find(
+            stored.envelope_id, stored.principal, stored.valid_until_ns, stored.envelope
+        )
         outcome = lookup_outcome(info, stored) if info.presence is Presence.FOUND else None
         if not isinstance(outcome, IdConflict):
             return info
@@ -109,15 +112,22 @@ class Resolver:
         return EnvelopeInfo(Presence.FOUND, info.envelope, refusal=outcome)
 
     async def _find(
-        self, envelope_id: EnvelopeId, principal: PrincipalId, valid_until_ns: int
+        self,
+        envelope_id: EnvelopeId,
+        principal: PrincipalId,
+        valid_until_ns: int,
+        envelope: bytes = b"",
     ) -> EnvelopeInfo:
         request = envelope_request(envelope_id, principal if any(principal) else ANYBODY)
         connection = self._connection
         key = connection.signers.key_to_read(self._signer, principal)
-        info = await connection.confirmer.find(request, key, self._deadline_s, valid_until_ns)
+        find = partial(
+            connection.confirmer.find, request, key, self._deadline_s, valid_until_ns, envelope
+        )
+        info = await find()
         if info.presence is Presence.NOT_YET and 0 < valid_until_ns < connection.time_in(0):
             await self._advance_log_time(TimestampNs(valid_until_ns), key)
-            info = await connection.confirmer.find(request, key, self._deadline_s, valid_until_ns)
+            info = await find()
         if info.presence is Presence.NOT_YOURS:
             raise AccessDenied(f"Another principal has signed envelope {envelope_id.hex()}.")
         return info

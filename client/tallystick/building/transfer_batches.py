@@ -14,8 +14,10 @@ from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
 
 def key_numbers(keys: Sequence[Reference]) -> list[int]:
     """Returns the number of each idempotency key, or raises InvalidArgument."""
-    if isinstance(keys, str | bytes) or not hasattr(keys, "__len__"):
-        raise InvalidArgument(f"Invalid idempotency_keys: {keys!r}. Expected a list of keys.")
+    if isinstance(keys, str | bytes | set | frozenset) or not hasattr(keys, "__len__"):
+        raise InvalidArgument(
+            f"Invalid idempotency_keys: a {type(keys).__name__}. Expected a list."
+        )
     numbers = []
     for row, key in enumerate(keys):
         try:

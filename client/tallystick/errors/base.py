@@ -210,7 +210,7 @@ class OutcomeUnknown(TallystickError):  # noqa: N818 - a public name
     voucher, which cannot pay twice.
 
     Attributes:
-        envelope_id: The envelope's 16-byte ID.
+        envelope_id: The envelope's 16-byte ID. Empty if the error covers several envelopes.
         principal: The signing key's principal, which `resolve` needs along with the ID.
         valid_until_ns: The log time after which the envelope can no longer be committed.
         envelope: The envelope's bytes, which are always safe to resubmit.

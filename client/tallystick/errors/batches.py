@@ -6,6 +6,7 @@ from enum import Enum, auto
 from functools import cached_property
 
 from tallystick.errors.base import OutcomeUnknown, TallystickError
+from tallystick.errors.key_lookups import KeyLookup
 from tallystick.errors.records import ReferenceUsed
 from tallystick.errors.refusals import Receipt, record_refused
 from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId, SequenceNumber, TimestampNs
@@ -27,14 +28,19 @@ class RowOutcome:
     Attributes:
         status: Whether the row was paid.
         sequence: The sequence number of the record that paid the row, or None.
-        replayed: Whether an earlier call paid the row.
+        original: The lookup of the row's key, if an earlier call paid the row.
         error: The reason, unless the row was paid.
     """
 
     status: RowStatus
     sequence: SequenceNumber | None = None
-    replayed: bool = False
+    original: KeyLookup | None = field(default=None, repr=False, compare=False)
     error: TallystickError | None = None
+
+    @property
+    def replayed(self) -> bool:
+        """Whether an earlier call paid the row."""
+        return self.original is not None
 
 
 @dataclass(frozen=True, slots=True)

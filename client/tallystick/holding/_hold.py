@@ -242,7 +242,9 @@ class Hold:
                 "This hold is priced by a rate card, so it requires usage instead of an amount.",
                 advice="Call observe_usage(...), or capture(amount, usage=...).",
             )
-        if require_amount(amount) < self._observed or not self._is_open:
+        if require_amount(amount) < self._captured and self.replayed and self._is_open:
+            return  # an earlier attempt has paid for this much
+        if amount < self._observed or not self._is_open:
             raise InvalidArgument(
                 "Cannot observe this amount: it is below the previous one (amounts are "
                 "cumulative), or the hold is already closed."
@@ -344,6 +346,8 @@ class Hold:
         """
         if bill.amount > self.maximum + tariff.debt_limit and not self._is_capped:
             return False
+        if bill.amount < self._captured and self.replayed:
+            return True
         self._bill = bill
         self._observed = min(bill.amount, self.maximum) if self._is_capped else bill.amount
         return True

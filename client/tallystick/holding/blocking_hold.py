@@ -107,11 +107,13 @@ class BlockingHold(Blocking[Hold]):
         traceback: TracebackType | None,
     ) -> None:
         """Captures observed usage and releases the rest, if the payee's key is available."""
+        if isinstance(error, TallystickError):
+            error.retryable = False  # repeating the block would charge a second hold
         try:
             self.end(is_complete=error is None)
         except TallystickError as problem:
             if error is None:
-                problem.retryable = False  # repeating the block would charge a second hold
+                problem.retryable = False
                 raise
             error.add_note(f"Failed to capture hold {self.id.hex()}: {problem}")
 

@@ -53,12 +53,14 @@ class Reservation:
         """Captures the observed usage and closes the hold, even if the task is cancelled."""
         if self._hold is None:
             return
+        if isinstance(error, TallystickError):
+            error.retryable = False  # repeating the block would charge a second hold
         what = f"Charging the hold {self._hold.id.hex()}"
         try:
             await self._finisher.run_shielded(self._hold.end(is_complete=error is None), what)
         except TallystickError as problem:
             if error is None:
-                problem.retryable = False  # repeating the block would charge a second hold
+                problem.retryable = False
                 raise
             error.add_note(f"Failed to capture hold {self._hold.id.hex()}: {problem}")
             # notes on CancelledError or GeneratorExit are never shown

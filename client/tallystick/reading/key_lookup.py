@@ -6,6 +6,7 @@ under another key. All nodes are therefore asked, and only what two of them repo
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,6 +32,8 @@ from tallystick_ledger.records import Channel, Grant, Raw, Reserve, decode
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsRequest, FindRecordsResponse, KeyedRecord
 
+# How much two nodes may differ on `complete_since_ns`, because they read at different moments.
+_TOLERANCE_NS: Final = 10_000_000_000
 _OLD_NODES: Final = (
     "A lookup by idempotency key needs nodes newer than release 0.5. Until they are upgraded, "
     "search the history: tallystick history ACCOUNT --reference KEY"
@@ -73,16 +76,22 @@ class KeyFinder:
 
     async def _confirmed(self, request: FindRecordsRequest) -> FindRecordsResponse:
         backoff = Backoff(self.environment.jitter)
-        try:
+        failure: TallystickError = ConnectionFailed("No two nodes confirmed the lookup of the key.")
+        with suppress(TimeoutError):
             async with asyncio.timeout(self.deadline_s):
-                while (response := await self._ask_all(request)) is None:  # noqa: ASYNC110 - retry
+                while not isinstance(response := await self._ask_all(request), FindRecordsResponse):
+                    failure = response or failure
                     await asyncio.sleep(backoff.next_delay_s())
-        except TimeoutError:
-            raise ConnectionFailed("No two nodes confirmed the lookup of the key.") from None
-        return response
+                return response
+        raise failure
 
-    async def _ask_all(self, request: FindRecordsRequest) -> FindRecordsResponse | None:
-        """Returns what two nodes agree on, or None if another attempt may succeed."""
+    async def _ask_all(
+        self, request: FindRecordsRequest
+    ) -> FindRecordsResponse | TallystickError | None:
+        """Returns what two nodes agree on.
+
+        If another attempt may succeed, returns a single node's rejection, or None.
+        """
         timeout_s = max(self.attempt_timeout_s, limits.KEY_LOOKUP_TIMEOUT_S)
         calls = [
             asyncio.create_task(self._ask(address, request, timeout_s))
@@ -109,6 +118,8 @@ class KeyFinder:
             for task in calls:
                 task.cancel()
         if rejections and len(responses) <= 1:
+            if len(rejections) == 1 < len(calls) - 1:
+                return rejections[0]
             raise rejections[0]
         return without_records
 
@@ -142,10 +153,12 @@ class KeyFinder:
 
 
 def _shared(one: FindRecordsResponse, other: FindRecordsResponse) -> FindRecordsResponse | None:
-    """Returns what both responses report, or None if they differ on a key's sequence number.
+    """Returns what both responses report, or None if they contradict each other.
 
     A record is left out if only one of the nodes could read it from the archive.
     """
+    if abs(one.complete_since_ns - other.complete_since_ns) > _TOLERANCE_NS:
+        return None
     records = []
     for first, second in zip(one.records, other.records, strict=False):
         if first == second:

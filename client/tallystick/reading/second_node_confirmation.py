@@ -61,7 +61,7 @@ from tallystick_ledger.cited_payments import CITING_KINDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import PrincipalId, PublicKey
-from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
+from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES, ENVELOPE_PREFIX_BYTES, RECORD_BYTES
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
@@ -241,11 +241,13 @@ class Confirmer:
         key: SigningKey,
         deadline_s: float,
         valid_until_ns: int = 0,
+        envelope: bytes = b"",
     ) -> EnvelopeInfo:
         """Looks up an envelope. If the result is negative, such as not found, confirms it with a
         second node.
 
-        `deadline_s` is a timeout. `valid_until_ns` is the envelope's expiry, if known.
+        `deadline_s` is a timeout. `valid_until_ns` is the envelope's expiry and `envelope` its
+        bytes, if known. Another envelope with the same ID is a negative result.
 
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
@@ -253,13 +255,15 @@ class Confirmer:
         first = await self._first_lookup(request, key, deadline_s)
         now_ns = max(self._clock_ns(), self.time_ns)
         is_open = first.presence is Presence.NOT_YET and not 0 < valid_until_ns < now_ns
-        is_good = first.receipt is not None and is_done(first.receipt)
+        is_ours = first.envelope.startswith(envelope[:ENVELOPE_HEADER_BYTES])
+        is_good = is_ours and first.receipt is not None and is_done(first.receipt)
         if is_open or is_good or request.options.stale or request.WhichOneof("by") != "key":
             return first
         heard: list[Hashable] = []
         question = _OutcomeQuery(request, key, valid_until_ns)
         async for info in self._lookup_responses(self._pool.witnesses, question):
-            said = info.presence, comparison_key(info.receipt or info.refusal)
+            header = info.envelope[:ENVELOPE_HEADER_BYTES]
+            said = info.presence, header, comparison_key(info.receipt or info.refusal)
             if self._pool.is_lone or said in heard:
                 return info
             heard.append(said)

@@ -46,9 +46,11 @@ class HoldRequest:
         record, original = self.worst, error.original
         if original is not None and isinstance(original.record, Reserve):
             record = original.record
-            if self.is_sized:  # the first amount is computed, and varies between attempts
+            if self.is_sized and not error.same_request:
                 size = min(record.maximum, self.worst.maximum)
                 error = compared(error, replace(self.worst, maximum=size), original)
+                if error.same_request and size < self.worst.maximum:
+                    _mark_as_unknown(error, original.made)
         first = first_result(error, self.key, replay=self.replay)
         (row,) = await Confirmed(connection).rows(
             HoldRow, [first.id], signer=connection.signers.get(self.signer), deadline_s=deadline_s
@@ -62,3 +64,14 @@ class HoldRequest:
         hold.life_s = (record.expires_at_ns - row.created_at_ns) / SECOND_NS
         hold.captured_before(row.captured)
         return hold
+
+
+def _mark_as_unknown(error: ReferenceUsed, hold: bytes) -> None:
+    """Withdraws the comparison, because a record does not show the maximum of a sized hold."""
+    error.same_request = None
+    error.say(
+        f"The idempotency key was already used by record {error.original_sequence}, for a smaller "
+        "hold whose maximum is unknown.",
+        is_alone=True,
+    )
+    error.advice = f"Check hold {hold.hex()}. To replay a hold reliably, place it without sizing."

@@ -10,8 +10,9 @@ from contextlib import suppress
 from functools import cache
 
 from tallystick.building.encoded_records import can_repeat
-from tallystick.building.envelopes import Sendable, split
+from tallystick.building.envelopes import Sendable, Stored, split
 from tallystick.errors import InvalidArgument, OutcomeUnknown, TallystickError
+from tallystick_ledger.ids import EnvelopeId
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
 
 _ADVICE = "Before you pay again, call resolve() with this error."
@@ -23,8 +24,11 @@ def outcome_unknown(stored: Sendable, cause: str = "") -> OutcomeUnknown:
         stored.envelope, stored.envelope_id, stored.principal, stored.valid_until_ns, cause
     )
     with suppress(InvalidArgument):  # a stream's message may be malformed
-        envelopes = split(stored.envelope)
+        envelopes = list(split(stored.envelope))
         error.retryable = all(can_repeat(each[ENVELOPE_PREFIX_BYTES:]) for each in envelopes)
+        if len(envelopes) > 1:  # the first envelope must not stand for the others
+            error.envelope_id = EnvelopeId(b"")
+            error.valid_until_ns = max(Stored.from_bytes(each).valid_until_ns for each in envelopes)
     return error
 
 
