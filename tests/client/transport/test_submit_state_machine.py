@@ -332,7 +332,7 @@ class SubmitMachine(RuleBasedStateMachine):
         if info.presence is Presence.FOUND:
             assert entry is not None
             assert info.envelope == entry.envelope
-            assert (info.receipt is not None) == (entry.outcome.code is Code.OK)
+            assert (info.receipt is not None) == self.was_executed(payment.stored)
         elif info.presence is Presence.NEVER:
             assert not self.was_executed(payment.stored), "NEVER, and it was executed"
 
