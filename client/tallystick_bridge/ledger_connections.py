@@ -101,7 +101,7 @@ class Ledger:
         query = ChangeQuery((account,), wanted, False, self.client.signer.key)
         changes = self.client._connection.changes  # noqa: SLF001 - records, with their cursors
         while True:
-            async with retrying():
+            async with retrying(f"The history of {self.name}"):
                 pages = changes.follow(query, cursor, limits.LEDGER_DEADLINE_S)
                 try:
                     async with aclosing(pages):

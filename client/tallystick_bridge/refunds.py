@@ -27,6 +27,7 @@ from tallystick import (
     HoldRow,
     Kind,
     Outcome,
+    ProtocolError,
     Refund,
     SequenceNumber,
 )
@@ -79,7 +80,7 @@ class Refunds:
         self._returned.clear()
         self._cursor = await self._there.client.history.cursor()
         passed_on = {
-            record.reference
+            record.reference: entry.timestamp_ns
             for entry in await _recent_refunds(self._here, self._route.source.account)
             if isinstance(record := decoded_record(entry), Refund)
             and any(each.debit_account == self._route.source.account for each in entry.effects)
@@ -90,7 +91,14 @@ class Refunds:
             for each in entries
             if each.sequence < self._cursor.next_sequence
         ]
-        return [each for each in received if each and self._reference(each) not in passed_on]
+        return [each for each in received if each and not self._is_forwarded(each, passed_on)]
+
+    def _is_forwarded(self, returned: ReceivedRefund, passed_on: dict[int, int]) -> bool:
+        """Whether a refund's key is in `passed_on`, which has the time of each key's last use."""
+        if self._second_reference(returned) in passed_on:
+            return True
+        earliest_ns = returned.at_ns if self._cursor.epoch else 0  # earlier: for a lost refund
+        return passed_on.get(self._reference(returned), -1) >= earliest_ns
 
     async def refund_owed(self, returned: ReceivedRefund) -> Refund | None:
         """Returns the refund record that the payer is owed, or None if nothing is owed.
@@ -129,13 +137,13 @@ class Refunds:
     async def forward_forever(self, metrics: RouteMetrics) -> None:
         """Forwards pending and new refunds, until the task is cancelled."""
         while True:
-            await self._forward_until_restore(metrics)
-
-    async def _forward_until_restore(self, metrics: RouteMetrics) -> None:
-        found = None
-        while found is None:
             async with retrying():
-                found = await self.unfinished()
+                start = await self._here.client.history.cursor()
+                await self._forward_until_restore(await self.unfinished(), start, metrics)
+
+    async def _forward_until_restore(
+        self, found: list[ReceivedRefund], start: Cursor, metrics: RouteMetrics
+    ) -> None:
         # One queue per payment, so that a payee that sends many small refunds delays only itself.
         waiting = defaultdict[int, _RefundQueue](_RefundQueue)
         for each in found:
@@ -153,17 +161,30 @@ class Refunds:
                     news.set()
 
         async with asyncio.TaskGroup() as tasks:
-            following = tasks.create_task(follow())
-            following.add_done_callback(lambda _: news.set())
-            while not following.done():
+            following = tasks.create_task(follow()), tasks.create_task(self._await_restore(start))
+            for task in following:
+                task.add_done_callback(lambda _: news.set())
+            while not any(task.done() for task in following):
                 news.clear()
-                due = [item for item in waiting.items() if item[1].due_s <= time.monotonic()]
-                for cited, queue in due:
-                    await self._process_queue(queue, metrics)
-                    if not queue.refunds:
-                        del waiting[cited]
+                due = [cited for cited, it in waiting.items() if it.due_s <= time.monotonic()]
+                await self._process_queues(due, waiting, metrics)
                 if not due:
                     await (asyncio.sleep(limits.UNREACHABLE_RETRY_S) if waiting else news.wait())
+            for task in following:
+                task.cancel()
+
+    async def _await_restore(self, start: Cursor) -> None:
+        """Returns after a restore of the payer's ledger, which may have lost forwarded refunds."""
+        async for _ in self._here.follow(self._route.source.account, _REFUNDS, start):
+            pass
+
+    async def _process_queues(
+        self, due: list[int], waiting: dict[int, _RefundQueue], metrics: RouteMetrics
+    ) -> None:
+        for cited in due:
+            await self._process_queue(waiting[cited], metrics)
+            if not waiting[cited].refunds:
+                del waiting[cited]
 
     async def _process_queue(self, queue: _RefundQueue, metrics: RouteMetrics) -> None:
         async with retrying():
@@ -186,12 +207,23 @@ class Refunds:
         if refund is None:
             return True
         code = (await self._here.send([refund], decided_ns=decided_ns))[0].code
+        if code is Code.REFERENCE_USED and await self._is_key_of_another_payment(refund):
+            refund = replace(refund, reference=self._second_reference(returned))
+            code = (await self._here.send([refund], decided_ns=decided_ns))[0].code
         if code is Code.OK:
             metrics.count_outcome("REFUNDED")
         elif code is not Code.REFERENCE_USED and is_first:
             said = returned.sequence, self._there.name, code.name
             LOG.warning("Failed to forward refund %d on %s: %s.", *said)
         return code in (Code.OK, Code.REFERENCE_USED)
+
+    async def _is_key_of_another_payment(self, refund: Refund) -> bool:
+        """Whether a restore of the payee's ledger has reused the sequence number in the key."""
+        try:
+            earlier = (await self._here.client.payments.find(refund.reference, Kind.REFUND)).record
+        except ProtocolError:  # nodes of release 0.5.0 cannot find keys
+            return False
+        return isinstance(earlier, Refund) and earlier.cited != refund.cited
 
     def _extract_refund(self, entry: HistoryRecord) -> ReceivedRefund | None:
         """Returns the refund to the relayer that a history entry contains, and remembers it.
@@ -208,6 +240,10 @@ class Refunds:
     def _reference(self, returned: ReceivedRefund) -> int:
         ledger = int.from_bytes(self._there.client.ledger_id[:_LEDGER_BYTES], "little")
         return ledger << 64 | returned.sequence
+
+    def _second_reference(self, returned: ReceivedRefund) -> int:
+        """Returns the key for a refund whose sequence number was used before a restore."""
+        return self._reference(replace(returned, sequence=returned.at_ns))
 
     async def _capture_sequence(self, hold: HoldId, paid_ns: int) -> int:
         """Returns the sequence number of a hold's capture, or 0 if there is none.

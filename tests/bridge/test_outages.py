@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from aiohttp import web
-from tests.bridge.world import until
+from tests.bridge.world import MONEY, until
 from tests.distance.ledgers import run
 
 from tallystick import ProtocolError
@@ -69,22 +69,34 @@ def restore(side, backup):
 @pytest.mark.cluster
 @pytest.mark.thorough
 async def test_a_running_relayer_continues_after_restores(scene, tmp_path):
-    south, north, reopened = scene.south, scene.north, await scene.send()
+    south, north = scene.south, scene.north
+    reopened = [await scene.send(), await scene.send()]
+
+    async def refund(capture):
+        paid = await north.client.payments.refund(capture.delivered, 700, signer=scene.payee.signer)
+        return paid.sequence
+
+    async def is_charged(count):
+        return await south.balance(scene.payer) == MONEY - count * first.amount
+
     await asyncio.to_thread(back_up, south, tmp_path / "south")
     async with scene.agent():
-        for hold in (reopened, await scene.send()):
-            await scene.ended(hold)
+        first, second = [await scene.ended(hold) for hold in reopened]
+        await refund(first)
+        await until(lambda: is_charged(1))
         await asyncio.to_thread(restore, south, tmp_path / "south")
-        for hold in (await scene.send(), reopened):
-            capture = await scene.ended(hold)
-        assert await north.balance(scene.payee) == 3 * 700
+        *_, third = [await scene.ended(hold) for hold in (*reopened, await scene.send())]
+        await until(lambda: is_charged(2))
+        assert await north.balance(scene.payee) == 2 * 700
 
         await asyncio.to_thread(back_up, north, tmp_path / "north")
+        for _ in range(5):
+            await north.issue(scene.pool.account, 1)
+        lost = await refund(second)
+        await until(lambda: is_charged(1))
         await asyncio.to_thread(restore, north, tmp_path / "north")
-        before = await south.balance(scene.payer)
-        await north.client.payments.refund(capture.delivered, 700, signer=scene.payee.signer)
-
-        async def is_refunded():
-            return await south.balance(scene.payer) == before + capture.amount
-
-        await until(is_refunded)
+        await north.issue(scene.pool.account, 1)
+        while (await north.client.status()).next_sequence < lost:
+            await north.issue(scene.pool.account, 1)
+        await refund(third)  # with the sequence number of the lost refund
+        await until(lambda: is_charged(0))

@@ -77,14 +77,19 @@ class RecentProjection(Projection):
     def _is_self_contained(self, account: AccountId) -> bool:
         def is_known(posting: Posting) -> bool:
             if posting.cited:
-                return posting.cited >= first_sequence
+                return posting.cited >= first_sequence and posting.cited not in incomplete
             if posting.cause in _NEED_HOLD:
                 query = "SELECT 1 FROM origin WHERE account = ? AND origin = ? AND payer != x''"
                 return bool(self._db.execute(query, (account, posting.origin)).fetchone())
             return bool(posting.counterparty)
 
         first_sequence = next((x.sequence for x in self.postings(account, 0, LAST_NS)), 0)
-        return all(map(is_known, self.postings(account, self._first_day * DAY_NS, LAST_NS)))
+        incomplete: set[int] = set()
+        for posting in (x for x in self.postings(account, 0, LAST_NS) if not is_known(x)):
+            if posting.timestamp_ns >= self._first_day * DAY_NS:
+                return False
+            incomplete.add(posting.sequence)
+        return True
 
     def _correct_balances(self, row: AccountRow, next_sequence: int) -> None:
         """Shifts the period's balances, so that they equal `row` before record `next_sequence`."""

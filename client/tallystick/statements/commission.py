@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from tallystick.async_client import AsyncClient
+from tallystick.errors import ConnectionFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.cursors import Cursor
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
@@ -132,7 +133,7 @@ async def advance(
     wanted = HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=since_ns)
     page = await client.history.since(account, start.cursor or None, wanted=wanted, signer=signer)
     captures = {0: False} | {each.sequence: each.kind is Kind.CAPTURE for each in page.records}
-    for entry in page.records:
+    for entry in (x for x in page.records if x.timestamp_ns > start.totals.until_ns):
         if (cited := cited_by(entry)) not in captures:
             if (lookups := lookups + 1) > _MAX_LOOKUPS:
                 return Position(
@@ -148,4 +149,6 @@ async def advance(
 
 async def _is_capture(client: AsyncClient, account: AccountId, at: Cursor, signer: Signer) -> bool:
     page = await client.history.since(account, at, page_size=1, signer=signer)
+    if not page.records:
+        raise ConnectionFailed(f"No node returned record {at.next_sequence}.")
     return any(x.sequence == at.next_sequence and x.kind is Kind.CAPTURE for x in page.records)

@@ -28,19 +28,23 @@ class CommissionCursor:
     def rewound(self, restore: Restore) -> "CommissionCursor":
         """Returns the latest progress that includes no lost record."""
         known = (*self.earlier, self.position)
-        *earlier, last = Position(), *(x for x in known if 0 < x.sequence <= restore.last_sequence)
+        kept = (x for x in known if 0 < x.sequence <= restore.last_sequence or x.totals == Totals())
+        *earlier, last = Position(), *kept
         resumed = Position(last.totals, last.sequence)
-        if last is self.position and last.cursor:
+        if last.cursor:
             first = min(Cursor(last.cursor).next_sequence, restore.last_sequence + 1)
             resumed = replace(resumed, cursor=Cursor.at(first, restore.epoch))
         return CommissionCursor(resumed, restore.epoch, tuple(earlier))
 
     def encode(self) -> object:
-        # The cursor has its own key, so that replicas of earlier releases can read the positions.
-        positions = [astuple(each)[:-1] for each in (*self.earlier, self.position)]
-        return {"epoch": self.epoch, "positions": positions, "cursor": self.position.cursor}
+        # The cursors have their own key, so that replicas of earlier releases can read the rest.
+        known = (*self.earlier, self.position)
+        positions, cursors = [astuple(x)[:-1] for x in known], [x.cursor for x in known]
+        return {"epoch": self.epoch, "positions": positions, "cursors": cursors}
 
     @classmethod
     def decode(cls, stored: dict[str, Any]) -> Self:
-        *earlier, last = (Position(Totals(*totals), *rest) for totals, *rest in stored["positions"])
-        return cls(replace(last, cursor=stored.get("cursor", "")), stored["epoch"], tuple(earlier))
+        positions = [Position(Totals(*totals), *rest) for totals, *rest in stored["positions"]]
+        cursors = stored.get("cursors", [""] * len(positions))
+        *earlier, last = (replace(x, cursor=y) for x, y in zip(positions, cursors, strict=True))
+        return cls(last, stored["epoch"], tuple(earlier))

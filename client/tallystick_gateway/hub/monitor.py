@@ -13,6 +13,7 @@ from typing import Final
 from tallystick import (
     AccessDenied,
     AccountId,
+    ArchiveUnavailable,
     AsyncClient,
     CardId,
     ConnectionFailed,
@@ -236,6 +237,9 @@ class ProviderMonitor:
                 at, is_current = await advance(
                     self._client, payee.account, fee_card, at, payee.signer
                 )
+            except ArchiveUnavailable:
+                self._log_problem(provider, "arrears", "the commission waits for the archive.")
+                raise
             except LedgerRestored:  # the caller rewinds
                 return at, False
             if is_current:

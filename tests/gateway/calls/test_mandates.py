@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tallystick import ConfigurationError, MandateRow
-from tallystick.reading.cursors import Restore, combine
+from tallystick.reading.cursors import Cursor, Restore, combine
 from tallystick.statements._expiries import DAY_NS, Expiry, mandate_expiry
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
@@ -94,6 +94,14 @@ def test_a_restore_rewinds_the_totals_to_the_last_day_that_it_kept(kept, routed)
     )
     assert rewound.position == Position(Totals(routed, 0, routed * DAY_NS), 10 * routed)
     assert rewound.epoch == 3
+
+
+@pytest.mark.parametrize("idle", [Position(), Position(Totals(1, 0, DAY_NS), 10)])
+def test_an_idle_provider_resumes_at_the_restore_and_not_at_its_last_sale(idle):
+    progress = CommissionCursor(Position(idle.totals, idle.sequence, cursor=Cursor.at(900)))
+    progress = progress.at(Position(Totals(2, 0, 200 * DAY_NS), 950, cursor=Cursor.at(951)))
+    rewound = CommissionCursor.decode(progress.encode()).rewound(Restore(3, 800)).position
+    assert (rewound.totals, rewound.cursor) == (idle.totals, Cursor.at(801, 3))
 
 
 @pytest.mark.parametrize("name", ["tallystick", "tallystick.gateway", "tallystick.console"])

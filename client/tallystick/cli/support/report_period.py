@@ -1,5 +1,6 @@
 """Options and helpers for commands that report on accounts over a period."""
 
+import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -272,5 +273,9 @@ def current_projection(
             kept = stack.enter_context(recent)
             if not recent.load(accounts):
                 raise
+            logging.getLogger("tallystick").warning(
+                "The ledger's archive is unreachable. The opening balances are derived from the "
+                "present ones, so the comparison with the ledger cannot reveal a missing record."
+            )
             compared = compare(client, kept, accounts)
         yield kept, compared
