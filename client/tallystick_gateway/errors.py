@@ -6,9 +6,11 @@ TallystickError
 │   └── NameTaken            there is one already
 ├── DatabaseUnavailable      the database does not answer
 ├── CreditPending            an outside payment is recorded, and will be credited later
+│   ├── DebitPending         a debit is recorded, and will be taken later
 │   └── FloatExhausted       the float is empty, or has reached its daily limit
 ├── CreditConflict           the payment is recorded with another account or amount
 ├── CreditFailed             the account cannot receive the payment
+│   └── CreditHeld           another source may have credited it already
 ├── CodeRefused              a redemption code is of no use
 │   └── CodeNotFound, CodeUsed, CodeExpired
 ├── JournalFull              the journal cannot be written
@@ -105,6 +107,12 @@ class FloatExhausted(CreditPending):
     code = "FLOAT_EXHAUSTED"
 
 
+class DebitPending(CreditPending):
+    """A debit is recorded, but its transfer is not known to be committed."""
+
+    code = "DEBIT_PENDING"
+
+
 class CreditConflict(TallystickError):  # noqa: N818 - as above
     """An outside payment is already recorded with another account or amount."""
 
@@ -117,6 +125,12 @@ class CreditFailed(TallystickError):  # noqa: N818 - as above
 
     code = "CREDIT_FAILED"
     default_advice = "Credit the same payment to another account."
+
+
+class CreditHeld(CreditFailed):
+    """The account has a payment with the same ID and amount from another source."""
+
+    code = "CREDIT_HELD"
 
 
 class CreditCancelled(CreditFailed):

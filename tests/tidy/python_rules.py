@@ -100,7 +100,7 @@ CLIENT_LAYERS: Final = {
     "tallystick_gateway": """
         limits errors refusals validators oidc_settings
         webhook_settings settings background price_lists isolation billing
-        metrics apis asgi upstreams store api_keys hub routing customers top_up revocations calls
+        metrics apis asgi upstreams store api_keys hub routing top_up customers revocations calls
         monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,
     "tallystick_console": "limits errors web reports console pages auditor commands __main__",

@@ -16,10 +16,16 @@ from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers import custody
-from tallystick_gateway.customers.managed import CHARGEBACK, RETURN
-from tallystick_gateway.errors import CreditConflict, CreditFailed, CreditPending, Rejected
-from tallystick_gateway.store import withdrawals
+from tallystick_gateway.errors import (
+    CreditConflict,
+    CreditFailed,
+    CreditHeld,
+    CreditPending,
+    Rejected,
+)
+from tallystick_gateway.store import debits
 from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -41,7 +47,6 @@ def show_customer(
     sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
     summary = summarize(console, sums)
     by_key = dict([*summary.by(lambda group: group.end_user or b"").items()][: limits.TOP_ROWS])
-    debits = [*withdrawals.of_account(console.database, customer.account).values()]
     return visit.render(
         "customer",
         customer=customer,
@@ -53,7 +58,7 @@ def show_customer(
         by_key=by_key,
         key_names=console.key_names(visit.who, [customer.id], by_key),
         credits=top_ups and console.run(top_ups.credits(customer.id, limit=limits.TOP_ROWS)),
-        debits=debits[: limits.TOP_ROWS],
+        debits=debits.of_account(console.database, customer.account, limits.TOP_ROWS),
         needs_copy=custody.needs_copy(console.database),
         now_ns=console.database.now_ns(),
         agreement=console.follower.agreement(selection.accounts),
@@ -87,6 +92,8 @@ def credit(console: ConsoleContext, visit: PageRequest) -> Response:
             done = console.run(console.top_ups.credit(*payment))
         except CreditPending:
             return _done(visit, "pending")
+        except CreditHeld:
+            return _done(visit, "held")
         except CreditConflict:
             raise Rejected("This ID was already used with another amount.", "reference") from None
         except InvalidArgument:

@@ -10,7 +10,7 @@ from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.errors import NameTaken, NotFound, Rejected
+from tallystick_gateway.errors import DebitPending, NameTaken, NotFound, Rejected
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.customers import Customer
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
@@ -49,6 +49,11 @@ def rejections(visit: PageRequest) -> Iterator[None]:
         raise PageError(translate(error), 409 if isinstance(error, NameTaken) else 400) from None
     except NameTaken:
         raise PageError(visit.gettext("An API key already has this name."), 409) from None
+    except DebitPending:
+        message = visit.gettext(
+            "A debit of this customer is still pending. Send this form again later."
+        )
+        raise PageError(message, 409) from None
     except NotFound:
         raise visit.not_found() from None
 

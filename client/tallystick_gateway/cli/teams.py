@@ -15,10 +15,11 @@ from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, Directory, serve_customers
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.budgets import WINDOWS, read_amount, read_budget
-from tallystick_gateway.customers.managed import CHARGEBACK, RETURN, Customers, takeover_code
+from tallystick_gateway.customers.managed import Customers, takeover_code
 from tallystick_gateway.customers.member_import import read_members
 from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 
 app = typer.Typer()
 customer_app = typer.Typer(no_args_is_help=True, help="Manage one customer and its members.")
@@ -181,17 +182,22 @@ def debit(
 ) -> None:
     """Take back a managed customer's credit, to pay it out or after a chargeback."""
 
-    async def work(service: Customers, customer: Customer) -> dict[str, str]:
+    async def work(service: Customers, customer: Customer) -> Report:
         wanted = (
             read_amount(service.amounts, shared.with_unit(amount), "amount") if amount else None
         )
         kind = CHARGEBACK if chargeback else RETURN
-        return service.describe_withdrawal(
-            await service.withdraw(customer, kind, withdrawal_id, wanted)
-        )
+        taken = await service.withdraw(customer, kind, withdrawal_id, wanted)
+        done = service.debits.describe(taken)
+        summary = f"Took back {done['amount']} of {done['requested']} {done['unit']}."
+        if taken.shortfall:
+            summary += (
+                f" After a restore of the ledger, {done['shortfall']} {done['unit']} could not be "
+                "taken again. To collect that, use another --id."
+            )
+        return Report(done, summary)
 
-    done = shared.serve_customer(options, directory, name, work)
-    options.report(done, f"Took back {done['amount']} of {done['requested']} {done['unit']}.")
+    options.print(shared.serve_customer(options, directory, name, work))
 
 
 @customer_app.command()

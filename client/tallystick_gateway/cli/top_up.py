@@ -57,6 +57,16 @@ def _run(directory: Path, work: Callable[[TopUps], Awaitable[_T]]) -> _T:
     return asyncio.run(run())
 
 
+def _debit_facts(debits: list[dict[str, str]]) -> list[tuple[str, str]]:
+    facts = []
+    for debit in debits:
+        is_pending = debit["status"] == "pending"
+        amount = debit["amount" if is_pending else "shortfall"]
+        text = f"{amount} {debit['unit']}: debit {debit['id']} of {debit['account']}"
+        facts.append(("pending debit" if is_pending else "shortfall", text))
+    return facts
+
+
 @app.command()
 def init(
     options: Options,
@@ -218,7 +228,9 @@ def retry(
         done, left = await top_ups.retry_pending(), (await top_ups.float_status()).pending_count
         summary = f"Credited {counted(done, 'payment')}; {left:,} still pending."
         facts = [(name, f"{count:,}") for name, count in lost.items()]
-        return Report({"credited": done, "pending": left} | lost, summary, facts)
+        debits = await top_ups.debits.unsettled()
+        data = {"credited": done, "pending": left, "unsettled_debits": debits}
+        return Report(data | lost, summary, facts + _debit_facts(debits))
 
     _run(directory, work).print(as_json=as_json)
 
@@ -262,11 +274,13 @@ def list_credits(
         totals = {name: None if x is None else top_ups.decimal(x) for name, x in amounts.items()}
         shown = "time", "source", "payment_id", "account", "amount>", "status", "failure"
         cells = [[row[x.rstrip(">")] or "" for x in shown] for row in ([] if csv else rows)]
+        facts = [(name.replace("_", " "), text or "no limit") for name, text in totals.items()]
+        debits = await top_ups.debits.unsettled()
         return Report(
-            {"credits": rows, **totals, "failed": status.failed_count},
+            {"credits": rows, **totals, "failed": status.failed_count, "unsettled_debits": debits},
             f"{counted(len(rows), 'payment')}{f', written to {csv}' if csv else ''}. "
             f"Failed, at any time: {status.failed_count:,}.",
-            [(name.replace("_", " "), text or "no limit") for name, text in totals.items()],
+            facts + _debit_facts(debits),
             Table([x.replace("_", " ") for x in shown], cells),
         )
 

@@ -10,12 +10,10 @@ from asyncio import to_thread
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final
 
 from tallystick import (
     AccessDenied,
     AccountFlags,
-    AccountId,
     AccountRow,
     InvalidArgument,
     KeyFile,
@@ -24,16 +22,11 @@ from tallystick import (
     KeyStatus,
     LedgerId,
     PrincipalId,
-    RecordRefused,
-    ReferenceUsed,
     Scope,
     Signer,
     SigningKey,
     TallystickError,
-    TooLate,
-    Transfer,
     UnknownKey,
-    reference_number,
 )
 from tallystick.building import _key_records as key_records
 from tallystick.environment import MACHINE
@@ -45,13 +38,12 @@ from tallystick_gateway.customers import budgets, custody
 from tallystick_gateway.customers.budgets import UTC, Budget, Limits
 from tallystick_gateway.customers.teams import NewMember, Teams, clean, new_key, new_member
 from tallystick_gateway.errors import Rejected
-from tallystick_gateway.store import customers, members, withdrawals
+from tallystick_gateway.store import customers, members
 from tallystick_gateway.store.api_keys import MAIN, Restrictions
 from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED, Customer
-from tallystick_gateway.store.withdrawals import Withdrawal
-
-RETURN: Final = "return"
-CHARGEBACK: Final = "chargeback"
+from tallystick_gateway.store.debits import RETURN, Debit
+from tallystick_gateway.top_up.debits import Debits
+from tallystick_gateway.top_up.service import open_debits
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +69,10 @@ class CustomerDetails:
 
 
 class Customers(Teams):
+    @property
+    def debits(self) -> Debits:
+        return open_debits(self.client, self.database, self.settings)
+
     async def create(
         self,
         details: CustomerDetails,
@@ -174,10 +170,6 @@ class Customers(Teams):
             ],
         }
 
-    def describe_withdrawal(self, done: Withdrawal) -> dict[str, str]:
-        amounts = {x: self.amounts.decimal(int(getattr(done, x))) for x in ("amount", "requested")}
-        return {"id": done.id, "kind": done.kind, "unit": self.settings.unit, **amounts}
-
     def checked_names(
         self, customer: Customer, display_name: str | None, contact: str | None
     ) -> dict[str, str]:
@@ -217,24 +209,11 @@ class Customers(Teams):
         return (await self.add(customer, [main]))[0]
 
     async def withdraw(
-        self, customer: Customer, kind: str, withdrawal_id: str, amount: int | None = None
-    ) -> Withdrawal:
-        """Moves a managed customer's credit back to the float, or else to the gateway's account,
-        once for each id. A chargeback takes as much of the amount as is available. A return without
-        an amount takes everything.
-        """
-        if not re.fullmatch(r"[!-~]{1,128}", withdrawal_id):
-            raise Rejected("An ID has 1 to 128 ASCII characters, without spaces.", "id")
+        self, customer: Customer, kind: str, debit_id: str, amount: int | None = None
+    ) -> Debit:
+        """Takes back a customer's credit with its OWNER key: see `Debits.take`."""
         owner = await self.owner(customer)
-        known = await self._complete_withdrawals(customer, owner)
-        if withdrawal_id not in known:
-            new = await self._sign_withdrawal(customer, kind, withdrawal_id, amount)
-            await to_thread(withdrawals.begin, self.database, new)
-            known = await self._complete_withdrawals(customer, owner, raising=withdrawal_id)
-        done = known[withdrawal_id]
-        if done.kind != kind or (amount is not None and str(amount) != done.requested):
-            raise Rejected("This ID was already used with another amount.", "id")
-        return done
+        return await self.debits.take(customer.account, owner, kind, debit_id, amount)
 
     async def close(self, customer: Customer) -> Customer:
         """Revokes all of a customer's API keys. For a managed customer, it also returns the unused
@@ -247,7 +226,7 @@ class Customers(Teams):
         if customer.state == CLOSED:
             return customer
         owner = await self.owner(customer)
-        await self._complete_withdrawals(customer, owner)
+        await self.debits.complete_all(customer.account, owner)
         row = await self.account(customer)
         if row and row.debits_pending:
             raise Rejected("Its keys are revoked, but calls are running. Close it again later.")
@@ -275,7 +254,7 @@ class Customers(Teams):
         consent, owner = self._read_code(customer, code), await self.owner(customer)
         key = consent[:32]
         with suppress(KeyRefused, UnknownKey, AccessDenied):  # an earlier attempt may have done it
-            await self._complete_withdrawals(customer, owner)
+            await self.debits.complete_all(customer.account, owner)
             added = key_records.add_key(consent, owner.principal, Scope.OWNER)
             await budgets.send(
                 self.client,
@@ -309,46 +288,6 @@ class Customers(Teams):
             if key_records.is_consent(consent, self.client.ledger_id, PrincipalId(principal)):
                 return consent
         raise Rejected("This is not a takeover code for this account.", "code")
-
-    async def _sign_withdrawal(
-        self, customer: Customer, kind: str, withdrawal_id: str, requested: int | None
-    ) -> Withdrawal:
-        row, top_up = await self.account(customer), self.settings.top_up
-        available = max(0, row.available - row.credit_limit) if row else 0
-        requested = available if requested is None else requested
-        amount = min(requested, available)
-        if not amount or (kind == RETURN and amount < requested):
-            most = self.amounts.format(available)
-            raise Rejected("Expected more than 0, and %(most)s is available.", "amount", most=most)
-        own = None if top_up else await self.client.accounts.get(self.settings.account)
-        payee = own.account if own else AccountId(bytes.fromhex(top_up.account if top_up else ""))
-        draft = self.client.draft(await self.owner(customer))
-        reference = reference_number(f"withdrawal {withdrawal_id}")  # for a restored database
-        draft.add(Transfer(customer.id, payee, amount, reference, unique=True))
-        values = kind, str(requested), str(amount), self.database.now_s(), draft.seal().envelope
-        return Withdrawal(customer.account, withdrawal_id, *values)
-
-    async def _complete_withdrawals(
-        self, customer: Customer, owner: Signer, raising: str = ""
-    ) -> dict[str, Withdrawal]:
-        """Sends the pending ones, and returns all. It deletes those that the ledger refuses."""
-        database = self.database
-        for each in (await to_thread(withdrawals.of_account, database, customer.account)).values():
-            if not each.envelope:
-                continue
-            try:
-                with suppress(ReferenceUsed):
-                    (await self.client.submit(each.envelope, signer=owner)).require_ok()
-            except (TooLate, RecordRefused):
-                await to_thread(withdrawals.end, database, each, customer.name, is_committed=False)
-                if each.id == raising:
-                    raise
-            else:
-                await to_thread(withdrawals.end, database, each, customer.name, is_committed=True)
-        known = await to_thread(withdrawals.of_account, database, customer.account)
-        if raising and raising not in known:  # a concurrent request saw the refusal
-            raise Rejected("The balance has changed. Try again.", "amount")
-        return known
 
     def registrar(self) -> Signer:
         if self.settings.register_key is None:

@@ -22,6 +22,7 @@ from tallystick_gateway.errors import (
     CreditCancelled,
     CreditConflict,
     CreditFailed,
+    CreditHeld,
     CreditPending,
     DatabaseUnavailable,
     NameTaken,
@@ -259,6 +260,7 @@ def _api_error(error: TallystickError) -> ApiError:
     for kind, status, code in (
         (CreditConflict, 409, "credit_conflict"),
         (CreditCancelled, 409, "credit_cancelled"),
+        (CreditHeld, 409, "credit_held"),
         (CreditFailed, 400, "credit_failed"),
         (NotFound, 404, "not_found"),
         (NameTaken, 409, "name_taken"),

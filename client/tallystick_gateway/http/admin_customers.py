@@ -129,6 +129,7 @@ class Debit(Reply):
     unit: str
     amount: str
     requested: str
+    shortfall: str
 
 
 class KeySecret(Reply):
@@ -247,7 +248,7 @@ async def debit_customer(call: AdminCall, name: str, given: NewDebit) -> Json:
     service, customer = await _find(call, name)
     amount = None if given.amount is None else read_amount(call.amounts, given.amount, "amount")
     done = await service.withdraw(customer, given.kind, given.id, amount)
-    return {**service.describe_withdrawal(done)}
+    return {**service.debits.describe(done)}
 
 
 @ROUTES.add("POST /customers/{name}/takeover", _CUSTODY, Team)

@@ -59,6 +59,7 @@ from tallystick_gateway.store.directory import journal_path, lock_directory
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE
 from tallystick_gateway.store.uncharged_calls import UnchargedCall
 from tallystick_gateway.top_up import TopUps
+from tallystick_gateway.top_up.service import RETRY_EVERY_S, open_debits
 from tallystick_gateway.upstreams.client import Upstreams
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -113,7 +114,9 @@ class Components:
         return TopUps(self.client, self.database.blocking, self.catalog.settings)
 
     async def retry_top_ups(self) -> None:
-        await self.top_ups.retry_forever()
+        settings, database = self.catalog.settings, self.database.blocking
+        service = self.top_ups if settings.top_up else open_debits(self.client, database, settings)
+        await background.repeat(service.retry_pending, RETRY_EVERY_S)
 
     def create_pipeline(self, upstreams: Upstreams) -> Pipeline:
         budgets, settings = self.budgets, self.catalog.settings
@@ -220,7 +223,7 @@ async def open_components(
     if is_main:
         scan = ExpiryScan(client, settings, providers, parts.keys, database, parts.mandates)
         jobs.append(Watchdog(client, database, providers, parts.catalog, scan, parts.metrics).run)
-    if is_main and settings.top_up and upstreams:
+    if is_main and upstreams:
         jobs.append(parts.retry_top_ups)
     if is_main:
         jobs += _webhook_jobs(stack, parts, settings)

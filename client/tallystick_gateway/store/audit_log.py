@@ -84,6 +84,21 @@ def has(database: Database, kind: str, subject: str, once: str) -> bool:
     return bool(once and database.rows(AUDIT_LOG, once=json.dumps([kind, subject, once])))
 
 
+def last_time(database: Database, action: str, subject: str) -> int:
+    """Returns the time of the latest such entry, or 0. It searches without an index."""
+    rows = database.rows(AUDIT_LOG, action=action, subject=subject)
+    return max((int(row["time"]) for row in rows), default=0)
+
+
+def lost_periods(database: Database) -> list[tuple[int, int]]:
+    """Returns the start and end of each period whose changes a restore of the database has lost."""
+    periods = []
+    for restored in database.rows(AUDIT_LOG, action="database.restored"):
+        previous = page(database, 1, before=restored["number"])
+        periods.append((previous[0].time if previous else 0, restored["time"]))
+    return periods
+
+
 def _append(
     change: WriteTransaction, action: str, subject: str, once: str, details: dict[str, object]
 ) -> None:

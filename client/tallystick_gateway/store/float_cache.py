@@ -18,7 +18,7 @@ class FloatCursor:
     Attributes:
         epoch: The ledger's restore epoch.
         sequence: The sequence number of the last record that is accounted for.
-        timestamp_ns: Its time.
+        timestamp_ns: The same position as a time, for replicas of release 0.5.0.
         debits: The float's posted debits that are accounted for. No later transfer is among them.
         is_verified: Whether the search has reached the end of the history in this epoch.
     """

@@ -18,8 +18,6 @@ from tallystick_gateway.store.schema import (
     CODE_BATCHES,
     CODES,
     CREDITS,
-    FLOAT_PROGRESS,
-    FLOAT_TRANSFERS,
     LOGINS,
     PROVIDERS,
     STATE,
@@ -27,7 +25,7 @@ from tallystick_gateway.store.schema import (
     refuse_foreign_tables,
 )
 
-_NOT_BACKED_UP: Final = (LOGINS, FLOAT_TRANSFERS, FLOAT_PROGRESS)
+_NOT_BACKED_UP: Final = (LOGINS,)
 _TOP_UPS: Final = (CREDITS, CODE_BATCHES, CODES)
 _BATCH: Final = 5_000
 

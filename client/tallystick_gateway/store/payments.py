@@ -9,12 +9,12 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any, Final, Self
 
-from sqlalchemy import ColumnElement
+from sqlalchemy import ColumnElement, select
 
 from tallystick import AccountId, InvalidArgument
 from tallystick.building.references import reference_number
 from tallystick_gateway.errors import NotFound
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import CREDITS
 
@@ -24,6 +24,14 @@ MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
 CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment
 HELD: Final = "it is held for review, because it was partly refunded or is disputed"
+DUPLICATE: Final = (
+    "it is held for review, because the account has a payment with this ID and amount from another "
+    "source. Cancel it. If it is a different payment, then credit it under another ID"
+)
+# The `float_account` of a held duplicate, so that replicas of release 0.5.0 cannot pay it.
+NO_FLOAT: Final = "none"
+_RECENT_PAYMENTS: Final = 1_000  # enough to have every source that is in use
+_USUAL_SOURCES: Final = "bank", "console", "stripe"
 _IS_OPEN: Final = CREDITS.c.sequence == 0, CREDITS.c.failure != CANCELLED
 
 
@@ -76,6 +84,10 @@ class Credit:
         return "credited" if self.sequence else "failed" if self.failure else "pending"
 
     @property
+    def is_held(self) -> bool:
+        return self.failure in {HELD, DUPLICATE}
+
+    @property
     def name(self) -> str:
         return f"Payment {self.payment_id} from {self.source}"
 
@@ -87,7 +99,7 @@ class Credit:
 
 @dataclass(frozen=True, slots=True)
 class PaymentBacklog:
-    """The payments that are neither credited nor cancelled. Each is in one of the counts."""
+    """The credits and debits that are neither complete nor cancelled. Each is in one count."""
 
     pending_count: int
     failed_count: int
@@ -97,10 +109,13 @@ class PaymentBacklog:
 
 def backlog(database: Database) -> PaymentBacklog:
     unpaid = Payments(database).open()
-    counts = Counter(each.failure for each in unpaid)
-    pending, held = counts.pop("", 0), counts.pop(HELD, 0)
-    ages_ns = [database.now_ns() - each.created_at_ns for each in unpaid if not each.failure]
-    return PaymentBacklog(pending, sum(counts.values()), held, max([0, *ages_ns]) // NS_PER_S)
+    failures = Counter(each.failure for each in unpaid if each.failure)
+    held = failures.pop(HELD, 0) + failures.pop(DUPLICATE, 0)
+    pending_since_ns = [each.created_at_ns for each in unpaid if not each.failure]
+    pending_since_ns += [each.time_ns for each in debits.pending(database)]
+    now_ns = database.now_ns()
+    oldest_s = (now_ns - min([now_ns, *pending_since_ns])) // NS_PER_S
+    return PaymentBacklog(len(pending_since_ns), failures.total(), held, oldest_s)
 
 
 class Payments:
@@ -120,7 +135,7 @@ class Payments:
     ) -> bool:
         """Records a payment unless it is known, and returns whether it did. A payment without a
         `failure` replaces the account and amount of one that has failed and is not cancelled,
-        unless `replaces` is false.
+        unless `replaces` is false. A possible duplicate gets the failure `DUPLICATE`.
         """
         if not re.fullmatch("[a-z0-9][a-z0-9._-]{0,31}", source):
             raise InvalidArgument(
@@ -134,13 +149,38 @@ class Payments:
             known = self._database.rows(CREDITS, source=source, payment_id=payment_id)
             if known and (failure or not replaces or known[0]["failure"] in {"", CANCELLED}):
                 return False
+            others = self.duplicates_of(Credit(source, payment_id, account, amount, 0))
+            if known and known[0]["float_account"] == NO_FLOAT:
+                values["float_account"] = ""
+            if not failure and any(x.failure not in {CANCELLED, DUPLICATE} for x in others):
+                values |= {"failure": DUPLICATE, "float_account": NO_FLOAT}
+                if known and all(known[0][name] == value for name, value in values.items()):
+                    return False
             new = {"source": source, "payment_id": payment_id, "note": "", "envelope": b""}
             rows = known or [new | {"created_at_ns": self._database.now_ns(), "sequence": 0}]
             self._database.put(change, CREDITS, rows, **values, note=note or rows[0]["note"])
-            _record(
-                change, "cancelled" if failure == CANCELLED else "recorded", {**rows[0], **values}
-            )
+            row = {**rows[0], **values}
+            _record(change, "cancelled" if failure == CANCELLED else "recorded", row)
+            if row["failure"] == DUPLICATE:
+                _record(change, "held", row)
         return True
+
+    def duplicates_of(self, credit: Credit) -> list[Credit]:
+        """Returns the account's payments with the same ID and amount from other sources."""
+        rows = self._database.rows(
+            CREDITS, account=credit.account.hex(), payment_id=credit.payment_id
+        )
+        found = map(Credit.of, rows)
+        return [x for x in found if x.amount == credit.amount and x.source != credit.source]
+
+    def unrecorded_sources(self, credit: Credit) -> set[str]:
+        """Returns the usual and the recent sources without this ID for this account."""
+        account, newest = credit.account.hex(), CREDITS.c.created_at_ns.desc()
+        query = select(CREDITS.c.source).order_by(newest).limit(_RECENT_PAYMENTS)
+        with self._database.connect() as connection:
+            sources = {*_USUAL_SOURCES, *connection.scalars(query)}
+        rows = self._database.rows(CREDITS, account=account, payment_id=credit.payment_id)
+        return sources - {row["source"] for row in rows}
 
     def get(self, source: str, payment_id: str) -> tuple[Credit, bytes]:
         """Returns a payment, and its latest envelope or b"". Raises NotFound."""
@@ -158,8 +198,8 @@ class Payments:
             if seen.failure == CANCELLED or not self._database.put(change, CREDITS, rows, **values):
                 return False
             if (failure := str(values.get("failure", seen.failure))) != seen.failure:
-                action = {CANCELLED: "cancelled", HELD: "held"}.get(failure, "failed")
-                _record(change, action, {**rows[0], **values})
+                actions = {CANCELLED: "cancelled", HELD: "held", DUPLICATE: "held"}
+                _record(change, actions.get(failure, "failed"), {**rows[0], **values})
         return True
 
     def cancel_again(self, source: str, payment_id: str) -> None:
@@ -195,6 +235,7 @@ class Payments:
         for row in self._row_of(lost, sequence=lost.sequence):
             self._database.put(change, CREDITS, [row], sequence=0)
             _record(change, "reopened", row)
+            debits.reopen_after(change, row["account"], lost.sequence)
 
     def with_note_ending(self, text: str) -> list[Credit]:
         return [*map(Credit.of, self._rows(CREDITS.c.note.endswith(text, autoescape=True)))]

@@ -102,6 +102,7 @@ MEMBERS: Final = _define_bound_table(
     *(Column(each, Text, nullable=False) for each in ("tag", "first_key")),
     Column("sealed", LargeBinary, nullable=False),
 )
+# See `debits.py`.
 WITHDRAWALS: Final = _define_bound_table(
     "withdrawals",
     *(Column(each, Text, primary_key=True) for each in ("account", "id")),

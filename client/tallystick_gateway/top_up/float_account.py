@@ -5,7 +5,6 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -15,13 +14,11 @@ from tallystick import (
     AsyncClient,
     Client,
     ConfigurationError,
-    HistoryFilter,
+    Cursor,
     InvalidArgument,
     KeyNotFound,
     KeyRefused,
-    Kind,
     LimitOf,
-    Outcome,
     Scope,
     Signer,
     TallystickError,
@@ -31,14 +28,14 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.profile import load_signer
-from tallystick.statements._restores import restore_since
+from tallystick.statements._restores import Restore, restore_since
 from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.codes import CODE_SOURCE, RedemptionCodes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, FloatCursor
 from tallystick_gateway.store.payments import Credit, Payments, require_amount
+from tallystick_gateway.top_up.transfers import HISTORY_DEADLINE_S, TRANSFERS, look_up
 
-_TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
 _LOG: Final = logging.getLogger("tallystick.gateway")
 
 
@@ -87,10 +84,10 @@ class _HistoryPage:
 class FloatHistory:
     """Finds a payment's transfer, however long ago it was made, and notices lost transfers.
 
-    The ledger cannot search by idempotency key, so the database caches the float's transfers.
+    The ledger forgets idempotency keys, so the database caches the float's transfers.
     Anybody can lengthen the float's history, but only its owner can raise its posted debits. So the
     history is read only while the known transfers do not add up to those. Each step reads at most
-    one page, and stores its progress. After a restore of the ledger, the search starts over.
+    one page, and stores its progress. After a restore, it resumes at the last surviving record.
     """
 
     def __init__(
@@ -115,12 +112,27 @@ class FloatHistory:
 
     async def find(self, credit: Credit) -> Credit | None:
         """Returns the payment as the ledger has committed it, or None."""
+        found = await look_up(self._client, credit.key, self._signer())
+        sent = found.record if found else None
+        if found and isinstance(sent, Transfer) and sent.debit_account == self._account:
+            paid = replace(credit, account=sent.credit_account, amount=sent.amount)
+            return replace(paid, sequence=found.sequence, float_account=self._account.hex())
         await self.catch_up()
         if (row := await asyncio.to_thread(self._cache.find, f"{credit.key:x}")) is None:
             return None
         account = AccountId(bytes.fromhex(row.account))
         paid = replace(credit, account=account, amount=int(row.amount))
         return replace(paid, sequence=row.sequence, float_account=row.float_account)
+
+    def has_unrecorded_duplicate(self, credit: Credit) -> bool:
+        """Whether the cache has the payment from another source, whose row a restore of the
+        database has lost. It blocks.
+        """
+        for source in self._payments.unrecorded_sources(credit):
+            row = self._cache.find(f"{replace(credit, source=source).key:x}")
+            if row and (row.account, int(row.amount)) == (credit.account.hex(), credit.amount):
+                return True
+        return False
 
     async def recheck(self, timeout_s: float) -> None:
         """Looks for lost payments. It gives up at an error or the timeout, unless the ledger is
@@ -169,54 +181,49 @@ class FloatHistory:
     async def _read(
         self, old: FloatCursor, paid: list[Credit], *, starts_over: bool
     ) -> _HistoryPage:
-        """Reads the next step. The order matters: `paid`, the newest transfer, then the debits.
+        """Reads the next step. The order matters: `paid`, the ledger's end, then the debits.
         Each then includes all transfers that the one before does.
         """
         restore = await restore_since(self._client, old.epoch)
-        newest = await self._client.history.page(
-            self._account, wanted=_TRANSFERS, page_size=1, signer=self._signer()
-        )
-        debits = (await self.row()).debits_posted
-        if starts_over or restore or debits < old.debits:
-            return _HistoryPage(
-                FloatCursor(restore.epoch if restore else old.epoch), [], is_last=False
-            )
+        if restore and not starts_over:
+            return _HistoryPage(_rewind(old, paid, restore), [], is_last=False)
+        status = await self._client.status(linearizable=True)
+        debits, time_ns = (await self.row()).debits_posted, status.log_time_ns - 1
+        end = FloatCursor(old.epoch, status.next_sequence - 1, time_ns, debits, is_verified=True)
+        if starts_over or debits < old.debits or end.sequence < old.sequence:
+            start = FloatCursor(restore.epoch if restore else old.epoch)
+            await self._read_page(start, end)  # keeps the progress if the archive is unreachable
+            return _HistoryPage(start, [], is_last=False)
         known = paid if old.is_verified else []
-        if not newest.records or old.debits + sum(x.amount for x in known) != debits:
-            return await self._read_page(old, debits)
-        sequence, time_ns = newest.records[0].sequence, newest.records[0].timestamp_ns
+        if old.debits + sum(x.amount for x in known) != debits:
+            return await self._read_page(old, end)
         transfers = [
             self._to_cached_transfer(x.key, x.account, x.amount, x.sequence, time_ns) for x in known
         ]
-        new = FloatCursor(old.epoch, sequence, time_ns, debits, is_verified=True)
-        return _HistoryPage(new, transfers, is_last=True)
+        return _HistoryPage(end, transfers, is_last=True)
 
-    async def _read_page(self, old: FloatCursor, posted_debits: int) -> _HistoryPage:
-        read = partial(
-            self._client.history.page,
+    async def _read_page(self, old: FloatCursor, end: FloatCursor) -> _HistoryPage:
+        page = await self._client.history.since(
             self._account,
-            wanted=replace(_TRANSFERS, since_ns=old.timestamp_ns + 1),
-            oldest_first=True,
+            Cursor.at(old.sequence + 1, old.epoch),
+            wanted=TRANSFERS,
             page_size=MAX_PAGE_RECORDS,
             signer=self._signer(),
+            deadline_s=HISTORY_DEADLINE_S,
         )
-        page = await read()
-        while page.page_token and not page.records:
-            page = await read(page_token=page.page_token)
-        transfers, debits, position = [], old.debits, (old.sequence, old.timestamp_ns)
+        transfers, debits, time_ns = [], old.debits, old.timestamp_ns
         for each in page.records:
-            position = each.sequence, each.timestamp_ns
+            time_ns = each.timestamp_ns
             if isinstance(sent := each.record, Transfer) and sent.debit_account == self._account:
                 debits += sent.amount
                 if sent.unique:
-                    transfers.append(
-                        self._to_cached_transfer(
-                            sent.reference, sent.credit_account, sent.amount, *position
-                        )
-                    )
-        if is_last := not page.page_token:
-            debits = max(debits, posted_debits)  # the rest were not transfers
-        new = FloatCursor(old.epoch, *position, debits, old.is_verified or is_last)
+                    values = sent.reference, sent.credit_account, sent.amount
+                    transfers.append(self._to_cached_transfer(*values, each.sequence, time_ns))
+        if is_last := not page.has_more:
+            debits = max(debits, end.debits)  # the rest were not transfers, or preceded a rewind
+            time_ns = max(time_ns, end.timestamp_ns)
+        sequence = page.cursor.next_sequence - 1
+        new = FloatCursor(old.epoch, sequence, time_ns, debits, old.is_verified or is_last)
         return _HistoryPage(new, transfers, is_last)
 
     def _to_cached_transfer(
@@ -246,3 +253,12 @@ class FloatHistory:
         for credit in lost:
             _LOG.warning("%s is pending again: the ledger has lost its transfer.", credit.name)
         return lost
+
+
+def _rewind(old: FloatCursor, paid: list[Credit], restore: Restore) -> FloatCursor:
+    """Returns the position at which to resume after a restore. `paid` follows the old position."""
+    newest = max([old.sequence, *(each.sequence for each in paid)])
+    if newest <= restore.last_sequence and len(paid) < MAX_PAGE_RECORDS:
+        return replace(old, epoch=restore.epoch)
+    # The debits up to that position are unknown. Counting too few only causes more reading.
+    return FloatCursor(restore.epoch, min(old.sequence, restore.last_sequence))

@@ -6,9 +6,9 @@ A refund names only the PaymentIntent, whose id is in its payment's note.
 import re
 from typing import Final
 
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.payments import CANCELLED, HELD, Credit
+from tallystick_gateway.store.payments import CANCELLED, HELD, Credit, Payments
 
 STRIPE_SOURCE: Final = "stripe"
 _NONE: Final = {"refunded": 0, "disputed": 0, "reviewed": 0, "is_full": False}
@@ -48,6 +48,34 @@ def failure_of(database: Database, intent: str) -> str:
     """Returns the `failure` that a payment gets for its refunds, or ""."""
     found = database.read_document(f"refund {intent}") or _NONE
     return CANCELLED if found["is_full"] else HELD if _total(found) > found["reviewed"] else ""
+
+
+def blocking_failure(database: Database, credit: Credit) -> str:
+    """Returns the `failure` that a payment must get instead of a transfer, or "". A full refund
+    also cancels the same payment from another source.
+    """
+    if intent := intent_of(credit):
+        failure = failure_of(database, intent)
+    else:
+        intents = filter(None, map(intent_of, Payments(database).duplicates_of(credit)))
+        failure = CANCELLED if any(failure_of(database, x) == CANCELLED for x in intents) else ""
+    return "" if failure and _was_taken_back(database, credit) else failure
+
+
+def _was_taken_back(database: Database, credit: Credit) -> bool:
+    """Whether a restore of the ledger has lost both a credit and debits that cover it. They are
+    repeated, so the customer would pay for the refund twice unless the credit is repeated too.
+    """
+    lost_at = audit_log.last_time(database, "payment.reopened", credit.payment_id)
+    return (
+        0
+        < credit.amount
+        <= sum(
+            debit.amount
+            for debit in debits.of_account(database, credit.account.hex())
+            if credit.created_at_ns <= debit.time_ns and debit.created_at <= lost_at
+        )
+    )
 
 
 def _total(document: dict[str, int]) -> int:

@@ -10,11 +10,13 @@ The ledger forgets idempotency keys, so they are only a second line of defense. 
    was restored from an old backup.
 4. Nor is one signed for a payment of another float, whose history this key cannot read.
 
-Cancelling or holding takes the place of signing, under the same conditions.
+Cancelling or holding takes the place of signing, under the same conditions. `debits.py` has the
+payments in the other direction.
 """
 
 import asyncio
 import logging
+import shlex
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -32,18 +34,13 @@ from tallystick import (
     InvalidArgument,
     LimitExceeded,
     LimitTarget,
-    Presence,
-    Receipt,
     RecordRefused,
     Signer,
-    Stored,
     TallystickError,
     Transfer,
 )
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
-from tallystick.texts.timestamps import format_instant
-from tallystick_gateway import background
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.errors import (
     CodeExpired,
@@ -52,6 +49,7 @@ from tallystick_gateway.errors import (
     CreditCancelled,
     CreditConflict,
     CreditFailed,
+    CreditHeld,
     CreditPending,
     FloatExhausted,
     NotFound,
@@ -59,25 +57,27 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.settings import PaymentLink, Settings
 from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, RedemptionCodes, new_batch_id
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.debits import Debit
 from tallystick_gateway.store.payments import (
     CANCELLED,
+    DUPLICATE,
     HELD,
     MAX_NOTE_CHARACTERS,
     NO_ACCOUNT,
+    NO_FLOAT,
     Credit,
     Payments,
     require_amount,
     require_note,
 )
-from tallystick_gateway.top_up import refunds
+from tallystick_gateway.top_up import refunds, transfers
+from tallystick_gateway.top_up.debits import Debits
 from tallystick_gateway.top_up.float_account import FloatHistory
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
 RECHECK_TIMEOUT_S: Final = 2  # then a repeated request is answered from the database
 RETRY_EVERY_S: Final = 30  # each round reads the ledger a few times for each pending payment
-MAX_ATTEMPTS: Final = 8  # one is repeated only if another process has changed the row
 _REVIEW: Final = "Check it at Stripe. Then credit the amount that you keep, or cancel it."
-_NOBODYS: Final = AccountId(b"\xff" * 16)
 _BAD_ACCOUNT: Final = {
     Code.CREDIT_NOT_FOUND: "the account does not exist",
     Code.ACCOUNT_CLOSED: "the account is closed",
@@ -127,6 +127,7 @@ class TopUps:
         self._payments = Payments(database)
         self._codes = RedemptionCodes(database)
         self._history = FloatHistory(client, database, self._float, self._load_signer)
+        self.debits = Debits(client, database, settings, self.complete_before)
 
     @property
     def _signer(self) -> Signer:
@@ -146,7 +147,7 @@ class TopUps:
         """Transfers `amount` minor units from the float, once for each source and payment id.
 
         Returns after the ledger has committed the transfer. It is always safe to repeat. It also
-        releases a payment that is held for review, unless the request `is_automatic`.
+        releases a payment that is held for a refund, unless the request `is_automatic`.
 
         Raises:
             InvalidArgument: Nothing was recorded.
@@ -154,7 +155,7 @@ class TopUps:
                 subclass `FloatExhausted` means that the float cannot pay it now.
             CreditConflict: The payment is recorded with another account or amount.
             CreditFailed: The account cannot receive it. It may be credited to another one, unless
-                the error is the subclass `CreditCancelled`.
+                the error is the subclass `CreditCancelled` or `CreditHeld`.
         """
         require_amount(amount)
         if len(account) != len(NO_ACCOUNT) or account in {NO_ACCOUNT, self._float}:
@@ -197,10 +198,15 @@ class TopUps:
         await asyncio.to_thread(
             refunds.record, self._database, intent, refunded, disputed, is_full=is_full
         )
-        for credit in await asyncio.to_thread(self._payments.with_note_ending, intent):
+        for credit in await asyncio.to_thread(self._payments_of, intent):
             await self._apply_blocking_failure(credit)
-        found = await asyncio.to_thread(self._payments.with_note_ending, intent)
-        return [each for each in found if refunds.intent_of(each) == intent]
+        return await asyncio.to_thread(self._payments_of, intent)
+
+    def _payments_of(self, intent: str) -> list[Credit]:
+        """Returns a PaymentIntent's payments and their duplicates, the credited ones last."""
+        own = [x for x in self._payments.with_note_ending(intent) if refunds.intent_of(x) == intent]
+        others = [other for each in own for other in self._payments.duplicates_of(each)]
+        return sorted(own + others, key=lambda credit: credit.sequence)
 
     async def record_failure(
         self, source: str, payment_id: str, amount: int, note: str, failure: str
@@ -211,20 +217,21 @@ class TopUps:
         credit, _ = await asyncio.to_thread(self._payments.get, source, payment_id)
         await self._apply_blocking_failure(credit)
 
-    async def retry_forever(self) -> None:
-        await background.repeat(self.retry_pending, RETRY_EVERY_S)
-
     async def retry_pending(self) -> int:
-        """Completes the pending payments that it can, oldest first, and returns their number.
-        They include those that a restore of the ledger has lost.
+        """Completes the pending credits and debits that it can, oldest first, including those that
+        a restore of the ledger has lost. Returns the number of credits.
         """
         try:
             await self._history.catch_up(CREDIT_TIMEOUT_S)
         except (TallystickError, TimeoutError) as error:
             _log.warning("Cannot read the float's history: %s", str(error) or "timed out")
+            await self.debits.retry_pending()
             return 0
-        count, exhausted = 0, []
+        count, exhausted, waiting = 0, [], set[str]()
+        debits = await self.debits.pending()
         for credit in await asyncio.to_thread(self._payments.open):
+            while debits and debits[0].time_ns < credit.created_at_ns:  # they refill the float
+                await self.debits.retry(debits.pop(0), waiting)
             if credit.failure:
                 continue
             try:
@@ -236,9 +243,19 @@ class TopUps:
                 _log_problem(credit, error)
                 if not isinstance(error.__cause__, RecordRefused | None):
                     break  # the ledger is unreachable, for the others too
+        for debit in debits:
+            await self.debits.retry(debit, waiting)
         if exhausted:
             _log_problem(*exhausted[0])
         return count
+
+    async def complete_before(self, debit: Debit) -> None:
+        """Completes the account's credits that preceded a debit, or raises `CreditPending`."""
+        await self._history.catch_up()
+        for credit in await asyncio.to_thread(self._payments.open):
+            if credit.account.hex() == debit.account and credit.created_at_ns <= debit.time_ns:
+                with suppress(CreditFailed, CreditConflict):
+                    await self._complete(credit)
 
     async def cancel(self, source: str, payment_id: str) -> None:
         """Cancels a pending or failed payment permanently. It is safe to repeat.
@@ -363,8 +380,7 @@ class TopUps:
         """Returns the `failure` that a payment must get instead of a transfer, or ""."""
         if credit.source == CODE_SOURCE and self._codes.is_revoked(credit.payment_id):
             return CANCELLED
-        intent = refunds.intent_of(credit)
-        return intent and refunds.failure_of(self._database, intent)
+        return refunds.blocking_failure(self._database, credit)
 
     async def _apply_blocking_failure(self, credit: Credit) -> None:
         if await asyncio.to_thread(self._blocking_failure, credit):
@@ -398,7 +414,7 @@ class TopUps:
             async with asyncio.timeout(CREDIT_TIMEOUT_S):
                 if rechecks:
                     await self._history.recheck(RECHECK_TIMEOUT_S)
-                for _ in range(MAX_ATTEMPTS):
+                for _ in range(transfers.MAX_ATTEMPTS):
                     credit, envelope = await asyncio.to_thread(self._load_payment, wanted)
                     if credit.sequence:
                         return credit
@@ -408,21 +424,28 @@ class TopUps:
                         else await asyncio.to_thread(self._blocking_failure, credit)
                     )
                     if credit.failure and failure != CANCELLED:
-                        raise CreditFailed(
-                            f"{name} cannot be credited: {credit.failure}.",
-                            advice=_REVIEW if credit.failure == HELD else "",
-                        )
+                        raise self._failure_error(credit)
                     await self._attempt(credit, envelope, failure)
         except (CreditPending, CreditConflict, CreditFailed):
             raise
         except (InsufficientFunds, FundsHeld, LimitExceeded) as error:
             raise _float_exhausted_error(is_empty=not isinstance(error, LimitExceeded)) from None
-        except TallystickError as error:
-            raise CreditPending(f"{name} is pending. {error.code}: {error.message}") from error
-        except TimeoutError as error:
-            reason = "the ledger did not respond, or the float's history is still being read"
-            raise CreditPending(f"{name} is pending: {reason}.") from error
+        except (TallystickError, TimeoutError) as error:
+            raise CreditPending(transfers.pending_message(name, error)) from error
         raise CreditPending(f"{name} is pending: other requests are working on it.")
+
+    def _failure_error(self, credit: Credit) -> CreditFailed:
+        message = f"{credit.name} cannot be credited: {credit.failure}."
+        if credit.failure != DUPLICATE:
+            return CreditFailed(message, advice=_REVIEW if credit.failure == HELD else "")
+        source, amount = credit.source, f"{self.decimal(credit.amount)} {self._unit}"
+        held_id, new_id = map(shlex.quote, (credit.payment_id, f"{source}-{credit.payment_id}"))
+        return CreditHeld(
+            message,
+            advice=f"Run `tallystick top-up cancel --source {source} --id {held_id}`. Only for a "
+            f"different payment, then run `tallystick top-up credit {credit.account.hex()} "
+            f"{amount} --source {source} --id {new_id}`.",
+        )
 
     def _load_payment(self, wanted: Credit) -> tuple[Credit, bytes]:
         """Returns a payment's row and envelope. Raises if it is cancelled, or differs."""
@@ -439,17 +462,23 @@ class TopUps:
     async def _attempt(self, credit: Credit, envelope: bytes, failure: str) -> None:
         """Completes a payment, or gives it the `failure`, unless another process changes it."""
         cancels = bool(failure)
-        if credit.float_account not in {"", self._float.hex()}:
+        if credit.float_account not in {"", NO_FLOAT, self._float.hex()}:
             raise CreditPending(
                 f"{credit.name} may have been paid by the former float {credit.float_account}.",
                 advice="Retry or cancel it with that float's account and key in [top_up].",
             )
-        if envelope and (receipt := await self._outcome(envelope, cancels=cancels)) and receipt.ok:
+        resolve = partial(transfers.outcome, self._client, envelope, cancels=cancels)
+        if envelope and (receipt := await resolve(self._signer)) and receipt.ok:
             await self._save(replace(credit, sequence=receipt.sequence))
         elif found := await self._history.find(credit):
             await self._save(found)
         elif cancels:
             await asyncio.to_thread(self._payments.swap, credit, envelope, failure=failure)
+        elif credit.float_account == NO_FLOAT or (
+            not envelope and await asyncio.to_thread(self._history.has_unrecorded_duplicate, credit)
+        ):
+            held = {"failure": DUPLICATE, "float_account": NO_FLOAT}
+            await asyncio.to_thread(self._payments.swap, credit, envelope, **held)
         else:
             await self._pay(credit, envelope)
 
@@ -476,26 +505,18 @@ class TopUps:
             sequence = receipt.require_ok().sequence
             await self._save(replace(credit, sequence=sequence, float_account=own))
 
-    async def _outcome(self, envelope: bytes, *, cancels: bool) -> Receipt | None:
-        """Returns the receipt of a stored envelope, or None if it can never be executed."""
-        stored = Stored.from_bytes(envelope, self._signer.principal)
-        info = await self._client.resolve(stored, signer=self._signer)
-        if info.presence is Presence.NOT_YET and stored.valid_until_ns < self._client.now_ns():
-            # An idle ledger's time stands still. This refused transfer advances it.
-            with suppress(RecordRefused):
-                await self._client.payments.transfer(_NOBODYS, self._float, 1, signer=self._signer)
-            info = await self._client.resolve(stored, signer=self._signer)
-        if info.presence is Presence.NOT_YET:
-            if cancels:
-                raise CreditPending(
-                    "The payment cannot be cancelled while its transfer may still be committed.",
-                    advice=f"Try again after {format_instant(stored.valid_until_ns)} UTC.",
-                )
-            return await self._client.submit(stored, signer=self._signer)
-        return info.receipt
-
     async def _save(self, transferred: Credit) -> None:
         await asyncio.to_thread(self._payments.complete, transferred)
+
+
+def open_debits(client: AsyncClient, database: Database, settings: Settings) -> Debits:
+    """Returns a gateway's debits. Only those that a restore has lost need the float's key."""
+
+    async def complete_credits(debit: Debit) -> None:
+        if settings.top_up:
+            await TopUps(client, database, settings).complete_before(debit)
+
+    return Debits(client, database, settings, complete_credits)
 
 
 def payment_url(link: PaymentLink, account: AccountId) -> str:

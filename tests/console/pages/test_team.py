@@ -12,7 +12,8 @@ from tests.console.conftest import eventually
 
 from tallystick import PrincipalId, SigningKey
 from tallystick_gateway.customers.managed import takeover_code
-from tallystick_gateway.store import audit_log, customers
+from tallystick_gateway.store import audit_log, customers, debits
+from tallystick_gateway.store.payments import HELD, Payments
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 HOSTILE = "=市场部<img src=x>"
@@ -74,6 +75,22 @@ def test_lead_imports_members_and_raises_a_budget_that_was_reached(shop):
     assert sum(steps(x["amount"]) for x in report) == spent
     assert HOSTILE in seller.get("/calls.csv", key=tag).text
     assert HOSTILE not in shop.staff("provider", "lab-a").get("/calls.csv").text
+
+
+def test_seller_sees_a_held_credit_and_a_shortfall(shop):
+    seller, path, _ = add_customer(shop, "Twice Ltd")
+    database, account = shop.keys.database, path.rpartition("/")[2]
+    payments = Payments(database)
+    payments.record("stripe", "cs_twice", bytes.fromhex(account), 10**9, "", HELD)
+    response = seller.post(f"{path}/credit", amount="1", reference="cs_twice")
+    assert response.headers["location"].endswith("done=held")
+    debits.swap(database, None, debits.Debit(account, "1", debits.RETURN, 9, 4, 1, shortfall=5))
+    page = seller.page(path, done="held")
+    assert "Nothing was credited" in page
+    assert "Shortfall after a restore" in page
+    assert "then credit it under another ID" in seller.page("/codes")
+    for source in ("stripe", "console"):
+        payments.cancel_again(source, "cs_twice")
 
 
 def test_seller_replaces_a_key_takes_money_back_and_closes(shop):

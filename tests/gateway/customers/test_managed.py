@@ -7,16 +7,16 @@ from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.customers.managed import (
-    CHARGEBACK,
-    RETURN,
     Customers,
     split_name,
     takeover_code,
 )
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
-from tallystick_gateway.store import maintenance, members, withdrawals
+from tallystick_gateway.store import maintenance, members
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.debits import CHARGEBACK, RETURN
+from tallystick_gateway.top_up.debits import Debits
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
 
@@ -68,23 +68,25 @@ async def test_withdrawals_happen_once_across_a_crash_and_a_restore(seller, monk
     service, (team, _) = seller.service, await seller.team(money=1_000, limit={"daily": 1})
     maintenance.back_up(service.database, tmp_path / "backup")
     with monkeypatch.context() as patch:
-        patch.setattr(withdrawals, "end", crash)
+        patch.setattr(Debits, "_finish", crash)
         with pytest.raises(ZeroDivisionError):
             await service.withdraw(team, RETURN, "r-1", 300)
-    assert (await service.withdraw(team, RETURN, "r-1", 300)).amount == "300"
+    assert (await service.withdraw(team, RETURN, "r-1", 300)).amount == 300
     for arguments in (("r-1", 301), ("r-2", 701), ("r 3", 1)):
         with pytest.raises(Rejected):
             await service.withdraw(team, RETURN, *arguments)
     lose_database(seller, tmp_path / "backup")
     await seller.service.withdraw(team, RETURN, "r-1", 300)
-    assert (await seller.service.withdraw(team, CHARGEBACK, "dp_1", 900)).amount == "700"
+    assert (await seller.service.withdraw(team, CHARGEBACK, "dp_1", 900)).amount == 700
+    lose_database(seller, tmp_path / "backup")
+    assert (await seller.service.withdraw(team, CHARGEBACK, "dp_1", 900)).amount == 700
     assert seller.place.earned == 1_000
 
 
 async def test_closing_returns_the_credit_and_can_be_repeated(seller, monkeypatch):
     service, (team, key) = seller.service, await seller.team(money=1_000)
     with monkeypatch.context() as patch:
-        patch.setattr(withdrawals, "end", crash)
+        patch.setattr(Debits, "_finish", crash)
         with pytest.raises(ZeroDivisionError):
             await service.close(team)
     assert service.keys.payer(key) is None

@@ -18,11 +18,11 @@ from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired
 from tallystick_gateway.store import (
     customers,
+    debits,
     members,
     schema,
     sign_ups,
     uncharged_calls,
-    withdrawals,
 )
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.admission import claim_payment
@@ -58,7 +58,7 @@ def store(database):  # noqa: F811
     Payments(database).record("bank", "1", ACCOUNT, 7, "")
     database.write_document("note", [1])
     members.claim(database, [members.Member("cd", "ann", "ab", "ef", bytes(32))], ())
-    withdrawals.begin(database, withdrawals.Withdrawal("cd", "1", "return", "1", "1", 1, b"e"))
+    debits.swap(database, None, debits.Debit("cd", "1", "return", 1, 1, 1))
     with database.change() as change:
         members.save_owner(database, change, "cd", SigningKey(bytes(32)))
     sign_ups.invite(database, "Ann", 1)

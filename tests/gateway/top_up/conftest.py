@@ -1,23 +1,27 @@
 """A real node that forgets idempotency keys after one second, and a gateway with a float."""
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator, Iterator
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
+from tests.campaign.operator_actions import run
 from tests.gateway import postgresql, processes
 from tests.gateway.processes import SHOP, whose
 from tests.gateway.replica_processes import SECRET
 
-from tallystick import AccountId, AsyncClient, Client, ReferenceUsed, Signer, SigningKey
+from tallystick import AccountId, AsyncClient, Client, ReferenceUsed, Scope, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_admin.genesis_parameters import GenesisParameters
-from tallystick_gateway import Settings
+from tallystick_gateway import ApiKeys, Settings
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.settings import FILE_NAME, as_toml
+from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.top_up import TopUps, open_float
@@ -75,10 +79,51 @@ class Shop:
     float_owner: Signer
     settings: Settings
     database: Database
+    gateway_client: AsyncClient
 
     @property
     def top_ups(self) -> TopUps:
-        return TopUps(self.client, self.database, self.settings)
+        return TopUps(self.gateway_client, self.database, self.settings)
+
+    @property
+    def customers(self) -> Customers:
+        keys = ApiKeys(self.database.directory, database=self.database)
+        return Customers(self.gateway_client, keys, self.settings)
+
+    async def team(self, name: str, credit: int = 0) -> Customer:
+        team, _ = await self.customers.create(CustomerDetails(name), self.client.signer)
+        if credit:
+            await self.top_ups.credit("bank", name, team.id, credit)
+        return team
+
+    @asynccontextmanager
+    async def losing_records(self) -> AsyncIterator[None]:
+        """Backs up the ledger before the block, and restores that backup after it."""
+        home, folder = self.settings.profile, self.settings.directory.parent
+        backup, key = folder / "ledger-backup", SigningKey(MACHINE.random_bytes(32))
+
+        def restore() -> None:
+            run("cluster", "down", "--dir", home)
+            shutil.rmtree(home / "node-1/db")
+            (home / "node-1/INCARNATION").unlink()
+            run(
+                "restore",
+                backup,
+                home / "node-1",
+                "--decide",
+                "--yes",
+                "-k",
+                "operator",
+                "-p",
+                home,
+            )
+            run("cluster", "up", "--dir", home)
+
+        await self.client.keys.add(key, Scope.AUDIT)
+        write_key_file(folder / "audit.key", KeyFile(key, self.client.principal))
+        await asyncio.to_thread(run, "backup", backup, "-k", folder / "audit.key", "-p", home)
+        yield
+        await asyncio.to_thread(restore)
 
     async def account(self) -> AccountId:
         return (await self.client.accounts.open("USD", signer=self.issuer)).id
@@ -128,8 +173,11 @@ async def shop(home: Path, database: Database) -> AsyncIterator[Shop]:
                 top_up=open_float(client, directory, owner=owner, unit="USD", daily_limit=DAILY),
             )
 
-    async with AsyncClient.from_profile(home) as client:
-        made = Shop(client, issuer, *await asyncio.to_thread(create), database)
+    async with (
+        AsyncClient.from_profile(home) as client,
+        AsyncClient.from_profile(home, key=directory / "meter.key") as gateway_client,
+    ):
+        made = Shop(client, issuer, *await asyncio.to_thread(create), database, gateway_client)
         made.configure()
         await made.fill(FLOAT)
         yield made

@@ -130,7 +130,7 @@ async def test_an_unreachable_ledger_leaves_a_payment_pending(shop: Shop, monkey
     ann = await shop.account()
     with monkeypatch.context() as patched:
         patched.setattr(service, "CREDIT_TIMEOUT_S", 0.2)
-        patched.setattr(type(shop.client.history), "page", lambda *_, **__: asyncio.Future())
+        patched.setattr(AsyncClient, "status", lambda *_, **__: asyncio.Future())
         with pytest.raises(CreditPending, match="did not respond"):
             await shop.top_ups.credit("bank", "1", ann, USD)
         assert await shop.top_ups.retry_pending() == 0

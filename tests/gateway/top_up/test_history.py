@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 from tests.gateway.replica_processes import until
-from tests.gateway.top_up.conftest import USD, Shop, on_both
+from tests.gateway.top_up.conftest import USD, Shop
 from tests.gateway.top_up.test_credits import interrupt, replace_float
 
-from tallystick.statements._restores import Restore
 from tallystick_gateway import Gateway
 from tallystick_gateway.errors import CreditPending
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.top_up import TopUps, float_account, service
@@ -66,6 +66,7 @@ async def test_an_interrupted_search_resumes(shop: Shop, monkeypatch, tmp_path):
     await shop.top_ups.credit("bank", "1", ann, USD)
     await flood(shop, ann, 35)
     paid, pages, found = await shop.top_ups.credit("bank", "2", ann, USD), Pages(monkeypatch), {}
+    await shop.forget_keys()
     with closing(Database(tmp_path / "empty")) as database:
         for attempt in range(4):
             pages.left, top_ups = 1, TopUps(shop.client, database, shop.settings)
@@ -74,24 +75,27 @@ async def test_an_interrupted_search_resumes(shop: Shop, monkeypatch, tmp_path):
     assert found == {3: paid.sequence}
 
 
-@on_both
-@pytest.mark.parametrize("trigger", ["request", "gateway"])
+@pytest.mark.parametrize(("trigger", "kind"), [("request", "postgresql"), ("gateway", "sqlite")])
 async def test_a_ledger_restore_is_corrected_without_a_command(shop: Shop, monkeypatch, trigger):
-    async def restore_since(_, epoch):
-        return None if epoch else Restore(1, 0)
+    def credited_count() -> int:
+        return sum(x.action == "payment.credited" for x in audit_log.entries(shop.database))
 
-    ann, payments = await shop.account(), Payments(shop.database)
-    kept = await shop.top_ups.credit("bank", "kept", ann, USD)
-    await shop.top_ups.retry_pending()
-    payments.record("bank", "lost", ann, USD, "")
-    payments.complete(replace(kept, payment_id="lost"))
-    monkeypatch.setattr(float_account, "restore_since", restore_since)
-    if trigger == "request":
-        await asyncio.gather(*(shop.top_ups.credit("bank", "lost", ann, USD) for _ in range(5)))
-    else:
-        async with Gateway(shop.settings):
-            await until(lambda: payments.get("bank", "lost")[0].sequence > kept.sequence)
-    assert (await shop.top_ups.verify(), await shop.balance(ann)) == (0, 2 * USD)
+    ann, top_ups = await shop.account(), shop.top_ups
+    await top_ups.credit("bank", "first", ann, USD)
+    await flood(shop, ann, 500)
+    await top_ups.credit("bank", "kept", ann, 500)
+    async with shop.losing_records():
+        await top_ups.credit("bank", "lost", ann, USD)
+        await top_ups.retry_pending()
+    with monkeypatch.context() as patched:
+        patched.setattr(service, "RECHECK_TIMEOUT_S", service.CREDIT_TIMEOUT_S)
+        Pages(patched).left = 40  # too few to start at the beginning
+        if trigger == "request":
+            await asyncio.gather(*(top_ups.credit("bank", "lost", ann, USD) for _ in range(5)))
+        else:
+            async with Gateway(shop.settings):
+                await until(lambda: credited_count() == 4)
+    assert (await top_ups.verify(), await shop.balance(ann)) == (0, 2 * USD)
 
 
 async def test_more_lost_payments_than_a_page_are_paid_in_one_run(shop: Shop, monkeypatch):
