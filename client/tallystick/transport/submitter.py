@@ -19,7 +19,7 @@ from typing import Any
 from tallystick import limits
 from tallystick.building.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
-from tallystick.errors import InvalidArgument
+from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node
@@ -302,15 +302,23 @@ def _send(batch: list[PendingEnvelope[Receipt]]) -> bytes:
     return b"".join([waiting.stored.envelope for waiting in batch])
 
 
+def _signing_error(cause: Exception) -> TallystickError:
+    if isinstance(cause, TallystickError):
+        return cause
+    error = ConfigurationError(
+        f"Signing failed with {cause!r}.", advice="The envelope was not sent. Check the signer."
+    )
+    error.__cause__ = cause
+    return error
+
+
 def _sign_batch(batch: list[PendingEnvelope[Receipt]]) -> list[PendingEnvelope[Receipt]]:
-    """Signs a batch and returns it, failing and dropping any invalid envelopes."""
+    """Signs a batch and returns it, failing and dropping the envelopes that cannot be signed."""
     try:
         sign([waiting.stored for waiting in batch])
-    except InvalidArgument:
-        for waiting in batch:
-            try:
-                sign([waiting.stored])
-            except InvalidArgument as error:
-                waiting.fail(error)
-        return [waiting for waiting in batch if not waiting.future.done()]
+    except Exception as error:  # noqa: BLE001 - an external signer can raise anything
+        if len(batch) > 1:
+            return [waiting for waiting in batch if _sign_batch([waiting])]
+        batch[0].fail(_signing_error(error))
+        return []
     return batch

@@ -1,5 +1,6 @@
 """Payments on a real node, signed by keys in ssh-agent, in SoftHSM and behind a passphrase."""
 
+import asyncio
 import re
 import runpy
 import shlex
@@ -11,7 +12,17 @@ import pytest
 from tests.client.cli.test_cli import run  # noqa: F401 - a fixture
 from tests.gateway import processes
 
-from tallystick import Client, KeyFile, Scope, Signer, read_key_file, write_key_file
+from tallystick import (
+    AsyncClient,
+    Client,
+    ConfigurationError,
+    KeyFile,
+    Scope,
+    Signer,
+    SigningKey,
+    read_key_file,
+    write_key_file,
+)
 from tallystick.keys import protected
 from tallystick.keys.protected import NEW_VARIABLE, VARIABLE, EncryptedKey
 
@@ -75,6 +86,23 @@ def test_commands_sign_through_ssh_agent(home, command, agent, monkeypatch):
     monkeypatch.delenv("SSH_AUTH_SOCK")
     assert "SSH_AUTH_SOCK is not set" in command(pay, fails=True)
     assert "can spend 0.01 USD" in command("account show first")
+
+
+@pytest.mark.parametrize("kind", [ConfigurationError, OSError])
+async def test_a_signers_error_reaches_only_its_caller(home, kind):
+    def refuse(_):
+        raise kind("The token is locked.")
+
+    shop = Signer(processes.SHOP, processes.whose(home, "shop"))
+    async with AsyncClient.from_profile(home, key="acme") as client:
+        payer = (await client.accounts.get("acme.usd")).account
+        payee = (await client.accounts.open("USD", signer=shop)).id
+        locked = Signer(SigningKey.external(processes.ACME.public_key, refuse), client.principal)
+        both = (client.payments.transfer(payer, payee, 1, signer=x) for x in (locked, None))
+        error, receipt = await asyncio.gather(*both, return_exceptions=True)
+    assert isinstance(error, ConfigurationError)
+    assert "The token is locked." in str(error)
+    assert receipt.ok
 
 
 def test_the_guides_pkcs11_recipe_pays_with_softhsm(home, tmp_path, monkeypatch, repository_root):
