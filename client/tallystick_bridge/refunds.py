@@ -11,6 +11,7 @@ payer never gets more than its share of the refunds that two nodes confirm.
 import asyncio
 import time
 from collections import Counter, defaultdict, deque
+from collections.abc import Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -93,7 +94,7 @@ class Refunds:
         ]
         return [each for each in received if each and not self._is_forwarded(each, passed_on)]
 
-    def _is_forwarded(self, returned: ReceivedRefund, passed_on: dict[int, int]) -> bool:
+    def _is_forwarded(self, returned: ReceivedRefund, passed_on: Mapping[int, int]) -> bool:
         """Whether a refund's key is in `passed_on`, which has the time of each key's last use."""
         if self._second_reference(returned) in passed_on:
             return True
