@@ -63,7 +63,7 @@ class ConsoleContext:
         self.async_ledger = async_ledger
         # The settings may have only its name.
         self.account = AccountId(bytes.fromhex(self.database.bound_account() or ""))
-        self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
+        self.exponent = len(str(async_ledger.read_amount(f"1 {settings.unit}"))) - 1
         self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
         own, genesis = settings.console or gateway_settings.Console(), ledger.genesis
         kept = Retention(
