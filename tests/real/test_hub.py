@@ -121,6 +121,7 @@ def varied_request(rng, api):
 @pytest.mark.timeout(CALLS * 10)
 def test_an_honest_server_is_never_underpaid_even_if_the_hub_charges_its_count(llama, tmp_path):
     home, rng, wrong = tmp_path / "ledger", random.Random(1), []
+    failed = []
     with recounting_hub(home, {"lab": (llama.url, PRICES)}, "charge") as shop:
         for number in range(CALLS):
             api = calls.CONVERSATION_APIS[number % 3]
@@ -131,12 +132,16 @@ def test_an_honest_server_is_never_underpaid_even_if_the_hub_charges_its_count(l
                 body = calls.text_request(api, TEXTS[2].format(9), 1, stream=True)
             response = calls.post(shop.url, api, body, shop.api_key)
             usage, charge = total_usage(llama.take_tasks()), shop.take_charge()
-            if "error" in str(calls.documents(response)[-1])[:40]:  # llama.cpp's own parser
-                wrong.append((api, body, "failed", response.text[-300:]))
+            if "error" in str(calls.documents(response)[-1])[:40]:
+                # llama.cpp fails to parse its own output if the model has sampled invalid UTF-8.
+                # Which seeds do so depends on the processor and on the server's cache.
+                may_fail = body.get("temperature") and not str(body).isascii()
+                (failed if may_fail else wrong).append((api, body, response.text[-300:]))
             # llama.cpp can omit the prompt's count. An estimate has no cache discount.
             elif charge not in {cost_nano(usage), cost_nano(Usage(usage.prompt, 0, usage.output))}:
                 wrong.append((api, body, usage, response.text[-700:]))
         assert not wrong, "\n".join(map(str, wrong))
+        assert len(failed) <= CALLS // 30, failed
         assert shown_ratio(home, "lab") <= 1.03
 
 
