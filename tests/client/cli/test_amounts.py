@@ -69,7 +69,7 @@ def test_leaders_refusal_of_a_refund_is_final_if_the_payment_is_proved_old(
     paid = str(run(*PAY, "10 USD", "--json").json["receipt"]["sequence"])
     refusal = as_outcome_unknown(
         CorrectionTooLate(Code.CORRECTION_TOO_LATE, 0, 0, Mock(sequence=0, record_count=1)),
-        Mock(envelope_id=bytes(16)),
+        Mock(envelope_id=bytes(16), envelope=bytes(1)),
     )
     monkeypatch.setattr(BlockingPayments, "refund", Mock(side_effect=refusal))
     old, recent = (Mock(timestamp_ns=time.time_ns() - x * 86_400 * 10**9) for x in (92, 1))
