@@ -365,7 +365,7 @@ async def test_signing_bug_fails_callers_instead_of_hanging(
         raise AttributeError("no core")
 
     with monkeypatch.context() as patch:
-        patch.setattr(submitter, "sign", fail)
+        patch.setattr(submitter, "_sign_batch", fail)
         with pytest.raises(errors.ConnectionFailed, match="AttributeError in the SDK: no core"):
             await pay(market)
     await pay(market)
