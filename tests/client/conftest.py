@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
+import pytest
 import pytest_asyncio
 from tests.client.fake_node import OPERATOR, FakeCluster
 
@@ -79,3 +80,9 @@ async def market() -> AsyncIterator[Market]:
         made = await populate(cluster)
         async with made.client:
             yield made
+
+
+@pytest.fixture(autouse=True)
+def _nodes_are_tried_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps a slow handshake on a busy machine from sending a call to another node."""
+    monkeypatch.setattr("tallystick.limits.CONNECT_HEAD_START_S", 1.0)

@@ -21,6 +21,7 @@ def found() -> dict[int, list[compare.Blocks]]:
     return {place: [(blocks[place],), tuple(blocks[place:][:3])] for place in range(PLACES)}
 
 
+@pytest.mark.thorough
 def test_spec_and_kernel_agree_on_execution_vectors(found: dict[int, list[compare.Blocks]]) -> None:
     assert compare.disagreements(found) == []
 

@@ -45,6 +45,7 @@ ALL = {
     "account": TEXT,
     "database": TEXT,
     "cors_origins": [],
+    "publish_prices": False,
     "routes": {TEXT: ROUTE, "a.b/c": {"max_output": 1, "order": "price"}},
     "console": CONSOLE,
     "webhook": {"url": "http://127.0.0.1:4/a?b=c", "events": ["*"], "low_balance": "2"},

@@ -317,7 +317,8 @@ class Reader:
             if node.is_connecting:
                 await self._pool.connect(node, connect_s, extra_s=limits.DISTANT_CONNECT_S)
             else:
-                await node.connect(connect_s, patient=patient)
+                distant_s = self._pool.nearby_connect_s + limits.DISTANT_CONNECT_S
+                await node.connect(min(connect_s, distant_s), patient=patient)
             token = self._read_token(method.path, sent, key, now_ns)
             return await asyncio.shield(node.start_read(method, sent, token, timeout_s))
         except NotConnected as error:

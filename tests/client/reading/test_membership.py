@@ -1,5 +1,6 @@
 """A client tracks membership changes, even if one node lies."""
 
+import asyncio
 import hashlib
 import ssl
 import time
@@ -297,4 +298,16 @@ async def test_an_unreachable_voter_gets_the_full_timeout_once(story: Story) -> 
         for is_periodic in (False, False, True):
             await members.refresh(is_periodic=is_periodic)
         assert [each == limits.CONNECT_TIMEOUT_S for each in timeouts_s] == [True, False, True]
+        await pool.close()
+
+
+async def test_refresh_does_not_wait_for_a_silent_node(story: Story, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "CONNECT_HEAD_START_S", 0.1)
+    teller = Teller(1)
+    async with telling(teller):
+        pool, members = client_of(story[0].genesis, DEAD, teller.place)
+        pool.node(DEAD).connect = lambda _: asyncio.Event().wait()
+        async with asyncio.timeout(30):
+            await members.refresh()
+        assert teller.asked
         await pool.close()

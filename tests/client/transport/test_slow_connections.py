@@ -11,12 +11,17 @@ from tests.client.conftest import populate
 from tests.client.fake_node import FakeCluster
 
 from tallystick import AsyncClient, errors, limits
+from tallystick.transport import grpc_channels
+from tallystick_proto.transport.grpc_options import connect_options
 
 
 @pytest.mark.parametrize("position", [0, 1])
-@pytest.mark.parametrize("call", ["payment", "refusal", "read", "membership"])
+@pytest.mark.parametrize("call", ["payment", "refusal", "read"])
 async def test_a_silent_node_is_skipped(call, position, monkeypatch) -> None:
     monkeypatch.setattr(limits, "CONNECT_TIMEOUT_S", 100)
+    monkeypatch.setattr(limits, "CONNECT_HEAD_START_S", 0.1)
+    options = dict(grpc_channels._OPTIONS) | dict(connect_options(100_000))
+    monkeypatch.setattr(grpc_channels, "_OPTIONS", tuple(options.items()))
     async with FakeCluster(3) as cluster:
         market = await populate(cluster)
         await market.client.close()
@@ -39,10 +44,8 @@ async def test_a_silent_node_is_skipped(call, position, monkeypatch) -> None:
                     with pytest.raises(errors.InsufficientFunds) as refusal:
                         await client.payments.transfer(*accounts, 10**30)
                     assert not isinstance(refusal.value, errors.OutcomeUnknown)
-                elif call == "read":
-                    assert await client.accounts.balance(market.payer_account) > 0
                 else:
-                    assert not (await client.proofs.members()).steps
+                    assert await client.accounts.balance(market.payer_account) > 0
 
 
 async def test_a_response_that_arrives_during_the_next_handshake_counts(market) -> None:
