@@ -158,8 +158,8 @@ def test_a_restore_counts_a_new_voter_whose_address_is_unknown(
     """A client uses a voter's address only after it has met the voter there."""
     meet = MembershipTracker._fetch_from_member
 
-    async def meet_founders(self, raft_id, address):
-        return None if raft_id == 4 else await meet(self, raft_id, address)
+    async def meet_founders(self, raft_id, address, **options):
+        return None if raft_id == 4 else await meet(self, raft_id, address, **options)
 
     monkeypatch.setattr(MembershipTracker, "_fetch_from_member", meet_founders)
     decide = decide_for(tmp_path / "backup")
