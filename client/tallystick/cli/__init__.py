@@ -30,6 +30,7 @@ import typer
 
 from tallystick.cli.command_table import LazyGroup
 from tallystick.cli.support.exceptions import as_command_error
+from tallystick.cli.support.lost_interrupts import repeat_lost_interrupt
 from tallystick.cli.support.output import exit_code_for, print_error
 
 app = typer.Typer(
@@ -68,6 +69,8 @@ def main() -> None:
         # escape characters that the terminal cannot encode
         sys.stdout.reconfigure(errors="backslashreplace")
     warnings.formatwarning = _format_warning
+    if sys.unraisablehook is sys.__unraisablehook__:
+        sys.unraisablehook = repeat_lost_interrupt
     try:
         app()
     except KeyboardInterrupt:
