@@ -7,6 +7,7 @@ import time
 from dataclasses import astuple, replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -375,9 +376,10 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
 
     async def fails_after_each_page(client, account, card, start, signer):
         starts.append(account)
-        if starts.count(account) % 2 and start.page_token:
+        if starts.count(account) % 2 and start.cursor:
             raise ConnectionFailed("The node does not respond.")
-        return await advance(client, account, card, start, signer)
+        history = SimpleNamespace(since=partial(client.history.since, page_size=2))
+        return await advance(SimpleNamespace(history=history), account, card, start, signer)
 
     async def totals_are(routed):
         expected = routed, commission_of(routed)
@@ -386,7 +388,6 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
 
     monkeypatch.setattr(monitor, "advance", fails_after_each_page)
     monkeypatch.setattr(monitor, "_STEP_PAGES", 1)
-    monkeypatch.setattr(commission, "limits", SimpleNamespace(MAX_PAGE_RECORDS=2))
     monkeypatch.setattr(commission, "_MAX_LOOKUPS", 1)
     (_, payer), b = await hub.customer("ann"), hub.labs["lab-b"]
     mandate, released = await give(place, payer, 10**6), commission.Totals(40, 1, 1)
