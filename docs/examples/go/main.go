@@ -157,6 +157,11 @@ func (c *client) receipt(node *grpc.ClientConn, account []byte, sequence uint64)
 		return "", err
 	}
 	for _, other := range c.nodes {
+		// A follower can sign only what it has applied, and a linearizable read waits for that.
+		var status pb.GetStatusResponse
+		if c.call(other, "GetStatus", &pb.GetStatusRequest{Linearizable: true}, &status) != nil {
+			continue
+		}
 		var signed pb.GetCheckpointResponse
 		if c.call(other, "GetCheckpoint", &pb.GetCheckpointRequest{Size: size}, &signed) != nil {
 			continue
