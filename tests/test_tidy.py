@@ -37,8 +37,8 @@ RULES: tuple[Rule, ...] = (
 )
 
 LEDGER = "ledger/tallystick_ledger/spec/transfer.py"
-GATEWAY = "client/tallystick_gateway/calls/relay.py"
-CONSOLE = "client/tallystick_console/web/app.py"
+GATEWAY = "gateway/tallystick_gateway/calls/relay.py"
+CONSOLE = "console/tallystick_console/web/app.py"
 NODE = "node/tallystick_node/storage/store.py"
 SHELL = "node/tallystick_node/consensus/raft_driver.py"
 SDK = "client/tallystick/client.py"
@@ -121,7 +121,7 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (text_rules.whitespace, NODE, "\tx = 1\n"),
     (text_rules.whitespace, NODE, "x = 1\r\n"),
     (python_rules.client_layers, GATEWAY, "from tallystick_gateway.http import app\n"),
-    (python_rules.client_layers, "client/tallystick_gateway/loose.py", "x = 1\n"),
+    (python_rules.client_layers, "gateway/tallystick_gateway/loose.py", "x = 1\n"),
     (python_rules.client_layers, CONSOLE, "from tallystick_console.pages import keys\n"),
     (python_rules.sql_in_store, GATEWAY, "from sqlalchemy import select\n"),
     (python_rules.sql_in_store, CONSOLE, "from tallystick_gateway.store import schema\n"),
@@ -148,7 +148,7 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.money_without_floats, NODE, "x = 1.5 / 2\n"),
     (python_rules.never_written, NODE, "try:\n    f()\nexcept OSError:\n    model.eval()\n"),
     (python_rules.no_assert, TEST, "assert x\n"),
-    (python_rules.sql_in_store, "client/tallystick_gateway/store/codes.py", "import sqlalchemy\n"),
+    (python_rules.sql_in_store, "gateway/tallystick_gateway/store/codes.py", "import sqlalchemy\n"),
     (python_rules.node_floors, NODE, "from tallystick_node import limits\n"),
     (python_rules.client_layers, COMMAND, "from tallystick.client import Client\n"),
     (python_rules.node_floors, SHELL, "from tallystick_node.peers import identity\n"),

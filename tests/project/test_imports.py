@@ -7,7 +7,19 @@ from pathlib import Path
 
 import pytest
 
-PACKAGES = ("ledger", "client", "node", "cluster", "loadtests", "core/python", "proto")
+PACKAGES = (
+    "ledger",
+    "client",
+    "node",
+    "gateway",
+    "console",
+    "bridge",
+    "admin",
+    "cluster",
+    "loadtests",
+    "core/python",
+    "proto",
+)
 
 
 def modules_in(root: Path) -> dict[str, Path]:

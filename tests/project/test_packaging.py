@@ -13,7 +13,18 @@ from pathlib import Path
 import pytest
 from tests.project import fake_cargo
 
-COPIED = ("client", "cluster", "ledger", "loadtests", "node", "proto")
+COPIED = (
+    "admin",
+    "bridge",
+    "client",
+    "cluster",
+    "console",
+    "gateway",
+    "ledger",
+    "loadtests",
+    "node",
+    "proto",
+)
 FILES = ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE", "NOTICE")
 PACKAGES = (
     "tallystick",

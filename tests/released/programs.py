@@ -98,7 +98,17 @@ def build_last() -> Program:
 
 def python_sources(commit: str) -> str:
     """Returns a PYTHONPATH that runs a commit's Python code with this checkout's compiled core."""
-    folders = "client", "cluster", "ledger", "node", "proto"
+    folders = (
+        "admin",
+        "bridge",
+        "client",
+        "cluster",
+        "console",
+        "gateway",
+        "ledger",
+        "node",
+        "proto",
+    )
     return os.pathsep.join(str(_sources(commit) / each) for each in folders)
 
 

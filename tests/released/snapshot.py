@@ -16,7 +16,18 @@ from pathlib import Path
 from tests.released import interfaces, python_api
 from tests.released.programs import RELEASES, ROOT, extract
 
-SOURCES = ("client", "cluster", "ledger", "loadtests", "node", "proto")
+SOURCES = (
+    "admin",
+    "bridge",
+    "client",
+    "cluster",
+    "console",
+    "gateway",
+    "ledger",
+    "loadtests",
+    "node",
+    "proto",
+)
 # Imports the packages from the current directory. Only the compiled core is this checkout's.
 DESCRIBE = f"""
 import json, pathlib, sys, tallystick_core

@@ -136,17 +136,17 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
 # Code that must work in a simulation, and the parts of it that may access the real system.
 ENVIRONMENT_PATHS: Final = ("client/tallystick/*",)
 # Code that takes only its clock from there.
-CLOCK_PATHS: Final = ("client/tallystick_gateway/*", "client/tallystick_console/*")
+CLOCK_PATHS: Final = ("gateway/tallystick_gateway/*", "console/tallystick_console/*")
 OWN_CLOCK: Final = (
     "client/tallystick/environment.py",
-    "client/tallystick_gateway/demo_model.py",
+    "gateway/tallystick_gateway/demo_model.py",
     *COMMAND,
 )
 CLOCK_CALLS: Final = frozenset({"datetime.now", "time.time", "time.time_ns"})
 MACHINE_CALLS: Final = CLOCK_CALLS | {"os.urandom", "random.random"}
 # These may read the genesis nodes, to display them or to build a membership or state.
 READS_FIRST_NODES: Final = (
-    "cluster/tallystick_admin/commands/genesis.py",
+    "admin/tallystick_admin/commands/genesis.py",
     "ledger/tallystick_ledger/genesis.py",
     "ledger/tallystick_ledger/governance/membership.py",
     "ledger/tallystick_ledger/spec/state.py",
@@ -299,7 +299,7 @@ def client_layers(source: Source) -> Iterator[Finding]:
 def sql_in_store(source: Source) -> Iterator[Finding]:
     """Only the gateway's store knows its tables, or opens a connection to its database."""
     is_checked = source.is_python and source.package in {"tallystick_gateway", "tallystick_console"}
-    if not is_checked or source.path.startswith("client/tallystick_gateway/store/"):
+    if not is_checked or source.path.startswith("gateway/tallystick_gateway/store/"):
         return
     for line, module in _imports(source.nodes()):
         if hit := _prefix_in(module, _SQL_MODULES):

@@ -15,8 +15,12 @@ from typing import Final
 # Top-level directories are listed explicitly, to skip virtual environments and build output.
 DIRECTORIES: Final = (
     ".ci",
+    "admin",
+    "bridge",
     "client",
     "cluster",
+    "console",
+    "gateway",
     "core",
     "docs",
     "ledger",
@@ -25,7 +29,17 @@ DIRECTORIES: Final = (
     "proto",
     "tests",
 )
-PACKAGE_DIRECTORIES: Final = ("client", "cluster", "ledger", "loadtests", "node")
+PACKAGE_DIRECTORIES: Final = (
+    "admin",
+    "bridge",
+    "client",
+    "cluster",
+    "console",
+    "gateway",
+    "ledger",
+    "loadtests",
+    "node",
+)
 SKIPPED_PARTS: Final = frozenset({"__pycache__", "target"})
 TEXT_SUFFIXES: Final = frozenset(
     {".md", ".proto", ".py", ".pyi", ".rs", ".sh", ".toml", ".txt", ".yaml", ".yml"}
