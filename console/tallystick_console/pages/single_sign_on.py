@@ -18,7 +18,7 @@ from tallystick_console.pages.forms import rejections
 from tallystick_console.web.login_pages import enter, set_cookie
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers import people
-from tallystick_gateway.oidc_settings import Oidc
+from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store.admission import count_call
 from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.logins import CONSOLE_PATH, Login

@@ -21,7 +21,7 @@ from authlib.integrations.requests_client import OAuth2Session
 
 from tallystick_console import limits
 from tallystick_console.errors import IdentityProviderError
-from tallystick_gateway.oidc_settings import Oidc
+from tallystick_gateway.settings.oidc import Oidc
 
 _ENDPOINTS: Final = ("authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint")
 

@@ -15,7 +15,7 @@ from urllib.parse import quote
 from tallystick import InvalidArgument
 from tallystick_gateway.customers.teams import NewMember, Teams, normalize
 from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
-from tallystick_gateway.oidc_settings import Oidc, OidcTeam
+from tallystick_gateway.settings.oidc import Oidc, OidcTeam
 from tallystick_gateway.store import audit_log, customers, members
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.customers import Customer

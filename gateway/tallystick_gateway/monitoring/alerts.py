@@ -26,10 +26,10 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.monitoring.webhook import WebhookSender
+from tallystick_gateway.settings.webhook import Webhook
 from tallystick_gateway.store import audit_log, budget_scan
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.top_up import TopUps
-from tallystick_gateway.webhook_settings import Webhook
 
 BUDGET_PERCENT: Final = 80
 _PAGE_CUSTOMERS: Final = 100

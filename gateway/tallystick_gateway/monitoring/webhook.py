@@ -15,10 +15,10 @@ import aiohttp
 from tallystick.environment import MACHINE
 from tallystick_gateway import background, limits
 from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.settings.webhook import Webhook, read_secret
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import Entry
-from tallystick_gateway.webhook_settings import Webhook, read_secret
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _PAGE_ENTRIES: Final = 100

@@ -17,7 +17,7 @@ from tests.console.replicas import browser, replicas
 from tallystick import ConfigurationError
 from tallystick_console.errors import IdentityProviderError
 from tallystick_console.web.oidc import IdentityProvider
-from tallystick_gateway.oidc_settings import Oidc
+from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store import audit_log
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]

@@ -25,9 +25,9 @@ from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.webhook import WebhookSender
 from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.settings import FILE_NAME, as_toml
+from tallystick_gateway.settings.webhook import SECRET_VARIABLE, Webhook, read_secret
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase
-from tallystick_gateway.webhook_settings import SECRET_VARIABLE, Webhook, read_secret
 
 # ruff: noqa: F811 - fixtures
 SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()

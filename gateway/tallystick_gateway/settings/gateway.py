@@ -1,0 +1,193 @@
+"""The top level of `gateway.toml`."""
+
+import logging
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, Final, Self
+
+from pydantic import (
+    AfterValidator,
+    Field,
+    model_validator,
+)
+
+from tallystick import NameKind
+from tallystick.texts.settings_files import Address, Section, validate_settings
+from tallystick.texts.text_files import read_toml
+from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.settings.console import Console
+from tallystick_gateway.settings.routes import Route
+from tallystick_gateway.settings.top_up import TopUp
+from tallystick_gateway.settings.validators import (
+    Amount,
+    Name,
+    Price,
+    check_percent,
+)
+from tallystick_gateway.settings.webhook import Webhook
+
+FILE_NAME: Final = "gateway.toml"
+
+
+class Settings(Section):
+    """All settings of a gateway.
+
+    Attributes:
+        directory: Its settings, keys and journal. Each gateway needs its own.
+        unit: The symbol of the unit that it sells in, as in the profile's address book.
+        account: The account that is paid, by id or name. It belongs to this gateway and its
+            replicas alone. A hub's commission goes there, too.
+        routes: The models, by the names that clients use.
+        profile: The ledger's profile; None for the default locations.
+        key: The file of the provider's METER key, or of a key with more rights.
+        price_key: The file of its PRICE key, for routes with `prices`.
+        x402: Whether callers without an API key can pay for each call with x402.
+        listen: The address for clients. Put a TLS proxy in front of anything but 127.0.0.1.
+        admin_listen: The admin API's own address; None to serve it at `listen`.
+        metrics: The address for Prometheus; None for no metrics.
+        cors_origins: The origins whose web pages may call the gateway; `*` for all.
+        max_body_bytes: The largest request.
+        max_x402_body_bytes: The largest request without an API key.
+        max_buffered_bytes: A worker's memory for requests and responses. At least 16 times
+            `max_body_bytes` is used.
+        max_calls: Concurrent calls; more get 429.
+        max_calls_each: The same for one API key, so that no key takes all of them.
+        max_abandoned: How many calls one API key may abandon per minute before it gets 429.
+        stop_after_s: How long shutdown lets running calls finish.
+        name: The name of the gateway's own provider, which `account` and `key` belong to.
+        region: Where that provider's servers are.
+        database: The URL of a PostgreSQL database; None for SQLite.
+        commission: What providers that join must pay, in percent of what customers pay them.
+        max_arrears: Routing to a provider stops while it owes more commission, in the unit.
+        max_provider_output: The most output tokens of a joined provider's response, unless a route
+            of the hub sets `max_output` for the model.
+        max_call_cost: The most that a joined provider is paid for one call, in the unit. None: a
+            million input and 100,000 output tokens, at the prices that the hub has accepted.
+        register_key: The file of a REGISTER key, with which the admin API adds customers.
+        console: The web console; None for no console.
+        top_up: The float that credits outside payments; None for no top-ups.
+        webhook: The receiver of alerts; None for no webhook.
+        publish_prices: Whether to publish the routes' `prices` as rate cards, which everybody on
+            the ledger can read. None: only if the list is long, or is already published.
+    """
+
+    directory: Path
+    unit: str
+    account: str
+    routes: dict[str, Route] = Field(default_factory=dict)
+    profile: Path | None = None
+    key: Path = Path("meter.key")
+    price_key: Path | None = None
+    x402: bool = False
+    listen: Address = "127.0.0.1:8080"
+    admin_listen: Address | None = None
+    metrics: Address | None = None
+    cors_origins: tuple[str, ...] = ("*",)
+    max_body_bytes: int = Field(default=8 << 20, gt=0, le=1 << 30)
+    max_x402_body_bytes: int = Field(default=1 << 20, gt=0, le=1 << 30)
+    max_buffered_bytes: int = Field(default=256 << 20, ge=1 << 20)
+    max_calls: int = Field(default=1_000, gt=0)
+    max_calls_each: int = Field(default=250, gt=0)
+    max_abandoned: int = Field(default=10, gt=0, le=1_000_000)
+    stop_after_s: float = Field(default=20, ge=0, le=3_600)
+    name: Name = "default"
+    region: Name | None = None
+    database: str | None = Field(default=None, repr=False)
+    commission: Annotated[Price, AfterValidator(check_percent)] | None = None
+    max_arrears: Price = "10"
+    max_provider_output: int = Field(default=32_768, gt=0, le=10_000_000)
+    max_call_cost: Amount | None = None
+    register_key: Path | None = None
+    console: Console | None = None
+    top_up: TopUp | None = None
+    webhook: Webhook | None = None
+    publish_prices: bool | None = None
+
+    @model_validator(mode="after")
+    def _is_complete(self) -> Self:
+        if not self.routes and self.commission is None:
+            raise ValueError(
+                "missing setting routes. Add a route, or set `commission` to run a hub without "
+                "routes"
+            )
+        if self.top_up and self.top_up.stripe and self.console is None:
+            raise ValueError("top_up.stripe needs [console], which shows the payment links")
+        for link in self.top_up.stripe.links if self.top_up and self.top_up.stripe else ():
+            amount = rf"(?=[0.]*[1-9])[0-9]+(\.[0-9]+)?( {re.escape(self.unit)})?"
+            if link.credit is not None and not re.fullmatch(amount, link.credit):
+                raise ValueError(
+                    f"invalid credit of {link.id}: {link.credit!r}. Expected an amount above 0, "
+                    f'such as "20 {self.unit}"'
+                )
+        priced = [name for name, _ in self._quoted]
+        if priced and self.price_key is None:
+            raise ValueError(
+                f"routes.{priced[0]} has prices, so the settings need a price_key to sign them. "
+                "Run `tallystick gateway names` with your OWNER key"
+            )
+        return self
+
+    @classmethod
+    def load(cls, directory: Path | str) -> Self:
+        """Reads the settings in a gateway's directory.
+
+        Raises:
+            ConfigurationError: The file is missing, or a setting is missing or invalid.
+        """
+        path = Path(directory) / FILE_NAME
+        lines = read_toml(path)
+        if "directory" in lines:
+            raise ConfigurationError(
+                f"{path}: remove `directory`. It is always the folder that contains this file."
+            )
+        profile = lines.get("profile")
+        # Earlier releases resolved it against the working directory, which remains the fallback.
+        if (
+            isinstance(profile, str)
+            and (beside := path.parent / Path(profile).expanduser()).exists()
+        ):
+            lines["profile"] = beside
+        return validate_settings(cls, lines | {"directory": Path(directory)}, str(path))
+
+    @property
+    def quoted_names(self) -> list[tuple[NameKind, str]]:
+        """The model and meter names that the provider must register before the gateway can sign
+        quotes.
+        """
+        found = {
+            each
+            for name, route in self._quoted
+            for each in (
+                (NameKind.MODEL, route.sold_as or name),
+                *((NameKind.METER, meter) for meter in route.prices or ()),
+            )
+        }
+        return sorted(found)
+
+    @property
+    def upstreams(self) -> Iterator[tuple[str, Route]]:
+        """Each model server of each route, with the route's name."""
+        for name, route in self.routes.items():
+            yield from ((name, each) for each in (route, *route.upstreams) if each.upstream)
+
+    @property
+    def _quoted(self) -> Iterator[tuple[str, Route]]:
+        for name, route in self.upstreams:
+            if route.prices is not None and route.provider in {None, self.name}:
+                yield name, route
+
+    def file(self, path: Path) -> Path:
+        return self.directory / path.expanduser()
+
+
+def require_stripe_secret(settings: Settings) -> None:
+    """Raises ConfigurationError if Stripe is configured without its signing secret, and warns if
+    it is in test mode.
+    """
+    if settings.top_up and settings.top_up.stripe:
+        _ = settings.top_up.stripe.secret
+        if not settings.top_up.stripe.live_mode:
+            logging.getLogger("tallystick.gateway").warning(
+                "top_up.stripe.live_mode is false: Stripe's test card buys real credit."
+            )

@@ -1,0 +1,214 @@
+"""Settings of the models that a gateway sells, and of their servers."""
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal, Self
+from urllib.parse import urlsplit
+
+from pydantic import (
+    BeforeValidator,
+    Field,
+    PrivateAttr,
+    ValidationInfo,
+    field_validator,
+    model_validator,
+)
+
+from tallystick import Meter
+from tallystick.texts.settings_files import Section
+from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.settings.validators import (
+    Amount,
+    Name,
+    Price,
+    check_order,
+)
+
+_METERS: Final = {meter.label: meter for meter in Meter}
+# Settings that belong to one server or to the whole model, and those that belong to one provider.
+_NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
+# A route without an upstream needs one of these.
+_FOR_JOINED: Final = frozenset(
+    {"order", "tokenizer", "hidden_reasoning", "max_price", "template_tokens"}
+    | {"recount", "recount_tolerance"}
+)
+_OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as", "wait_for_usage"})
+
+
+@dataclass(frozen=True, slots=True)
+class JoinedLimits:
+    """What a hub allows a joined provider's server. `networks` is None for any."""
+
+    max_output: int
+    networks: frozenset[str] | None = None
+
+
+class Route(Section):
+    """A model that the gateway sells, and the servers that run it.
+
+    Attributes:
+        upstream: The base URL of the model server's API, up to `/v1`. It may be empty if the route
+            has `upstreams`, or sets rules for the providers that have joined.
+        max_output: The most output tokens of one response. It is sent upstream as the cap, and
+            sizes holds. 0 for an embedding or reranking model.
+        model: The model's name on the server; None for the route's name.
+        sold_as: Its name on the provider's rate card; None for the route's name.
+        prices: Per million tokens of each meter, in the gateway's unit, or `free`. None: the
+            provider's published rate card applies.
+        secret_variable: The environment variable with the server's API key; empty for none.
+        running_usage: Whether the server can report usage in each chunk (`continuous_usage_stats`
+            of vLLM and SGLang).
+        stream_upstream: Whether to request a stream for non-streaming calls, and assemble it. None:
+            only with `running_usage`, or for several choices.
+        finish_abandoned: Whether to let a call finish after its client has disconnected, and charge
+            all of it. For upstreams that bill it anyway.
+        wait_for_usage: Whether to keep reading after a disconnect, so that the call keeps its cache
+            discount. None: only on the gateway's own provider's servers.
+        probe_usage: Whether an unreported prompt may be counted by repeating the request with a cap
+            of one token.
+        cap_field: The name of the cap in chat completions; None to detect it.
+        context_length: The model's context, in tokens; None to ask the server.
+        tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds
+            are then sized by tokens instead of bytes, and joined providers' calls are recounted.
+        recount: Whether to only `report` a lower count of the hub, or to `charge` it.
+        recount_tolerance: By how many percent a provider's count may exceed the hub's.
+        hidden_reasoning: Whether joined providers are paid for reasoning that they do not send.
+            None: as the hub has accepted each provider.
+        template_tokens: The tokens that a joined provider's chat template may add to a prompt.
+        forward_trace: Whether to send the client's `traceparent` and `tracestate` to the server.
+        max_price: The highest `input` and `output` prices at which the model is sold.
+        image_tokens: The most tokens of one image; 0 for a model that takes no images.
+        file_tokens: The tokens to hold for a request's PDFs; 0 to refuse PDFs. They also need
+            `image_tokens`.
+        fields: Further request fields to forward. They must not raise the cost.
+        refused_fields: Request fields to refuse, such as one that crashes the server.
+        answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
+        first_token_timeout_s: How long to wait for a stream's first token if another upstream can
+            take over.
+        provider: Who is paid for this server's calls; None for the gateway's own provider.
+        region: Where the server is; None for its provider's region.
+        order: How to choose among upstreams: by `price`, by `latency`, by `priority` as they are
+            listed, or by a list of providers.
+        upstreams: Further servers. Each inherits the route's settings, except its address, secret
+            and region, and another provider's prices.
+    """
+
+    upstream: str = ""
+    max_output: int = Field(ge=0, le=10_000_000)
+    model: str | None = None
+    sold_as: str | None = None
+    prices: dict[str, Price] | None = None
+    secret_variable: str = ""
+    running_usage: bool = False
+    stream_upstream: bool | None = None
+    finish_abandoned: bool = False
+    wait_for_usage: bool | None = None
+    probe_usage: bool = True
+    cap_field: Literal["max_tokens", "max_completion_tokens"] | None = None
+    context_length: int | None = Field(default=None, gt=0, le=1_000_000_000)
+    tokenizer: str | None = Field(default=None, min_length=1)
+    recount: Literal["report", "charge"] = "report"
+    recount_tolerance: float = Field(default=5, ge=0, le=100)
+    hidden_reasoning: bool | None = None
+    template_tokens: int = Field(default=1_024, ge=0, le=1_000_000)
+    forward_trace: bool = False
+    max_price: dict[Literal["input", "output"], Amount] = Field(default_factory=dict)
+    image_tokens: int = Field(default=0, ge=0, le=1_000_000)
+    file_tokens: int = Field(default=100_000, ge=0, le=1_000_000)
+    fields: tuple[str, ...] = ()
+    refused_fields: tuple[str, ...] = ()
+    answer_timeout_s: float = Field(default=300, gt=0, le=86_400)
+    first_token_timeout_s: float = Field(default=30, gt=0, le=86_400)
+    provider: Name | None = None
+    region: Name | None = None
+    order: Annotated[str | tuple[str, ...], BeforeValidator(check_order)] = "price"
+    upstreams: tuple["Route", ...] = ()
+    _secret: str = PrivateAttr(default="")
+    _joined: JoinedLimits | None = PrivateAttr(default=None)
+
+    @field_validator("upstreams", mode="before")
+    @classmethod
+    def _inherit(cls, upstreams: object, info: ValidationInfo) -> object:
+        if not isinstance(upstreams, list | tuple):
+            return upstreams
+        return [inherited(info.data, x) | x if isinstance(x, dict) else x for x in upstreams]
+
+    @model_validator(mode="after")
+    def _has_upstream(self) -> Self:
+        if not (self.upstream or self.upstreams or self.model_fields_set & _FOR_JOINED):
+            raise ValueError("missing setting upstream")
+        if any(not each.upstream or each.upstreams for each in self.upstreams):
+            raise ValueError(
+                "each entry in `upstreams` must set `upstream`, and must not have nested "
+                "`upstreams`"
+            )
+        return self
+
+    def with_secret(self, secret: str, changes: Mapping[str, object]) -> Self:
+        """Returns a copy with these changes, for a server whose API key is `secret`."""
+        copy = self.model_copy(update=changes)
+        copy._secret = secret  # noqa: SLF001 - of the same class
+        return copy
+
+    def with_limits(self, joined: JoinedLimits, changes: Mapping[str, object]) -> Self:
+        """Returns a copy with these changes, for a provider that has joined a hub."""
+        copy = self.model_copy(update=changes)
+        copy._joined = joined  # noqa: SLF001 - of the same class
+        return copy
+
+    @property
+    def joined(self) -> JoinedLimits | None:
+        """None for the gateway's own provider, whose counts are trusted."""
+        return self._joined
+
+    @field_validator("upstream")
+    @classmethod
+    def _is_address(cls, text: str) -> str:
+        if not text:
+            return text
+        parts = urlsplit(text)
+        if parts.scheme not in {"http", "https"} or not parts.hostname or not text.isprintable():
+            raise ValueError("must be an address such as http://127.0.0.1:8000/v1")
+        try:
+            _ = parts.hostname.encode("idna"), parts.port
+        except ValueError:
+            raise ValueError("has an invalid host name or port") from None
+        if parts.query or parts.fragment or parts.username is not None:
+            raise ValueError("must not contain a query or credentials; use secret_variable instead")
+        return text.rstrip("/")
+
+    @field_validator("prices")
+    @classmethod
+    def _are_prices(
+        cls, prices: dict[str, str] | None, info: ValidationInfo
+    ) -> dict[str, str] | None:
+        unknown = sorted((prices or {}).keys() - _METERS.keys())
+        if unknown:
+            raise ValueError(f"has an unknown meter: {unknown[0]}")
+        needed = ("input", "output") if info.data.get("max_output") else ("input",)
+        if prices is not None and not prices.keys() >= {*needed}:
+            raise ValueError(f"must include a price for {' and '.join(needed)}")
+        return prices
+
+    @property
+    def secret(self) -> str:
+        """The model server's API key, or "" if it has none.
+
+        Raises:
+            ConfigurationError: The variable is not set, or its value cannot be sent in a header.
+        """
+        if not self.secret_variable:
+            return self._secret
+        secret = os.environ.get(self.secret_variable, "").strip()
+        if not (secret and secret.isprintable() and secret.isascii()):
+            problem = "contains invalid characters" if secret else "is not set"
+            raise ConfigurationError(f"The environment variable {self.secret_variable} {problem}.")
+        return secret
+
+
+def inherited(route: Mapping[str, object], upstream: Mapping[str, object]) -> dict[str, object]:
+    """Returns the settings that one of a route's `upstreams` takes from the route."""
+    is_same = upstream.get("provider", route.get("provider")) == route.get("provider")
+    skipped = _NOT_INHERITED if is_same else _NOT_INHERITED | _OF_PROVIDER
+    return {name: value for name, value in route.items() if name not in skipped}
