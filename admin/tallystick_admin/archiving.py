@@ -19,10 +19,10 @@ from tallystick_admin.backup import back_up
 from tallystick_admin.backup_locations import read_members
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History
-from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.files import Backup, DamagedBackupError, LastEpoch
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.errors import NodeError
 from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle

@@ -10,12 +10,12 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.storage import (
+from tallystick_node.object_store.locations import open_location
+from tallystick_node.object_store.storage import (
     DirectoryStorage,
     InvalidLocationError,
     Storage,
     StorageError,
-    open_location,
 )
 
 

@@ -19,14 +19,14 @@ from tallystick_core import block_header
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
 from tallystick_admin.backup import fetch_page
-from tallystick_node.archive.builder import Built
-from tallystick_node.archive.epochs import Epochs
-from tallystick_node.archive.replay import EpochReplay
-from tallystick_node.archive.table_file import DamagedFileError, TableFile
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.log_files import LogFileAppender, LogFileEntry
-from tallystick_node.backups.storage import Storage, StorageError
+from tallystick_node.epochs.builder import Built
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.replay import EpochReplay
+from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.errors import NodeError
+from tallystick_node.object_store.storage import Storage, StorageError
 from tallystick_node.throttle import Throttle
 
 _EPOCH_FILE: Final = re.compile(r"epochs/(\d{10})-([0-9a-f]{64})\.(?:epoch|snapshot)")

@@ -1,7 +1,7 @@
 """Fetches and installs the TLS certificates of running nodes.
 
 A node presents its certificate to any client, and accepts a newer one from any client if a trusted
-CA signed it (tallystick_node/peers/certificate_updates.py). The holder of the CA key can therefore
+CA signed it (tallystick_node/admin/certificate_updates.py). The holder of the CA key can therefore
 renew all nodes remotely.
 """
 

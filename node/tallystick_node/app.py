@@ -23,6 +23,7 @@ from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.records.kinds import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
+from tallystick_node.admin.certificate_updates import CertificateUpdates
 from tallystick_node.applying.apply import Applier
 from tallystick_node.applying.replay import rebuild_state
 from tallystick_node.archive.node_archive import NodeArchive
@@ -59,7 +60,6 @@ from tallystick_node.limits import (
     STOP_GRACE_S,
 )
 from tallystick_node.metrics import NodeMetrics, serve_metrics
-from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.peers.certificates import (
     server_credentials,
     trusted_authorities,

@@ -21,7 +21,7 @@ from tallystick_admin.backup_locations import read_members
 from tallystick_cluster import manage
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.storage import DirectoryStorage
+from tallystick_node.object_store.storage import DirectoryStorage
 
 # After records on these days, counted from the previous one, earlier log leaves the nodes.
 DAYS_TO_DELETE = (1, 101, 1, 1, 1)

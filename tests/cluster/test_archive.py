@@ -21,9 +21,10 @@ from tallystick_ledger.records import Transfer
 from tallystick_ledger.records.kinds import Scope
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.repair import PeerChannels
-from tallystick_node.archive.notes import SIGNED_FILE
-from tallystick_node.backups.files import CONTENTS_FILE, Backup
+from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE
+from tallystick_node.epochs.notes import SIGNED_FILE
+from tallystick_node.object_store.storage import CONTENTS_FILE
 from tallystick_node.peers.identity import NodeIdentity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

@@ -14,11 +14,11 @@ from tallystick_admin.archiving import collect_signatures, extend_archive
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.archive.builder import EpochBuilder
-from tallystick_node.archive.epochs import Epochs
 from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.storage import Storage
+from tallystick_node.epochs.builder import EpochBuilder
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.object_store.storage import Storage
 from tallystick_node.throttle import Throttle
 
 

@@ -16,10 +16,10 @@ from tests.operations.test_s3_backups import server, url  # noqa: F401 - fixture
 
 from tallystick_admin.backup_locations import open_storage
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.s3_storage import PART_BYTES
 from tallystick_node.config import CONFIG_FILE
+from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch
+from tallystick_node.object_store.s3_storage import PART_BYTES
 
 pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server")]
 

@@ -19,9 +19,9 @@ from tallystick.cli import app
 from tallystick_admin.backup_locations import open_storage
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.s3_storage import Bucket
-from tallystick_node.backups.storage import StorageError
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.object_store.s3_storage import Bucket
+from tallystick_node.object_store.storage import StorageError
 
 pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server")]
 

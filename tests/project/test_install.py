@@ -163,7 +163,7 @@ def test_installation_is_self_contained(place: Place) -> None:
     home = place.run("python", "-c", "import tallystick_core; print(tallystick_core.__file__)")
     assert Path(home).is_relative_to(place.directory)
     if place.extras == EXTRAS:
-        optional = "psycopg, pyarrow.parquet, tokenizers, tallystick_node.backups.s3_storage"
+        optional = "psycopg, pyarrow.parquet, tokenizers, tallystick_node.object_store.s3_storage"
         place.run("python", "-c", f"import {optional}, tallystick_gateway.top_up.stripe_webhook")
 
 

@@ -24,11 +24,11 @@ from tallystick import Receipt, errors
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.archive.boundaries import epoch_path
-from tallystick_node.archive.epochs import Epochs
-from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch, sign_epoch
-from tallystick_node.backups.storage import StorageError
 from tallystick_node.config import ArchiveSettings
+from tallystick_node.epochs.boundaries import epoch_path
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, sign_epoch
+from tallystick_node.object_store.storage import StorageError
 from tallystick_node.storage.archive_rows import BASE_KEY, Base
 
 if TYPE_CHECKING:

@@ -43,8 +43,9 @@ from tallystick.transport import nodes as sdk_nodes
 from tallystick.transport.direct_connection import DirectConnection
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node import app, fatal_errors
-from tallystick_node.archive import old_log, table_file
+from tallystick_node.archive import old_log
 from tallystick_node.clients import direct_connections
+from tallystick_node.epochs import table_file
 from tallystick_node.storage import disk_space
 
 Scene = Callable[["Simulation"], Awaitable[None]]

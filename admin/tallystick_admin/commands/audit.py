@@ -55,9 +55,9 @@ from tallystick_node.archive.old_log import attach
 from tallystick_node.backups.check import Trusted, audit_backup
 from tallystick_node.backups.files import Backup, is_backup
 from tallystick_node.backups.missing_records import SignedTreeHead, read_tree_head, split_discarded
-from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
+from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,

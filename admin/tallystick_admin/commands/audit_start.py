@@ -8,10 +8,10 @@ from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.archive.epochs import Epochs
 from tallystick_node.backups.check import Trusted, signed_start
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.directory_sync import replace_file
+from tallystick_node.epochs.chain import Epochs
 
 
 def start_of_audit(

@@ -35,13 +35,13 @@ from tallystick_admin.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.restore import append_node_log
-from tallystick_node.backups.storage import Storage, StorageError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.limits import ARCHIVE_POLL_S
+from tallystick_node.object_store.storage import CONTENTS_FILE, Storage, StorageError
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle

@@ -1,1 +1,1 @@
-"""Signed epochs: the format in which old log is archived (format.md section 20, ADR 0028)."""
+"""What a running node does with the archive: it signs, installs, deletes and reads old log."""

@@ -16,10 +16,10 @@ import structlog
 
 from tallystick_node import limits
 from tallystick_node.applying.cited_payments import keep_old_citations
-from tallystick_node.archive.boundaries import SnapshotRows
 from tallystick_node.archive.local_files import EpochFiles, Rest
 from tallystick_node.archive.old_log import ArchivedLog, first_local_epoch
 from tallystick_node.archive.signing import EpochSigner
+from tallystick_node.epochs.boundaries import SnapshotRows
 from tallystick_node.storage import Store
 
 _log = structlog.get_logger(__name__)

@@ -17,12 +17,12 @@ from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import hash_of
-from tallystick_node.archive.boundaries import SnapshotRows
-from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles, Rest
-from tallystick_node.archive.notes import SignedEpoch, read_signed
 from tallystick_node.archive.old_log import ArchivedLog, first_local_epoch
-from tallystick_node.backups.storage import Storage
+from tallystick_node.epochs.boundaries import SnapshotRows
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.notes import SignedEpoch, read_signed
+from tallystick_node.object_store.storage import Storage
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import Store
 from tallystick_node.storage.membership_changes import MembershipChange

@@ -13,10 +13,9 @@ from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Final, TypeVar
 
-from tallystick_node.archive.table_file import DamagedFileError, TableFile
 from tallystick_node.archive_jobs import idle, may_wait
-from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
 from tallystick_node.directory_sync import owner_only_opener, sync_directory
+from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError
 from tallystick_node.limits import (
     ACCOUNT_STARTS_KEPT,
@@ -24,6 +23,7 @@ from tallystick_node.limits import (
     MAX_MARGIN_BYTES,
     READ_CHUNK_BYTES,
 )
+from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError
 
 _T = TypeVar("_T")
 _FOLDER: Final = "epochs"

@@ -26,7 +26,6 @@ from tallystick_node.archive.install import Staged, VerifiedNote, install, may_j
 from tallystick_node.archive.old_log import ArchivedLog, attach, files_of
 from tallystick_node.archive.signing import EpochMismatchError, EpochSigner
 from tallystick_node.archive_jobs import ArchiveJob, idle
-from tallystick_node.backups.files import CONTENTS_FILE
 from tallystick_node.config import ArchiveSettings, NodeConfig
 from tallystick_node.consensus.actions import Alarm, AlarmKind
 from tallystick_node.consensus.replica import Replica
@@ -34,6 +33,7 @@ from tallystick_node.environment import Environment
 from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.metrics import NodeMetrics
+from tallystick_node.object_store.storage import CONTENTS_FILE
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.reading.reads import Reads
 from tallystick_node.storage import Store

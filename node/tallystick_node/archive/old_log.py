@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Final, cast
 from tallystick_core import HistorySearch
 
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.archive.boundaries import EpochRows, SnapshotRows, Summary, epoch_path
-from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles
-from tallystick_node.archive.notes import block_of_index, index_of_block
 from tallystick_node.archive_jobs import is_page_due
-from tallystick_node.backups.storage import open_location
 from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.epochs.boundaries import EpochRows, SnapshotRows, Summary, epoch_path
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.notes import block_of_index, index_of_block
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import OLD_ENTRIES_A_READ, OLD_HASH_RANGES_KEPT
+from tallystick_node.object_store.locations import open_location
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.storage.archive_rows import Base

@@ -16,12 +16,12 @@ from tallystick_core import cited_sequences
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.proofs import merkle_tiles
 from tallystick_node.applying.cited_payments import load_citations
-from tallystick_node.archive.boundaries import Summary, epoch_path, snapshot_path
-from tallystick_node.archive.builder import Built, EpochBuilder
-from tallystick_node.archive.epochs import Epochs
 from tallystick_node.archive.local_files import EpochFiles, Rest
-from tallystick_node.archive.notes import index_of_block, sign_epoch
 from tallystick_node.archive.old_log import ArchivedLog
+from tallystick_node.epochs.boundaries import Summary, epoch_path, snapshot_path
+from tallystick_node.epochs.builder import Built, EpochBuilder
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.notes import index_of_block, sign_epoch
 from tallystick_node.errors import ArchiveUnavailableError, NodeError
 from tallystick_node.limits import SEALED_AT_ONCE_BYTES
 from tallystick_node.peers.identity import NodeIdentity

@@ -14,11 +14,6 @@ from dataclasses import replace
 from tallystick_core import BlockError
 
 from tallystick_node.admin.audit import FileBlocks
-from tallystick_node.archive.boundaries import NO_NAME
-from tallystick_node.archive.builder import Built
-from tallystick_node.archive.epochs import Epochs
-from tallystick_node.archive.replay import EpochReplay
-from tallystick_node.archive.table_file import TableFile
 from tallystick_node.backups.files import (
     Backup,
     BackupError,
@@ -28,6 +23,11 @@ from tallystick_node.backups.files import (
 )
 from tallystick_node.backups.log_files import JoinedFiles
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.epochs.boundaries import NO_NAME
+from tallystick_node.epochs.builder import Built
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.replay import EpochReplay
+from tallystick_node.epochs.table_file import TableFile
 
 
 class Archiver:

@@ -16,11 +16,11 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditError, AuditResult, FileBlocks, audit
-from tallystick_node.archive.builder import Built
-from tallystick_node.archive.epochs import Epochs
-from tallystick_node.archive.notes import SIGNED_FILE, read_signed
-from tallystick_node.archive.replay import EpochReplay
 from tallystick_node.backups.files import Backup, BackupError
+from tallystick_node.epochs.builder import Built
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.notes import SIGNED_FILE, read_signed
+from tallystick_node.epochs.replay import EpochReplay
 
 
 @dataclass(frozen=True, slots=True)

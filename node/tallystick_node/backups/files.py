@@ -51,16 +51,15 @@ from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members
 from tallystick_node.admin.audit import AuditError, FileBlocks
-from tallystick_node.archive.boundaries import Summary, epoch_path
-from tallystick_node.archive.epochs import Epochs
-from tallystick_node.archive.table_file import DamagedFileError, TableFile
 from tallystick_node.backups import log_files
 from tallystick_node.backups.log_files import JoinedFiles, LogFileEntry, LogFileError
-from tallystick_node.backups.storage import DirectoryStorage, Storage
+from tallystick_node.epochs.boundaries import Summary, epoch_path
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.errors import NodeError
+from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, Storage
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
-CONTENTS_FILE: Final = "backup.json"
 # Format 2 adds compressed log files. A backup without any is still written in format 1.
 # Format 3, the archive, adds epochs.
 _FORMATS: Final = (1, 2, 3)

@@ -37,17 +37,17 @@ from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import keep_old_citations
 from tallystick_node.archive.install import Staged, install, stage
-from tallystick_node.archive.notes import RESTORED_RUNS
 from tallystick_node.archive.old_log import attach
-from tallystick_node.archive.replay import EpochReplay
 from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, blocks_from
-from tallystick_node.backups.storage import open_location
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
+from tallystick_node.epochs.notes import RESTORED_RUNS
+from tallystick_node.epochs.replay import EpochReplay
 from tallystick_node.errors import AlreadyInitialisedError
+from tallystick_node.object_store.locations import open_location
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,

@@ -27,21 +27,16 @@ from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members, decode
-from tallystick_node.archive.boundaries import starts_epoch
-from tallystick_node.backups.files import (
-    CONTENTS_FILE,
-    Backup,
-    BackupError,
-    DamagedBackupError,
-    Manifest,
-)
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, Manifest
 from tallystick_node.backups.log_files import (
     LogFileAppender,
     LogFileEntry,
     LogFileError,
     unreadable_file_error,
 )
-from tallystick_node.backups.merkle_leaves import find_members_record, leaf_hashes
+from tallystick_node.epochs.boundaries import starts_epoch
+from tallystick_node.epochs.merkle_leaves import find_members_record, leaf_hashes
+from tallystick_node.object_store.storage import CONTENTS_FILE
 
 _SEED_BYTES: Final = 32
 # In format 3, every round rereads the last file.

@@ -4,7 +4,7 @@ Certificates expire, and the genesis pins only the key. An operator may therefor
 with a newer certificate for the same key while the node runs. New connections in either direction
 use the current file, and existing ones stay open. An unusable file (partly written, for another key
 or from an untrusted CA) is logged and ignored, and the certificate loaded at startup is used
-instead. The CAs in `ca.pem` are reloaded in the same way (certificate_updates.py).
+instead. The CAs in `ca.pem` are reloaded in the same way (admin/certificate_updates.py).
 
 An expired certificate blocks all new peer and client connections, and a cluster's certificates
 usually expire on the same day. The node therefore warns daily, starting `CERTIFICATE_WARNING_DAYS`

@@ -15,11 +15,11 @@ from tallystick_node import limits
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.applying.replay import rebuild_state
-from tallystick_node.archive.boundaries import EPOCH_HEADER, SnapshotRows, epoch_path, snapshot_path
-from tallystick_node.archive.builder import EpochBuilder
-from tallystick_node.archive.epochs import Epochs
-from tallystick_node.archive.table_file import DamagedFileError, TableFile, TableWriter
-from tallystick_node.backups.storage import DirectoryStorage
+from tallystick_node.epochs.boundaries import EPOCH_HEADER, SnapshotRows, epoch_path, snapshot_path
+from tallystick_node.epochs.builder import EpochBuilder
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.table_file import DamagedFileError, TableFile, TableWriter
+from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import LogEntry
 from tallystick_node.storage.row_encoding import index_of_key
 

@@ -22,21 +22,22 @@ from tallystick_node import limits
 from tallystick_node.applying.applied_rows import AppliedBlock, read_block
 from tallystick_node.applying.replay import rebuild_state
 from tallystick_node.applying.segment_writer import SegmentBuilder
-from tallystick_node.archive import install, table_file
-from tallystick_node.archive.boundaries import SnapshotRows
+from tallystick_node.archive import install
 from tallystick_node.archive.deletion import tidy
 from tallystick_node.archive.local_files import EpochFiles
-from tallystick_node.archive.notes import RESTORED_RUNS
 from tallystick_node.archive.old_log import ArchivedLog, attach
 from tallystick_node.archive.signing import EpochSigner
 from tallystick_node.archive_jobs import idle, may_wait
-from tallystick_node.backups.storage import DirectoryStorage
+from tallystick_node.epochs import table_file
+from tallystick_node.epochs.boundaries import SnapshotRows
+from tallystick_node.epochs.notes import RESTORED_RUNS
 from tallystick_node.errors import (
     ArchiveNeededError,
     ArchiveUnavailableError,
     ConfigError,
     DamagedSegmentError,
 )
+from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.reading import shared_threads
 from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads
 from tallystick_node.reading.shared_threads import FairThreadPool

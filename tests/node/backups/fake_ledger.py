@@ -10,8 +10,8 @@ from tests.ledger.governance import test_members_file as members
 from tallystick.errors import ConnectionFailed
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_node import limits
-from tallystick_node.archive.builder import EpochBuilder
-from tallystick_node.archive.notes import sign_epoch
+from tallystick_node.epochs.builder import EpochBuilder
+from tallystick_node.epochs.notes import sign_epoch
 
 
 @pytest.fixture

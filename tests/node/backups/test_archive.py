@@ -27,14 +27,14 @@ from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.proofs import checkpoints
-from tallystick_node.archive import notes
-from tallystick_node.archive.builder import EpochBuilder
-from tallystick_node.archive.notes import SIGNED_FILE, SignedEpoch, read_signed
-from tallystick_node.archive.table_file import clear_cache
 from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.storage import DirectoryStorage, StorageError
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.epochs import notes
+from tallystick_node.epochs.builder import EpochBuilder
+from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, read_signed
+from tallystick_node.epochs.table_file import clear_cache
+from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, StorageError
 from tallystick_node.throttle import Throttle
 
 pytestmark = pytest.mark.usefixtures("short_epochs")

@@ -16,7 +16,7 @@ from tallystick import InvalidArgument
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.backup import _adopt_members_file
 from tallystick_ledger.governance.members_file import file_name
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, DamagedBackupError
+from tallystick_node.backups.files import Backup, DamagedBackupError
 from tallystick_node.backups.log_files import (
     CHUNK_BYTES,
     JoinedFiles,
@@ -25,8 +25,8 @@ from tallystick_node.backups.log_files import (
     LogFileError,
     verify,
 )
-from tallystick_node.backups.storage import DirectoryStorage
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage
 from tallystick_node.storage.damage_reports import DamageReports
 
 

@@ -43,13 +43,13 @@ from tallystick_ledger.records import Scope
 from tallystick_node.admin.audit import AuditError, FileBlocks, audit
 from tallystick_node.app import Node
 from tallystick_node.applying.segment_writer import SegmentBuilder
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
+from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.log_files import LogFileEntry
 from tallystick_node.backups.restore import check_directory, restore_node
-from tallystick_node.backups.storage import StorageError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
+from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     IDENTITY_DIRECTORY,

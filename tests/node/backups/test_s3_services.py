@@ -11,10 +11,10 @@ import pytest
 from botocore.exceptions import ClientError
 from tests.node.backup_tools import SignedLog
 
-from tallystick_node.backups import s3_storage
-from tallystick_node.backups.files import CONTENTS_FILE, Backup
-from tallystick_node.backups.storage import StorageError
+from tallystick_node.backups.files import Backup
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.object_store import s3_storage
+from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError
 
 
 def error(status, code):

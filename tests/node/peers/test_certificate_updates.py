@@ -18,10 +18,10 @@ from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes
 from tallystick_admin.commands.join import _init_node
 from tallystick_admin.errors import ClusterError
+from tallystick_node.admin.certificate_updates import CertificateUpdates
 from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file
-from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.peers.certificates import current_certificate, trusted_authorities
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import OfferCertificatesRequest
@@ -166,7 +166,7 @@ def test_key_backup_gets_new_certificate_unless_moved(identity: NodeIdentity, no
 
 
 async def test_a_failed_removal_of_an_authority_is_retried(identity, monkeypatch) -> None:
-    monkeypatch.setattr("tallystick_node.peers.certificate_updates.MEMBERS_CHECK_S", 0)
+    monkeypatch.setattr("tallystick_node.admin.certificate_updates.MEMBERS_CHECK_S", 0)
     offers = CertificateUpdates(identity)
     offers.remove_cas = Mock(side_effect=[OSError("disk full"), None])
     history = Mock(side_effect=[*[SimpleNamespace(steps=[1], ended=())] * 3, EOFError])

@@ -11,11 +11,12 @@ from tests.simulator.scenes import stored_epochs as scenes
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node import limits
 from tallystick_node.applying import replay
-from tallystick_node.archive import deletion, install, node_archive, notes, old_log
+from tallystick_node.archive import deletion, install, node_archive, old_log
 from tallystick_node.archive.citations import CitationFetcher
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.consensus import catch_up_reads
 from tallystick_node.consensus.replica import Replica
+from tallystick_node.epochs import notes
 from tallystick_node.storage import Store, store
 from tallystick_node.storage.archive_rows import BASE_KEY, ArchiveRows
 from tallystick_node.storage.old_log import WholeLog

@@ -30,9 +30,9 @@ from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.records import CorrectionReason, Refund, Transfer
 from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.archive.install import install, stage
-from tallystick_node.archive.notes import SIGNED_FILE, sign_epoch
 from tallystick_node.archive_jobs import may_wait
 from tallystick_node.backups.restore import make_store
+from tallystick_node.epochs.notes import SIGNED_FILE, sign_epoch
 from tallystick_node.storage.indexes import REBUILD_FILE
 from tallystick_node.storage.row_encoding import HardState
 

@@ -5,22 +5,19 @@ A backup has the same files in a directory as in object storage (s3_storage.py).
 
 import fcntl
 import os
-import re
 import shutil
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
-from importlib import import_module
 from pathlib import Path
 from typing import IO, Final, Protocol
 
 from tallystick_node.directory_sync import owner_only_opener, replace_file, sync_directory
 from tallystick_node.errors import NodeError
 
+CONTENTS_FILE: Final = "backup.json"
 # Limits the file size, because every run rereads the last file.
 PART_BYTES: Final = 256 * 1024 * 1024
 IN_USE: Final = "another process is writing to this backup"
-_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|s3:/")
-_S3: Final = re.compile(r"s3://(?P<bucket>[\w.-]{3,255})(?P<prefix>(/[^/?#@]+)*)/?", re.ASCII)
 
 
 class StorageError(NodeError):
@@ -71,27 +68,6 @@ class Storage(Protocol):
 
     def put_file(self, name: str, file: IO[bytes]) -> None:
         """Stores a file of any size that is named after its content, atomically and durably."""
-
-
-def open_location(location: str, base: Path) -> Storage:
-    """Returns the storage for `s3://BUCKET/PREFIX`, or for a directory relative to `base`.
-
-    Raises:
-        InvalidLocationError: The location is any other URL.
-        StorageError: The S3 library is not installed, or the AWS settings are invalid.
-    """
-    if not _URL.match(location):
-        return DirectoryStorage(base / location)
-    found = _S3.fullmatch(location)
-    if found is None or {".", ".."} & {*found["prefix"].split("/")}:
-        # Without the value, which may contain a password.
-        raise InvalidLocationError("invalid location: expected a directory or s3://BUCKET/PREFIX")
-    try:
-        module = import_module("tallystick_node.backups.s3_storage")  # optional, and slow
-    except ModuleNotFoundError as error:
-        raise StorageError("S3 needs an optional package: install tallystick[s3]") from error
-    bucket: Storage = module.Bucket(found["bucket"], f"{found['prefix']}/"[1:])
-    return bucket
 
 
 class DirectoryStorage:

@@ -39,8 +39,7 @@ from botocore import exceptions
 from botocore.config import Config
 from urllib3.exceptions import HTTPError
 
-from tallystick_node.backups.files import CONTENTS_FILE
-from tallystick_node.backups.storage import IN_USE, StorageError
+from tallystick_node.object_store.storage import CONTENTS_FILE, IN_USE, StorageError
 from tallystick_node.peers.identity import GENESIS_FILE
 
 # Smaller than in a directory, because every run downloads and uploads the last file.

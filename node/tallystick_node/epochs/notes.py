@@ -31,8 +31,8 @@ from tallystick_ledger.governance.members_file import History, MembersFile, file
 from tallystick_ledger.governance.restore import Restoration, hash_of
 from tallystick_ledger.proofs.checkpoints import cosigner_key, origin_of
 from tallystick_ledger.proofs.signed_notes import Note, to_base64
-from tallystick_node.archive.boundaries import Summary
-from tallystick_node.backups.storage import Storage
+from tallystick_node.epochs.boundaries import Summary
+from tallystick_node.object_store.storage import Storage
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage.segments import Runs
 

@@ -17,9 +17,9 @@ from tallystick_ledger.limits import HASH_BYTES
 from tallystick_ledger.proofs import merkle_tiles
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import load_citations
-from tallystick_node.archive.boundaries import SnapshotRows
-from tallystick_node.archive.builder import Built, EpochBuilder
-from tallystick_node.archive.epochs import Epochs
+from tallystick_node.epochs.boundaries import SnapshotRows
+from tallystick_node.epochs.builder import Built, EpochBuilder
+from tallystick_node.epochs.chain import Epochs
 from tallystick_node.errors import NodeError
 from tallystick_node.storage.row_encoding import index_key
 

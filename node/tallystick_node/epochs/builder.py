@@ -20,7 +20,7 @@ from tallystick_node import limits
 from tallystick_node.applying import superseded_cards
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.membership_changes import changes_in_block
-from tallystick_node.archive.boundaries import (
+from tallystick_node.epochs.boundaries import (
     EPOCH_HEADER,
     EPOCH_MAGIC,
     NO_NAME,
@@ -34,8 +34,8 @@ from tallystick_node.archive.boundaries import (
     snapshot_path,
     starts_epoch,
 )
-from tallystick_node.archive.epochs import Snapshot
-from tallystick_node.archive.table_file import TableWriter
+from tallystick_node.epochs.chain import Snapshot
+from tallystick_node.epochs.table_file import TableWriter
 from tallystick_node.storage.derived_rows import ID_ROW_BYTES, _split_into_runs, _time_bucket
 from tallystick_node.storage.name_index import _parse_entries
 from tallystick_node.storage.operator_index import _principal_rows

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Self
 
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
 from tallystick_ledger.proofs.merkle_tiles import LEVEL_BITS, LEVEL_WIDTH
-from tallystick_node.archive.boundaries import (
+from tallystick_node.epochs.boundaries import (
     EPOCH_HEADER,
     EPOCH_MAGIC,
     NO_NAME,
@@ -26,8 +26,8 @@ from tallystick_node.archive.boundaries import (
     id_time_ms,
     snapshot_path,
 )
-from tallystick_node.archive.table_file import DamagedFileError, ReadRange, TableFile
-from tallystick_node.backups.merkle_leaves import leaf_hashes
+from tallystick_node.epochs.merkle_leaves import leaf_hashes
+from tallystick_node.epochs.table_file import DamagedFileError, ReadRange, TableFile
 from tallystick_node.storage.derived_rows import _find
 from tallystick_node.storage.row_encoding import KEY_BYTES, index_key, index_of_key
 
