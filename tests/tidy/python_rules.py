@@ -80,18 +80,27 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_demo": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_loadtests": FIRST_PARTY,
 }
-# The node's folders, lowest first. Each imports only earlier ones.
-NODE_FLOORS: Final = (
-    "storage",
-    "peers",
-    "consensus",
-    "applying",
-    "reading",
-    "writing",
-    "clients",
-)
-# Each package's folders and top-level modules, lowest first. Each imports only earlier ones.
-CLIENT_LAYERS: Final = {
+# The folders and modules of each package that has folders, lowest first. Each imports only earlier
+# ones. Names joined by `+` are one layer. `*` stands for all unlisted modules, never for a folder.
+FOLDER_LAYERS: Final = {
+    "tallystick_ledger": """
+        * config encoding+genesis+governance+proofs+records+results+signing+state_rows
+        cited_payments spec
+    """,
+    "tallystick_proto": "v1 transport",
+    "tallystick_node": """
+        * storage peers consensus applying admin reading writing clients
+        object_store epochs archive backups app process __main__
+    """,
+    "tallystick_admin": "* cross_ledger_audit commands",
+    "tallystick_cluster": "* dev commands admin_plugin",
+    "tallystick_demo": "data * economy app",
+    "tallystick_loadtests": """
+        * distance drivers session concurrency report history growth swarm run rate_sweep baselines
+        options gateway bench
+    """,
+    "tallystick.cli": "support * commands",
+    "tallystick.prices": "data * adapters",
     "tallystick": """
         limits environment errors results texts prices keys profile building off_ledger transport
         reading base holding resources cross_ledger x402 old_names async_client blocking_groups
@@ -264,36 +273,40 @@ def layers(source: Source) -> Iterator[Finding]:
             yield Finding(source.path, line, f"{source.package} may not import {top}", name=top)
 
 
-def node_floors(source: Source) -> Iterator[Finding]:
-    """A folder of the node imports only those below it."""
-    folder = source.path.removeprefix("node/tallystick_node/").split("/", maxsplit=1)[0]
-    if not source.is_python or source.package != "tallystick_node" or folder not in NODE_FLOORS:
+def folder_layers(source: Source) -> Iterator[Finding]:
+    """Every folder of every package is in a layer, and imports between layers run one way."""
+    parts = source.path.removesuffix(".py").split("/")[1:]
+    if not source.is_python or len(parts) < 2 or not parts[0].startswith("tallystick"):
         return
-    above = NODE_FLOORS[NODE_FLOORS.index(folder) + 1 :]
-    for line, module in _imports(source.nodes()):
-        hit = _prefix_in(module, frozenset(f"tallystick_node.{name}" for name in above))
-        if hit:
-            yield Finding(source.path, line, f"{folder} is below {hit}, and may not import it")
+    for depth, name in enumerate(parts[1:], 1):
+        package = ".".join(parts[:depth])
+        ranks = _layer_ranks(package)
+        is_module = depth == len(parts) - 1
+        if name in ranks or (is_module and "*" in ranks):
+            yield from _upward_imports(source, package, name)
+        elif name != "__init__":
+            yield Finding(source.path, 1, f"add {name} to FOLDER_LAYERS[{package!r}]")
 
 
-def client_layers(source: Source) -> Iterator[Finding]:
-    """Imports between the folders of the SDK, the gateway and the console run one way."""
-    if not source.is_python or source.package not in CLIENT_LAYERS:
+def _layer_ranks(package: str) -> dict[str, int]:
+    order = FOLDER_LAYERS.get(package, "*").split()
+    return {name: rank for rank, layer in enumerate(order) for name in layer.split("+")}
+
+
+def _upward_imports(source: Source, package: str, name: str) -> Iterator[Finding]:
+    """Finds imports from the layers of `package` that are above its folder or module `name`."""
+    if name == "__init__" or package not in FOLDER_LAYERS:
         return
-    order, layer = (
-        CLIENT_LAYERS[source.package].split(),
-        source.path.split("/")[2].removesuffix(".py"),
-    )
-    if layer == "__init__":
-        return
-    if layer not in order:
-        yield Finding(source.path, 1, f"add {layer} to CLIENT_LAYERS")
-        return
-    above = frozenset(f"{source.package}.{name}" for name in order[order.index(layer) + 1 :])
+    ranks = _layer_ranks(package)
+    unlisted = ranks.get("*", 0)
     for line, module in _imports(source.nodes()):
-        hit = _prefix_in(module, above)
-        if hit and (source.path, hit) not in ALLOWED_IMPORTS:
-            yield Finding(source.path, line, f"{layer} may not import {hit}", name=hit)
+        if not module.startswith(f"{package}."):
+            continue
+        imported = module.removeprefix(f"{package}.").partition(".")[0]
+        target = f"{package}.{imported}"
+        is_above = ranks.get(imported, unlisted) > ranks.get(name, unlisted)
+        if is_above and (source.path, target) not in ALLOWED_IMPORTS:
+            yield Finding(source.path, line, f"{name} may not import {target}", name=target)
 
 
 def sql_in_store(source: Source) -> Iterator[Finding]:
