@@ -47,3 +47,10 @@ def past() -> Iterator[ExitStack]:
     with ExitStack() as stack:
         stack.enter_context(earlier_clock())
         yield stack
+
+
+@pytest.fixture
+def behind_ns() -> Iterator[memoryview]:
+    """Sets the clock back, for a test that moves it forward in several steps."""
+    with earlier_clock() as offset:
+        yield offset

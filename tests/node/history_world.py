@@ -100,7 +100,7 @@ async def _grow(client: AsyncClient, market: Market, world: dict[str, object]) -
     market.note(hold.receipt.sequence, "alice", "bob")
     market.note(captured.sequence, "alice", "bob")
     world["captured"] = captured.sequence
-    short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=4)
+    short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=7)
     market.note(short.receipt.sequence, "alice", "bob")
     await until_ended(client, short.id, market.alice)
 

@@ -9,7 +9,7 @@ import pytest
 from tests.client.statements.hub import Hub
 from tests.client.statements.test_reconcile import RECONCILE, cluster, found, hub, market, run
 from tests.client.test_real_cluster import layout
-from tests.earlier_clock import past
+from tests.earlier_clock import behind_ns
 from tests.ledger.receipt_samples import GENESIS, path
 
 from tallystick import Client, SigningKey
@@ -21,7 +21,7 @@ from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
 from tallystick_ledger.records import Scope
 
-__all__ = ["cluster", "hub", "layout", "market", "past", "run"]
+__all__ = ["behind_ns", "cluster", "hub", "layout", "market", "run"]
 
 OFFLINE = (
     "reconcile",
@@ -112,7 +112,7 @@ def test_evidence_gives_the_same_result_unless_altered(hub, cluster, run, tmp_pa
 @pytest.mark.thorough
 @pytest.mark.patient
 @pytest.mark.timeout(300)
-def test_evidence_from_real_nodes_reconciles_offline(past, request, run, monkeypatch):
+def test_evidence_from_real_nodes_reconciles_offline(behind_ns, request, run, monkeypatch):
     directory = request.getfixturevalue("layout").directory
     monkeypatch.chdir(directory)
     for line in (
@@ -132,9 +132,10 @@ def test_evidence_from_real_nodes_reconciles_offline(past, request, run, monkeyp
         made.publish(notice_s=90)
         bob.keys.add(SigningKey(b"r" * 32), Scope.READ)
         write_key_file(directory / "keys/reader.key", new_key_file(b"r" * 32))
-        past.close()
-        expired = made.reserve(expires_in_s=2)
+        behind_ns[0] = 90 * 10**9  # the cards take effect
+        expired = made.reserve(expires_in_s=60)
         made.serve(expired)
+        behind_ns[0] = 0
         while bob.holds.get([expired])[0].is_open:
             time.sleep(0.2)
         unpaid = trade(made)

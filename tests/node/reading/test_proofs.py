@@ -157,7 +157,7 @@ async def test_receipt_over_effect_limit_keeps_last_effects() -> None:
 async def test_expiry_effect_grants_no_receipt_for_unrelated_record(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
-    short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=4)
+    short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=7)
     await until_ended(client, short.id, market.alice)
     history = client.history(alice, signer=market.alice)
     swept = next(record for record in [each async for each in history] if record.hold_expired)
