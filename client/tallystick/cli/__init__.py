@@ -24,7 +24,7 @@ Errors go to standard error. With `--json`, they go to standard output as one ob
 import io
 import sys
 import warnings
-from typing import Annotated
+from typing import Annotated, cast
 
 import typer
 
@@ -51,10 +51,22 @@ def _print_version(wanted: bool) -> None:
         raise typer.Exit
 
 
+def _print_full_help(ctx: typer.Context, wanted: bool) -> None:
+    if wanted and not ctx.resilient_parsing:
+        typer.echo(cast("LazyGroup", ctx.command).get_full_help(ctx))
+        raise typer.Exit
+
+
 @app.callback()
 def root(
     version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Version.")
+    ] = False,
+    help_all: Annotated[
+        bool,
+        typer.Option(
+            "--help-all", callback=_print_full_help, is_eager=True, help="List all commands."
+        ),
     ] = False,
 ) -> None:
     """Declare the global options."""

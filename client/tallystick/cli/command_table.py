@@ -37,6 +37,12 @@ _OPTIONAL_PACKAGES: Final = (
 )
 # Earlier names of subcommands. They still work, but `--help` does not list them.
 _OLD_NAMES: Final = {"order": "proposal"}
+# What `--help` lists: the first commands of each of the three ways to use Tallystick.
+OVERVIEW: Final = {
+    "Pay from a program": ("dev", "account", "transfer", "receipt"),
+    "Run a ledger with other providers": ("cluster", "prepare", "node", "status", "backup"),
+    "Sell model calls": ("shop", "gateway", "console"),
+}
 
 
 def _sdk_entry(place: str, help_text: str) -> Entry:
@@ -272,6 +278,21 @@ class LazyGroup(TyperGroup):
                 self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)
         for name in _OLD_NAMES:
             self.commands[name] = TyperCommand(name, hidden=True)
+
+    def get_help(self, ctx: "Context") -> str:
+        """Returns help that lists only the commands of the overview."""
+        overview = copy(self)
+        overview.commands = {
+            name: TyperCommand(name, help=entries()[name].help, rich_help_panel=title)
+            for title, names in OVERVIEW.items()
+            for name in names
+            if name in entries()
+        }
+        overview.epilog = "`tallystick --help-all` lists all commands and the exit codes."
+        return overview.get_full_help(ctx)
+
+    def get_full_help(self, ctx: "Context") -> str:
+        return super().get_help(ctx)
 
     def resolve_command(
         self, ctx: "Context", args: list[str]

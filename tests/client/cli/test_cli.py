@@ -81,7 +81,7 @@ def market(cluster: FakeCluster, run: Run, tmp_path: Path, request: Any) -> Fake
 
 
 def test_every_subcommand_has_help(run: Run) -> None:
-    ran = run("--help")
+    ran = run("--help-all")
     assert ran.exit_code == 0
     for name in entries():
         assert name in ran.out

@@ -3,7 +3,7 @@
 import pytest
 from tests.client.cli.test_cli import Run, run
 
-from tallystick.cli.command_table import entries, panels
+from tallystick.cli.command_table import OVERVIEW, entries, panels
 
 __all__ = ["run"]  # a fixture
 
@@ -16,18 +16,32 @@ def test_each_command_is_in_one_panel() -> None:
     assert all(entry.help.endswith(".") and len(entry.help) <= 62 for entry in entries().values())
 
 
+def titles(help_text):
+    return [line.split("─")[1].strip() for line in help_text.splitlines() if line[:1] == "╭"]
+
+
+def test_the_full_help_shows_all_panels(run: Run) -> None:
+    assert titles(run("--help-all").out) == ["Options", *panels()]
+
+
 @pytest.mark.parametrize("option", ["-h", "--help"])
-def test_help_shows_the_panels(run: Run, option: str) -> None:
+def test_help_shows_the_overview_on_one_screen(run: Run, option: str) -> None:
     shown = run(option)
     assert shown.exit_code == 0
-    titles = [line.split("─")[1].strip() for line in shown.out.splitlines() if line[:1] == "╭"]
-    assert titles == ["Options", *panels()]
+    assert titles(shown.out) == ["Options", *OVERVIEW]
+    assert all(f"│ {name} " in shown.out for names in OVERVIEW.values() for name in names)
+    assert len(shown.out.splitlines()) <= 40
+    assert "tallystick --help-all" in shown.out
     assert "account to pay from" in run("transfer", option).out
 
 
 @pytest.mark.parametrize(
     ("typed", "offered"),
-    [("tallystick tran", ["transfer"]), ("tallystick cluster d", ["down"])],
+    [
+        ("tallystick tran", ["transfer"]),
+        ("tallystick nett", ["netting"]),
+        ("tallystick cluster d", ["down"]),
+    ],
 )
 def test_the_shell_completes_commands(
     run: Run, monkeypatch: pytest.MonkeyPatch, typed: str, offered: list[str]
@@ -39,7 +53,7 @@ def test_the_shell_completes_commands(
 
 
 def test_the_old_name_of_a_command_works_but_is_not_listed(run: Run) -> None:
-    listed = {line.split()[1] for line in run("--help").out.splitlines() if line[:1] == "│"}
+    listed = {line.split()[1] for line in run("--help-all").out.splitlines() if line[:1] == "│"}
     assert "proposal" in listed
     assert "order" not in listed
     assert run("order", "sign", "--help").exit_code == 0

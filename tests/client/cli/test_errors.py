@@ -50,4 +50,4 @@ def test_flags_have_no_type_in_help(command):
 
 
 def test_the_gateway_is_in_the_first_help_panel():
-    assert " gateway " in run("--help").out.partition("Start here")[2].partition("Money")[0]
+    assert " gateway " in run("--help-all").out.partition("Start here")[2].partition("Money")[0]

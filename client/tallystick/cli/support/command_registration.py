@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-# Panel titles in `tallystick --help`, in display order.
+# Panel titles in `tallystick --help-all`, in display order.
 TITLES: Final = (
     "Start here",
     "Money",
