@@ -7,7 +7,9 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 MAKEFLAGS += --no-print-directory
 
-PYTHON ?= $(shell command -v python3.11 || command -v python3 || echo python3)
+OPTIMIZED_PYTHON := .build/python/bin/python3.11
+PYTHON ?= $(or $(abspath $(wildcard $(OPTIMIZED_PYTHON))),$(shell \
+	command -v python3.11 || command -v python3 || echo python3))
 VENV := .venv
 BIN := $(VENV)/bin
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
@@ -90,6 +92,18 @@ help:
 	@echo "make wheel   one file to install elsewhere, in dist/"
 	@echo "make clean   remove all that these made"
 
+# conda-forge builds Python with profile-guided optimization, which pyenv does not. The tests then
+# take a quarter less processor time. Virtual environments that are created afterwards use it.
+.PHONY: optimized-python
+optimized-python: $(OPTIMIZED_PYTHON)
+
+$(OPTIMIZED_PYTHON):
+	@command -v micromamba >/dev/null || { \
+		echo "This needs micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> Python from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/.build/python" --override-channels \
+		--channel conda-forge python=3.11.17
+
 # Compiles the core while pip waits for the package index, so the download adds no time.
 .PHONY: build
 build: $(TOOLS_STAMP)
@@ -162,7 +176,7 @@ test-extended: build
 	@nice -n 19 $(MAKE) compile-fuzzers >/dev/null 2>&1 & \
 		trap wait EXIT; \
 		$(MAKE) --keep-going SET=extended \
-			test-install test-operations test-browser test-thorough test-real fuzz-again
+			test-install test-operations test-faults test-browser test-thorough test-real fuzz-again
 
 # Downloads the programs and models of the suites below, each of which also downloads its own.
 .PHONY: test-programs

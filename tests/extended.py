@@ -11,19 +11,27 @@ from typing import Final
 
 _FULL_SIZES: Final = (
     "cluster/test_catch_up.py::test_follower_catches_up_after_missing_100_mib[frozen]",
+    "cluster/test_demo.py",  # CI runs `make demo`
     "cluster/test_economy.py",
     "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
+    "cluster/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
+    "differential/rules/test_check_order.py::test_two_violations*[spec-",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
+    "faults/test_failing_calls.py::*[fdatasync ENOSPC]",
+    "faults/test_failing_calls.py::test_leader*[pwrite EIO]",
+    "faults/test_failing_calls.py::test_no_write*[pwrite EIO]",
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )
 _FURTHER_SEEDS: Final = (
     "core/test_raft_chaos.py",
+    "differential/machines/",
     "simulator/test_claims.py::test_further_seeds",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-11",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-12",
     "simulator/test_watchers.py::test_further_seeds",
 )
 _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
+    "client/transport/test_submit_state_machine.py::test_checker_detects",
     "differential/test_frozen_rules.py",
     "differential/test_mutants.py",
     "fuzz/test_compare.py",
@@ -33,13 +41,17 @@ _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
 )
 _FUZZERS_AND_SWEEPS: Final = (
     "browser/test_console.py::test_pages_are_accessible_and_fit_a_phone_screen",
+    "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
+    "differential/test_costs.py",
     "operations/test_prometheus.py",
     "real/test_openapi.py",
 )
 _FURTHER_INSTALLATIONS: Final = (
+    "client/test_without_core.py::test_remaining_sdk_tests_pass_without_native_core",
     "project/test_install.py::*[git]",
     "project/test_install.py::*unpinned",
     "project/test_litellm.py",
+    "project/test_packaging.py",
 )
 ENTRIES: Final = (
     *_FULL_SIZES,

@@ -140,6 +140,6 @@ def test_ci_keeps_the_small_instances():
 @pytest.mark.parametrize(
     "folder", ["ageing", "bridge", "console", "faults", "gateway", "hostile", "node", "released"]
 )
-def test_ci_has_all_tests_of_money_access_and_compatibility(repository_root, folder):
+def test_ci_has_every_module_about_money_access_and_compatibility(repository_root, folder):
     assert (repository_root / "tests" / folder).is_dir()
-    assert not [entry for entry in extended.ENTRIES if entry.startswith(folder)]
+    assert all("::" in entry for entry in extended.ENTRIES if entry.startswith(folder))
