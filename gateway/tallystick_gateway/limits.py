@@ -122,6 +122,11 @@ MAX_IDENTITY_CHARACTERS: Final = 255  # as for an OpenID Connect subject
 # By default the ledger allows a principal 1,000 keys and 4,096 limits. A member takes one key and
 # up to three limits.
 MAX_TEAM_MEMBERS: Final = 900
+# A staff list, checked before it is parsed. It may also have empty rows and disabled accounts.
+MAX_IMPORT_CHARACTERS: Final = 1_000_000
+MAX_IMPORT_LINE_CHARACTERS: Final = 8_000
+MAX_IMPORT_ROWS: Final = 3_000
+MAX_IMPORT_COLUMNS: Final = 200
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120
 # Records that one page of calls searches, and how many are read at a time.

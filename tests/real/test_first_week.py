@@ -95,8 +95,14 @@ def lead_runs_a_team(shop, seller, lead, folder):
     lead.get_by_label("CSV file").set_input_files(file)
     wait_for(lead.locator("[name=file]").input_value, "the file")
     submit(lead, "Import")
-    keys = dict(csv.reader(secret(lead).splitlines()))
-    assert list(keys) == [row[0] for row in MEMBERS[1:]]
+    assert lead.get_by_text("Members added: 20.").is_visible()
+    assert "sk-tally-" not in lead.content()
+    keys = {}
+    for number in (7, 8):
+        click(lead, "link", "Team")
+        click(lead, "link", f"成员 {number}")
+        submit(lead, "Rotate")
+        keys[f"m{number}@example.com"] = secret(lead)
 
     key, spent = keys["m7@example.com"], 0
     while (response := shop.call(key)).status_code == 200:

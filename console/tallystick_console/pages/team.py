@@ -5,7 +5,7 @@ import binascii
 import csv
 import io
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -25,9 +25,14 @@ from tallystick_console.pages.summaries import SummaryRow, summarize, visible_ch
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.customers import people
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
-from tallystick_gateway.customers.member_import import read_member, read_members, read_restrictions
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.member_import import (
+    StaffList,
+    import_staff,
+    read_member,
+    read_restrictions,
+)
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.limits import MAX_TEAM_MEMBERS
 from tallystick_gateway.store import customers
@@ -40,7 +45,12 @@ _ROLES: Final = (Role.CUSTOMER, Role.SELLER)
 
 
 @PAGES.get("/team", *_ROLES, menu=translatable("Team"), is_for_leads=True)
-def team_page(console: ConsoleContext, visit: PageRequest, secrets: str = "") -> Response:
+def team_page(
+    console: ConsoleContext,
+    visit: PageRequest,
+    secrets: str = "",
+    imported: StaffList | None = None,
+) -> Response:
     team, text = _team(console, visit), visit.query("search").casefold()
     state = visit.attempt(lambda: console.run(console.customers.state(team)))
     keys = [x for x in (state.keys.values() if state else ()) if not x.revoked_at]
@@ -61,6 +71,8 @@ def team_page(console: ConsoleContext, visit: PageRequest, secrets: str = "") ->
         spent=spent,
         default=json.loads(team.default_budget or "{}"),
         secrets=secrets,
+        imported=imported,
+        has_single_sign_on=imported and people.has_single_sign_on(console.customers, team),
         target=console.ledger.ledger_id.hex() + team.principal,
         now_ns=console.database.now_ns(),
         agreement=console.follower.agreement(selection.accounts),
@@ -89,24 +101,31 @@ def team_csv(console: ConsoleContext, visit: PageRequest) -> Response:
 
 @PAGES.post("/team/members", *_ROLES, form_page=team_page)
 def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
-    fields, amounts = {x: visit.field(x) for x in visit.form}, console.customers.amounts
-    return _add(console, visit, lambda team: [read_member(fields, amounts, team.zone)])
+    team, fields = _team(console, visit), {name: visit.field(name) for name in visit.form}
+    with rejections(visit):
+        member = read_member(fields, console.customers.amounts, team.zone)
+        ((_, secret),) = console.run(console.customers.add(team, [member]))
+    return team_page(console, visit, secret)
 
 
 @PAGES.post("/team/import", *_ROLES, form_page=team_page, has_file=True)
 def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
     """The field `file` has a file's bytes in Base64, and `table` pasted text."""
-
-    def read(team: Customer) -> list[NewMember]:
+    team = _team(console, visit)
+    with rejections(visit):
         try:
             data = base64.b64decode(visit.field("file")) or visit.form.get("table", "").encode()
             text = decode(data)
         except (InvalidArgument, binascii.Error, ValueError):
             raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
         visit.form = {**visit.form, "table": text}  # to be corrected after an error
-        return read_members(text, console.customers.amounts, team.zone)
-
-    return _add(console, visit, read)
+        staff, added = console.run(import_staff(console.customers, team, text))
+    if people.has_single_sign_on(console.customers, team):
+        added = [key for key in added if not people.is_person(key["member"])]
+    if len(added) == len(staff.members) == 1:
+        return team_page(console, visit, added[0]["api_key"], staff)
+    secrets = _csv((for_csv(key["member"]), key["api_key"]) for key in added)
+    return team_page(console, visit, secrets.replace("\r", ""), staff)
 
 
 @PAGES.post("/team/default", *_ROLES, form_page=team_page)
@@ -171,17 +190,6 @@ def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
 def budget_fields(console: ConsoleContext, visit: PageRequest) -> Budget:
     """Returns the budget in a form. An empty field lifts that limit."""
     return read_budget(console.customers.amounts, {x: visit.field(x) for x in WINDOWS})
-
-
-def _add(
-    console: ConsoleContext, visit: PageRequest, read: Callable[[Customer], list[NewMember]]
-) -> Response:
-    team = _team(console, visit)
-    with rejections(visit):
-        new = read(team)
-        secrets = [secret for _, secret in console.run(console.customers.add(team, new))]
-    rows = [(for_csv(x.identity), secret) for x, secret in zip(new, secrets, strict=True)]
-    return team_page(console, visit, _csv(rows).replace("\r", "") if rows[1:] else secrets[0])
 
 
 def _team(console: ConsoleContext, visit: PageRequest) -> Customer:

@@ -16,7 +16,7 @@ from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, Directory, serve_c
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.budgets import WINDOWS, read_amount, read_budget
 from tallystick_gateway.customers.managed import Customers, takeover_code
-from tallystick_gateway.customers.member_import import read_members
+from tallystick_gateway.customers.member_import import import_staff
 from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
@@ -24,6 +24,11 @@ from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 app = typer.Typer()
 customer_app = typer.Typer(no_args_is_help=True, help="Manage one customer and its members.")
 custody_app = typer.Typer(no_args_is_help=True, help="Protect the money of managed customers.")
+_IMPORT_WARNINGS = {
+    "ignored_columns": "ignored columns",
+    "disabled": "disabled, not added",
+    "unknown_models": "models not on sale",
+}
 _Name = Annotated[str, typer.Argument(help="The customer's name or account.")]
 _Member = Annotated[str, typer.Option(help="The member's identity, or its API key's name.")]
 
@@ -107,27 +112,23 @@ def budget(
 def import_members(
     options: Options,
     name: _Name,
-    file: Annotated[Path, typer.Argument(help="A CSV file with a column `email` or `member`.")],
+    file: Annotated[Path, typer.Argument(help="A staff list in CSV or JSON, with `email`.")],
     directory: Directory = DIRECTORY,
 ) -> None:
     """Add all members in a file, or none. Its other columns can be name, daily, monthly, total,
     expires and models.
     """
     text = read_text(file, error_type=InvalidArgument)
-
-    async def work(service: Customers, team: Customer) -> list[tuple[str, str, str]]:
-        new = read_members(text, service.amounts, team.zone)
-        return [
-            (x.identity, *key) for x, key in zip(new, await service.add(team, new), strict=True)
-        ]
-
-    rows, names = (
-        shared.serve_customer(options, directory, name, work),
-        ("member", "name", "api_key"),
+    staff, added = shared.serve_customer(
+        options, directory, name, lambda service, team: import_staff(service, team, text)
     )
-    data = {"members": [dict(zip(names, each, strict=True)) for each in rows]}
-    headline = f"Added {counted(len(rows), 'member')}. Keep the keys: they are not shown again."
-    options.print(Report(data, headline, table=Table(("member", "name", "API key"), rows)))
+    warnings = staff.warnings()
+    facts = [
+        (_IMPORT_WARNINGS[kind], ", ".join(names)) for kind, names in warnings.items() if names
+    ]
+    table = Table(("member", "name", "API key"), [tuple(key.values()) for key in added])
+    headline = f"Added {counted(len(added), 'member')}. Keep the keys: they are not shown again."
+    options.print(Report({"members": added, **warnings}, headline, facts, table))
 
 
 @customer_app.command()

@@ -1,77 +1,115 @@
-"""Reads a team's members from a CSV file, as spreadsheets save it."""
+"""Adds a team's members from a staff list, and reports what it did not use."""
 
-import csv
-import io
 import re
 import unicodedata
+from asyncio import to_thread
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from difflib import get_close_matches
+from functools import lru_cache
 from typing import Final
 
 from tallystick import ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import validate_settings
-from tallystick.texts.text_files import find_header
 from tallystick.texts.timestamps import parse_instant, parse_zone
+from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.budgets import WINDOWS, read_budget
-from tallystick_gateway.customers.teams import NewMember, clean, normalize
+from tallystick_gateway.customers.staff_table import REMARK, Column, StaffTable, read_table
+from tallystick_gateway.customers.teams import NewMember, Teams, clean, normalize
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.store.api_keys import Restrictions
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.status import read_offers
 
-_HEADINGS: Final = {
-    "member": "member|e ?mail( address)?|identity|subject|user ?(name)?|成员|(电子)?邮箱",
-    "name": "(full |display )?name|姓名|名称",
-    **{x: f"({x}|{y})( budget| limit)?" for x, y in (("daily", "per day"), ("total", "lifetime"))},
-    "monthly": "(monthly|per month)( budget| limit)?|每月预算|月预算",
-    "expires": "expires( at| on)?|expiry( date)?|到期日",
-    "models": "models?|模型",
+_TERMS: Final = (*WINDOWS, "expires", "models")
+_DISABLED: Final = {
+    "enabled": {"false", "no", "0"},
+    "status": {"archived", "deactivated", "deprovisioned", "disabled", "inactive", "suspended"},
 }
-# An ignored column must not be a misspelled budget, or its members would get another one.
-_LIKE_BUDGET: Final = re.compile("budget|limit|quota|expir|model|预算|额度")
-_LIKE_NUMBER: Final = re.compile(
-    r"#|.*(\b(id|no|nr|number|phone)\b|工号|序号|电话).*", re.IGNORECASE
-)
+_LIKE_BUDGET: Final = re.compile(r"budget|limit|quota|allowance|\bcap\b|预算|额度|限额")
+_NUMBER: Final = re.compile(r"\d[\d\s.,']*")
 _NOTE: Final = re.compile(r"#(\D.*)?|(grand )?total:?|sum|合计|总计", re.IGNORECASE)
 _ADDRESS: Final = re.compile(r"(?:[^@]*<(?=.*>))?(?:mailto:)?([^\s<>,;|]+@[^\s<>,;|]+)>?")
-_AMOUNT: Final = re.compile(r"\W?\s*\d[\d\s.,']*(\W|[A-Za-z]{3})?")
 _YEAR_FIRST: Final = re.compile(r"(?P<year>\d{4})[-/.年](?P<month>\d\d?)[-/.月](?P<day>\d\d?)日?")
 _DAY_FIRST: Final = re.compile(r"(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})")
-_SIGNS: Final = {"USD": "$", "EUR": "€", "GBP": "£", "CNY": "¥"}
-_MAX_TITLE_LINES: Final = 10
+_SIGNS: Final = {"USD": ("US$", "$"), "EUR": ("€",), "GBP": ("£",), "CNY": ("¥", "元")}
+_CURRENCY: Final = re.compile(r"US\$|[$€£¥元]|USD|EUR|GBP|CNY")
+_MAX_SHOWN_CHARACTERS: Final = 60
 
 
-def read_members(text: str, amounts: AmountFormat, zone: str) -> list[NewMember]:
-    """Returns the members in a table with the column `email` or `member`, and optionally `name`,
-    `daily`, `monthly`, `total`, `expires` and `models`. Raises `Rejected` with the line's number.
+@dataclass(frozen=True, slots=True)
+class StaffList:
+    """What a file says.
+
+    Attributes:
+        members: The members to add.
+        ignored_columns: The headings of the columns that were not used.
+        disabled: The people who are left out, because their accounts are disabled.
+        unknown_models: The members' models that the gateway does not sell at present.
     """
-    lines = [*io.StringIO(text, newline="")]
-    skipped, delimiter, header = _header_of(lines)
-    columns, found = _columns(header, amounts.decimals[0]), dict[str, NewMember]()
-    reader = csv.reader(lines[skipped:], delimiter=delimiter, skipinitialspace=True, strict=True)
-    try:
-        for row in reader:
-            cells = [each.strip() for each in row]
-            named = {x: cell for x, cell in zip(columns, cells, strict=False) if x and cell}
-            has_address = columns[0] != "member" and "@" in named.get("member", "")
-            if not any(cells) or cells == header or (_NOTE.fullmatch(cells[0]) and not has_address):
-                continue
-            if any(cells[len(header) :]):
-                raise Rejected("It has more cells than the header.")
-            for heading, column, cell in zip(header, columns, cells, strict=False):
-                if not column and _AMOUNT.fullmatch(cell) and not _LIKE_NUMBER.fullmatch(heading):
-                    raise _unknown_column_error(heading)
-            for name in named.keys() & WINDOWS.keys():
-                named[name] = _plain_amount(named[name], amounts.decimals[0], delimiter)
-            member = read_member(named, amounts, zone)
-            if found.setdefault(member.identity, member) is not member:
+
+    members: list[NewMember]
+    ignored_columns: list[str]
+    disabled: list[str]
+    unknown_models: tuple[str, ...] = ()
+
+    def warnings(self) -> dict[str, list[str]]:
+        return {
+            "ignored_columns": self.ignored_columns,
+            "disabled": self.disabled,
+            "unknown_models": [*self.unknown_models],
+        }
+
+
+async def import_staff(
+    teams: Teams, team: Customer, text: str
+) -> tuple[StaffList, list[dict[str, str]]]:
+    """Adds all members in a file, or none.
+
+    Returns:
+        The file's content, and the `member`, `name` and `api_key` of each new key.
+    """
+    staff = await to_thread(read_members, text, teams.amounts, team.zone)
+    offers = await to_thread(read_offers, teams.database)
+    sold = {*teams.settings.routes, *(offer.model for offer in offers)}
+    wanted = {model for member in staff.members for model in member.restrictions.models}
+    keys = await teams.add(team, staff.members)
+    added = [
+        {"member": member.identity, "name": name, "api_key": secret}
+        for member, (name, secret) in zip(staff.members, keys, strict=True)
+    ]
+    return replace(staff, unknown_models=tuple(sorted(wanted - sold))), added
+
+
+def read_members(text: str, amounts: AmountFormat, zone: str) -> StaffList:
+    """Reads a staff list. Raises `Rejected` with the number of the line at fault."""
+    table, unit = read_table(text), amounts.decimals[0]
+    _check_terms(table.columns, unit)
+    members: dict[str, NewMember] = {}
+    disabled = []
+    used = {column for column in table.columns if column.field in _TERMS}
+    for number, cells in table.rows.items():
+        sources = _choose_columns(table.columns, cells)
+        fields = {name: cells[column.index] for name, column in sources.items()}
+        if _is_note(cells[0], fields.get("member", "")):
+            continue
+        used.update(sources.values())
+        if any(fields.get(name, "").lower() in values for name, values in _DISABLED.items()):
+            disabled.append(_shown(fields.get("member", f"#{number}")))
+            continue
+        try:
+            _check_unused_cells(table.columns, cells, unit)
+            member = read_member(_plain_fields(fields, unit, table.delimiter), amounts, zone)
+            if members.setdefault(member.identity, member) is not member:
                 raise Rejected("%(member)s is listed twice.", member=member.identity)
-    except (Rejected, csv.Error) as error:
-        reason = error if isinstance(error, Rejected) else Rejected("Its quotes are unbalanced.")
-        line = skipped + reader.line_num
-        raise Rejected("Line %(line)s: %(reason)s", "file", line=line, reason=reason) from None
-    if not found:
+        except Rejected as reason:
+            raise table.error_at(number, reason) from None
+    if disabled and not members:
+        raise Rejected("All accounts in the file are disabled.", "file")
+    if not members:
         raise Rejected("The file lists no members.", "file")
-    return [*found.values()]
+    return StaffList([*members.values()], _ignored_columns(table, used), disabled)
 
 
 def read_member(given: Mapping[str, str], amounts: AmountFormat, zone: str) -> NewMember:
@@ -101,34 +139,75 @@ def read_restrictions(given: Mapping[str, str], zone: str) -> Restrictions:
     return Restrictions(expires_at=expires_at, models=tuple(filter(None, models)))
 
 
-def _header_of(lines: list[str]) -> tuple[int, str, list[str]]:
-    """Returns the number of lines before the members, the delimiter, and the headings."""
-    if found := find_header(lines[:_MAX_TITLE_LINES], lambda cell: _column_of(cell) == "member"):
-        return found[0] + 1, found[1], found[2]
-    if all(re.fullmatch(r"[^,;\s]+@[^,;\s]+|", each.strip()) for each in lines):
-        return 0, ",", ["email"]
-    raise Rejected("The file needs a header with the column email or member.", "file")
+def _choose_columns(columns: list[Column], cells: list[str]) -> dict[str, Column]:
+    """Returns the best column that a row has filled in for each field."""
+    filled = [column for column, cell in zip(columns, cells, strict=False) if column.field and cell]
+    chosen: dict[str, Column] = {}
+    for column in sorted(filled, key=lambda column: column.rank):
+        chosen.setdefault(column.field, column)
+    if "name" in chosen:
+        chosen.pop("first_name", None)
+        chosen.pop("last_name", None)
+    return chosen
 
 
-def _column_of(heading: str) -> str:
-    text = re.sub(r"\(.*\)|\[.*\]", "", unicodedata.normalize("NFKC", heading).lower())
-    text = " ".join(re.findall(r"[^\W_]+", text))
-    return next((name for name, names in _HEADINGS.items() if re.fullmatch(names, text)), "")
+def _is_note(first_cell: str, member: str) -> bool:
+    """Whether a row is a comment or a sum."""
+    has_address = "@" in member and member != first_cell
+    return bool(_NOTE.fullmatch(first_cell)) and not has_address
 
 
-def _columns(header: list[str], unit: str) -> list[str]:
-    columns = [*map(_column_of, header)]
-    for heading, column in zip(header, columns, strict=True):
-        stated = re.search(r"[(\[](.*)[)\]]", unicodedata.normalize("NFKC", heading))
-        is_foreign = column in WINDOWS and stated and stated[1] not in {unit, _SIGNS.get(unit)}
-        signs = {x for x in heading if x in _SIGNS.values()} - {_SIGNS.get(unit)}
-        if (
-            is_foreign or signs or columns.count(column) > 1
-            if column
-            else _LIKE_BUDGET.search(heading.lower())
-        ):
-            raise _unknown_column_error(heading)
-    return columns
+def _check_terms(columns: list[Column], unit: str) -> None:
+    """Refuses a term that has two columns, and a budget in another unit."""
+    terms = [column for column in columns if column.field in _TERMS]
+    for column in terms:
+        heading = unicodedata.normalize("NFKC", column.heading)
+        stated = {*REMARK.findall(heading), *_CURRENCY.findall(heading)}
+        is_foreign = column.field in WINDOWS and stated - {unit, *_SIGNS.get(unit, ())}
+        if is_foreign or sum(other.field == column.field for other in terms) > 1:
+            raise _unknown_column_error(column.heading)
+
+
+def _check_unused_cells(columns: list[Column], cells: list[str], unit: str) -> None:
+    """Refuses to ignore an amount of money, because the member would get another budget."""
+    if any(cells[len(columns) :]):
+        raise Rejected("It has more cells than the header.")
+    for column, cell in zip(columns, cells, strict=False):
+        if column.field or not cell:
+            continue
+        number = _CURRENCY.sub("", cell).removesuffix(unit).strip()
+        if _NUMBER.fullmatch(number) and (number != cell or _is_like_budget(column.heading)):
+            raise _unknown_column_error(column.heading)
+
+
+@lru_cache(limits.MAX_IMPORT_COLUMNS)
+def _is_like_budget(heading: str) -> bool:
+    text = heading.lower()
+    if "storage" in text:  # Google Workspace has such a limit
+        return False
+    is_misspelled = get_close_matches(text, WINDOWS, cutoff=0.75)
+    return bool(is_misspelled or _LIKE_BUDGET.search(text) or _CURRENCY.search(heading))
+
+
+def _ignored_columns(table: StaffTable, used: set[Column]) -> list[str]:
+    """Returns the unused columns' headings, or the number of a filled column without one."""
+    filled = {index for cells in table.rows.values() for index, cell in enumerate(cells) if cell}
+    return [
+        _shown(column.heading) or f"#{column.index + 1}"
+        for column in table.columns
+        if column not in used and (column.index in filled or (column.heading and not column.field))
+    ]
+
+
+def _shown(text: str) -> str:
+    return "".join(filter(str.isprintable, text[:_MAX_SHOWN_CHARACTERS]))
+
+
+def _plain_fields(fields: dict[str, str], unit: str, delimiter: str) -> dict[str, str]:
+    """Returns a row's fields as a form would have them."""
+    full_name = f"{fields.get('first_name', '')} {fields.get('last_name', '')}"
+    budget = {x: _plain_amount(fields[x], unit, delimiter) for x in WINDOWS if x in fields}
+    return {"name": full_name} | fields | budget
 
 
 def _identity(text: str) -> str:
@@ -142,7 +221,9 @@ def _identity(text: str) -> str:
 
 def _plain_amount(text: str, unit: str, delimiter: str) -> str:
     """Removes the currency's sign, and reads a comma where it has only one meaning."""
-    text = unicodedata.normalize("NFKC", text).strip(f"{_SIGNS.get(unit, '')} ")
+    text = unicodedata.normalize("NFKC", text)
+    for sign in _SIGNS.get(unit, ()):
+        text = text.removeprefix(sign).removesuffix(sign).strip()
     if re.fullmatch(r"\d{1,3}(,\d{3})+\.\d+|\d{1,3}(,\d{3}){2,}", text):
         return text.replace(",", "")
     if re.fullmatch(r"(\d+|\d{1,3}([. ]\d{3})+),(\d{1,2}|\d{4,})|0,\d+", text):
@@ -157,5 +238,5 @@ def _unknown_column_error(heading: str) -> Rejected:
         "Cannot use the column %(name)s. Expected each of email, name, daily, monthly, total, "
         "expires and models at most once, with amounts in the seller's unit.",
         "file",
-        name=heading[:40],
+        name=_shown(heading),
     )

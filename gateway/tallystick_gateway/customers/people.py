@@ -58,14 +58,30 @@ def roles_of(person: Person, settings: Oidc) -> list[Role]:
 def teams_of(person: Person, settings: Oidc, database: Database) -> dict[Customer, OidcTeam]:
     found = {}
     for name, rule in settings.teams.items():
-        if person.groups & {*rule.members, *rule.leads}:
-            with suppress(NotFound, InvalidArgument):
-                team = customers.get(database, name)
-                if name in {team.name, team.account}:  # anybody may choose a display name
-                    found[team] = rule
-                    continue
-            _LOG.warning("console.oidc.teams has %a, which is no customer's name.", name)
-    return {team: rule for team, rule in found.items() if team.is_open}
+        if person.groups & {*rule.members, *rule.leads} and (team := _open_team(database, name)):
+            found[team] = rule
+    return found
+
+
+def has_single_sign_on(teams: Teams, team: Customer) -> bool:
+    console = teams.settings.console
+    names = console.oidc.teams if console and console.oidc else ()
+    found = (_open_team(teams.database, name) for name in names)
+    return any(each and each.account == team.account for each in found)
+
+
+def is_person(identity: str) -> bool:
+    """Whether a login can match the member with this identity."""
+    return "@" in identity or identity.startswith("oidc:")
+
+
+def _open_team(database: Database, name: str) -> Customer | None:
+    try:
+        team = customers.get(database, name)
+    except (NotFound, InvalidArgument) as error:
+        _LOG.warning("Ignoring %a in console.oidc.teams: %a", name, error.message)
+        return None
+    return team if team.is_open else None
 
 
 async def member_login(teams: Teams, person: Person, team: Customer, rule: OidcTeam) -> Login:

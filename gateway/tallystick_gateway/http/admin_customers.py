@@ -19,7 +19,7 @@ from tallystick_gateway.customers.administration import (
 )
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_amount
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
-from tallystick_gateway.customers.member_import import read_members
+from tallystick_gateway.customers.member_import import import_staff
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.errors import Rejected, invalid_request
 from tallystick_gateway.http.admin_routes import (
@@ -147,6 +147,12 @@ class MemberSecret(KeySecret):
     member: str
 
 
+class ImportedMembers(ListOf[MemberSecret]):
+    ignored_columns: list[str]
+    disabled: list[str]
+    unknown_models: list[str]
+
+
 class Key(Reply):
     name: str
     hash: None
@@ -265,15 +271,12 @@ async def replace_customers_key(call: AdminCall, name: str) -> Json:
     return dict(zip(("name", "api_key"), await service.replace_key(customer), strict=True))
 
 
-@ROUTES.add("POST /customers/{name}/members", _WRITE, ListOf[MemberSecret])
+@ROUTES.add("POST /customers/{name}/members", _WRITE, ImportedMembers)
 async def import_members(call: AdminCall, name: str, given: MemberFile) -> Json:
     """Adds all members in a CSV text, or none."""
     service, team = await _find(call, name)
-    text = given.csv.removeprefix("\N{BYTE ORDER MARK}")
-    new = await asyncio.to_thread(read_members, text, call.amounts, team.zone)
-    keys = zip(new, await service.add(team, new), strict=True)
-    data = [{"member": x.identity, "name": key, "api_key": secret} for x, (key, secret) in keys]
-    return {"object": "list", "data": data}
+    staff, added = await import_staff(service, team, given.csv)
+    return {"object": "list", "data": added, **staff.warnings()}
 
 
 @ROUTES.add("GET /keys", _READ, PageOf[Key], PAGED)

@@ -1,6 +1,7 @@
 """OpenID Connect on two replicas under a sub-path, with a provider that can fail and lie."""
 
 import json
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -128,7 +129,7 @@ def test_groups_give_staff_their_roles_and_the_audit_log_their_names(shop, origi
         ("seller:sue@example.com", "sign_up.invited"),
         ("oidc:sue@example.com", "login.started"),
     ]
-    for groups in ((), ("other", "admin"), ("shown",)):
+    for groups in ((), ("other", "admin")):
         log_in("nobody", *groups, status=403)
     log_in("otto", "sre", choice="seller", status=403)
 
@@ -176,7 +177,8 @@ def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_i
         log_in(name, "research")
 
 
-def test_a_display_name_that_two_customers_share_is_no_team(shop, log_in):
+def test_a_display_name_is_a_team_unless_two_customers_share_it(shop, log_in):
+    assert "Shown Name" in log_in("sue", "admins", "shown", status=200).last.text
     shop.run(shop.service.rename(shop.team("twin").customer, "Shown Name", None))
     log_in("sue", "admins", "shown")
 
@@ -202,6 +204,14 @@ def test_only_a_verified_address_claims_an_imported_member(shop, log_in):
     log_in("stranger", "listed", status=400)
     assert "kim@example.com" in log_in("kim", "listed", email="KIM@example.com").page("/keys")
     assert "oidc:una" in log_in("una", "research", email_verified=False).page("/keys")
+
+
+def test_an_import_shows_only_the_keys_of_programs_and_what_it_ignored(log_in):
+    table = "email,models,<b>Desk\nida@example.com,m-smal,4\nnightly,,5"
+    page = log_in("liv", "leads").post("/team/import", table=table).text
+    assert re.findall(r"([\w@.]*),?sk-tally-", page) == ["nightly"]
+    assert "Ignored columns: <bdi>&lt;b&gt;Desk<" in page
+    assert "not on sale: <bdi>m-smal<" in page
 
 
 def test_invalid_tokens_are_refused(log_in):

@@ -8,6 +8,7 @@ from babel.messages.extract import DEFAULT_KEYWORDS, extract_from_dir
 from babel.messages.pofile import read_po
 from tests.console.browsing import text as text_of
 
+import tallystick_gateway
 from tallystick_console.web import text
 from tallystick_gateway.store import logins
 from tallystick_gateway.store.database import Database
@@ -48,7 +49,7 @@ def messages() -> set[str]:
     options = {"**.html": {"silent": "false", "trimmed": "true"}}
     keywords = DEFAULT_KEYWORDS | {"translatable": None}
     found = [*extract_from_dir(text.PACKAGE, methods, options, keywords)]
-    for package in (text.PACKAGE, text.PACKAGE.with_name("tallystick_gateway")):
+    for package in (text.PACKAGE, *tallystick_gateway.__path__):
         errors = dict.fromkeys(("Rejected", "AlreadyTaken"))
         found += extract_from_dir(package, methods[:1], {}, errors)
     return {each[2] if isinstance(each[2], str) else each[2][0] for each in found}
