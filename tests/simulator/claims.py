@@ -45,8 +45,8 @@ _ROWS = 12
 class Claims:
     """What the SDK has said, and the blocks of each history that has ended."""
 
-    def __init__(self, simulation: Simulation) -> None:
-        self._simulation = simulation
+    def __init__(self, simulation: Simulation, payers: Payers) -> None:
+        self._simulation, self._payers = simulation, payers
         self.histories: list[list[bytes]] = []
         self.names: dict[int, str] = {}  # how each amount is paid
         self._paid: list[tuple[int, int | None, range]] = []
@@ -86,13 +86,18 @@ class Claims:
             for envelope, each in zip(Block.parse(data).envelopes, applied.envelopes, strict=True):
                 for head in () if each.outcome.code else envelope.heads():
                     record = decode(head.data)
-                    amount = next((getattr(record, x) for x in _AMOUNTS if hasattr(record, x)), 0)
+                    amount = self._amount_of(record)
                     if amount in self.names and not each.outcome.results[head.index].code:
                         places[amount].append(each.first_sequence + head.index)
                         if len(places[amount]) > 1 and record.KIND not in _TOTALS:
                             what = f"{self.names[amount]} of {amount} was paid twice"
                             self._simulation.checks.fail(what)
         return places
+
+    def _amount_of(self, record) -> int:
+        if record.KIND is ts.Kind.CLAW_BACK:
+            return self._payers.clawed_back.get(record.grant, 0)
+        return next((getattr(record, x) for x in _AMOUNTS if hasattr(record, x)), 0)
 
 
 class Programs:
@@ -111,6 +116,8 @@ class Programs:
             *[self.batch, self.batch, self.payout, self.submit_many] * 2,
             partial(self.batch, with_keys=True),
             self.resubmit,
+            self.resolve_by_id,
+            *[self.charge_in_block] * 2,
         ]
         return self._random.sample(programs, len(programs))
 
@@ -227,6 +234,30 @@ class Programs:
         client = self._simulation.client(self._payers.payer)
         await self._resolve(client, ts.Stored.from_bytes(envelope), [amount], since)
 
+    async def resolve_by_id(self) -> None:
+        """Keeps only an envelope's ID. NEVER can then take longer than the run lasts."""
+        amount, since = self._amount("envelope ID"), self._claims.now
+        stored = self._payers.seal(amount)
+        with suppress(ts.TallystickError):
+            await self._client.submit(stored, **self._deadline())
+        for _ in range(5):
+            info = await self._retry(partial(self._client.resolve, stored.envelope_id))
+            if info.presence is not ts.Presence.NOT_YET:
+                await self._believe(info.receipt or info.refusal or info.presence, [amount], since)
+                return
+            await asyncio.sleep(3.0)
+
+    async def charge_in_block(self) -> None:
+        """Repeating a hold's `with` block is safe only if it has captured nothing."""
+        amount, since = self._amount("with block", may_fail=False), self._claims.now
+        try:
+            await self._payers.charge_in_block(amount, **self._deadline())
+        except ts.TallystickError as error:
+            if error.retryable:
+                self._claims.not_paid(amount, "retryable")
+        else:
+            self._claims.paid(amount, None, since)
+
     async def _retry(self, call):
         while True:
             try:
@@ -327,8 +358,8 @@ class Outages:
 
 async def check_claims(simulation: Simulation) -> None:
     """Starts some programs just before and during each outage, and then checks their claims."""
-    claims, chance = Claims(simulation), simulation.chance
     payers = await Payers.open(simulation)
+    claims, chance = Claims(simulation, payers), simulation.chance
     programs = Programs(simulation, payers, claims)
     transfer = partial(programs.pay, "transfer", payers.unkeyed["transfer"])
     turns = cycle(programs.shuffled())

@@ -9,6 +9,8 @@ import tallystick as ts
 
 FUNDS = 10**15
 VALID_S = 6.0
+_CORRECTIONS = 12  # more attempts to reprice, or to claw back, than a run makes
+_LARGE = 10**7  # above the amount of any payment
 Pay = Callable[..., Awaitable[ts.Receipt]]
 
 
@@ -41,10 +43,34 @@ class Payers:
             *self.accounts, FUNDS // 8, ts.SigningKey(b"v" * 32), add_key=True
         )
         self._hold = await client.holds.reserve(*self.accounts, FUNDS // 9, expires_in_s=3_000)
+        await self._charge_by_card()
+        self._grants = [
+            (await client.grants.make(self.mine, self.payee, 1, ends_in_s=3_000)).id
+            for _ in range(_CORRECTIONS)
+        ]
+        self.clawed_back: dict[bytes, int] = {}  # the amount that stands for each grant
         client._connection.valid_for_s = VALID_S
         self._offer = {"cap": FUNDS, "valid_for_s": 900}
         self._offer["environment"] = client._connection.environment
         return self
+
+    async def _charge_by_card(self) -> None:
+        """Makes charges that can be repriced, and a claim that can be paid."""
+        client, as_payee = self.client, {"signer": self.payee}
+        price = ts.Price(bytes(16), self.model, self._meter, 10**6)
+        card = (await client.cards.publish(self.unit, [price], effective_in_s=65, **as_payee)).id
+        await self.simulation.sleep(66)
+        self._priced = {"card": card, "model": self.model}
+        usage = self._usage(_LARGE)
+        self._charges = [
+            await client.payments.meter(*self.accounts, _LARGE, usage=usage, **self._priced)
+            for _ in range(_CORRECTIONS)
+        ]
+        poor = (await client.accounts.open(self.unit)).id
+        await client.units.issue(self.unit, poor, 1)
+        terms = ts.CardTerms(card, self.model, overrun=ts.Overrun.DEBT, debt_limit=_LARGE)
+        self._claim = (await client.holds.reserve(poor, self.theirs, 1, terms=terms)).id
+        await client.holds.capture(self._claim, _LARGE, final=True, usage=usage, **as_payee)
 
     @property
     def keyed(self) -> dict[str, Pay]:
@@ -74,6 +100,9 @@ class Payers:
             "capture": partial(client.holds.capture, self._hold.id, signer=self.payee),
             "redeem": self._redeem,
             "redeem_many": self._redeem_many,
+            "claim": partial(client.claims.pay, self._claim, debit_account=self.mine),
+            "reprice": self._reprice,
+            "claw_back": self._claw_back,
         }
 
     def seal(self, *amounts: int, valid_for_s: float = VALID_S) -> ts.Stored:
@@ -97,9 +126,26 @@ class Payers:
         terms = {"terms": quote.terms(self.model), "quote": quote, "expires_in_s": 900}
         return self.client.holds.reserve(*self.accounts, amount, **terms, **options)
 
+    async def charge_in_block(self, amount: int, **options) -> None:
+        hold = self.client.holds.reserve(*self.accounts, _LARGE, payee=self.payee, **options)
+        async with hold as held:
+            await held.capture(amount)
+
+    def _usage(self, count: int) -> ts.ServedUsage:
+        return ts.ServedUsage(lines=((self._meter, count),))
+
+    async def _reprice(self, amount: int, **options) -> ts.Receipt:
+        options |= self._priced | {"usage": self._usage(amount), "signer": self.payee}
+        return await self.client.payments.reprice(self._charges.pop().sequence, amount, **options)
+
+    async def _claw_back(self, amount: int, **options) -> ts.Receipt:
+        grant = self._grants.pop()
+        self.clawed_back[grant] = amount
+        return await self.client.grants.claw_back(grant, **options)
+
     async def _pay_for_usage(self, amount: int, **options) -> ts.Receipt:
         options |= {"quote": self.quote(), "occurred_at_ns": self.client.now_ns()}
-        usage = ts.ServedUsage(lines=((self._meter, amount),))
+        usage = self._usage(amount)
         meter = self.client.payments.meter
         return await meter(*self.accounts, amount, model=self.model, usage=usage, **options)
 
