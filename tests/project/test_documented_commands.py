@@ -1,7 +1,9 @@
-"""The docs mention only commands, options, SDK methods and files that exist."""
+"""Docs, messages and pages mention only commands, options, SDK methods and files that exist."""
 
+import ast
 import re
 import shlex
+from functools import cache
 from operator import attrgetter
 from pathlib import Path
 
@@ -16,8 +18,12 @@ FENCE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
 SPAN = re.compile(r"`([^`\n]+)`")
 FILE = re.compile(r"`([\w./*-]+\.(?:py|rs))`")
 METHOD = re.compile(r"(?<![\w-])client\.([a-z]\w*(?:\.[a-z]\w*)?)\b")
-MESSAGE = re.compile(r"tallystick node( stops|:)")
+MESSAGE = re.compile(r"tallystick (node|bench)( stops|[:(])")
 PLACEHOLDER = re.compile(r"[A-Z_…]+\d*")
+# A command in a message or a template: in backticks, in a tag, after a colon, or on its own line.
+ADVICE = re.compile(r"(?:`|<code>|: |^ *)tallystick ((?:(?!\. |, | \()[^`<\n;&|])+)", re.MULTILINE)
+TEMPLATE_VALUE = re.compile(r"\{\{.*?\}\}|\{\w*\}|%(\(\w+\))?[sd]")
+_load = cache(load)
 
 
 def _pages(root):
@@ -43,11 +49,11 @@ def _wrong(words, commands=None):
         return ""
     if words[0] not in commands:
         return words[0]
-    command, rest = load(words[0]), words[1:]
+    command, rest = _load(words[0]), words[1:]
     while rest and rest[0] in getattr(command, "commands", {}):
         command, rest = command.commands[rest[0]], rest[1:]
     if rest and hasattr(command, "commands") and not command.invoke_without_command:
-        return "" if PLACEHOLDER.fullmatch(rest[0]) else rest[0]
+        return "" if PLACEHOLDER.fullmatch(rest[0]) or rest[0] == "--help" else rest[0]
     known = {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
     options = [word.partition("=")[0] for word in rest if re.match(r"--?[a-z]", word)]
     return next((name for name in options if name not in known | {"--help"}), "")
@@ -61,6 +67,47 @@ def test_documented_commands_and_options_exist(repository_root):
         if (name := _wrong(words))
     ]
     assert not wrong, "\n".join(wrong)
+
+
+def _strings(node):
+    """Yields a module's strings, with a placeholder for each value of an f-string."""
+    if isinstance(node, ast.JoinedStr):
+        yield "".join(x.value if isinstance(x, ast.Constant) else "VALUE" for x in node.values)
+    elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield node.value
+    else:
+        for child in ast.iter_child_nodes(node):
+            yield from _strings(child)
+
+
+def _advised(path):
+    """Yields the words of each command that a source file, template or translation advises."""
+    text = path.read_text(encoding="utf-8")
+    if "tallystick " not in text:
+        return
+    for string in _strings(ast.parse(text)) if path.suffix == ".py" else [text]:
+        for line in ADVICE.findall(TEMPLATE_VALUE.sub("VALUE", string)):
+            if not MESSAGE.match(f"tallystick {line}"):
+                yield [word.rstrip('.,"').removesuffix("VALUE") or "VALUE" for word in line.split()]
+
+
+def test_commands_in_messages_and_pages_exist(repository_root):
+    patterns = ("*/tallystick*/**/*.py", "console/**/*.html", "console/**/*.po", "deploy/**/*.yml")
+    paths = [path for pattern in patterns for path in repository_root.glob(pattern)]
+    advised = [(path, words) for path in paths for words in _advised(path)]
+    assert len(advised) > 200
+    wrong = [
+        f"{path.relative_to(repository_root)}: tallystick {' '.join(words)}: {name}"
+        for path, words in advised
+        if (name := _wrong(words))
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_advice_is_extracted_from_messages(tmp_path):
+    source = tmp_path / "module.py"
+    source.write_text('x = f"Run `tallystick a {b} --c`. Then: " "tallystick d --e. It is --f."')
+    assert list(_advised(source)) == [["a", "VALUE", "--c"], ["d", "--e"]]
 
 
 def test_tutorial_matches_the_commands_printed_by_cluster_up(repository_root):
