@@ -55,12 +55,13 @@ def status(
         for name, item in shown
     ]
     unread = [each for each in found if each.route is None]
-    summary = (
-        f"{len(items):,} in progress, {len(urgent):,} needing attention{' (!)' * bool(urgent)}."
-    )
+    warning = " (!)" if urgent else ""
+    summary = f"{len(items):,} in progress, {len(urgent):,} needing attention{warning}."
+    if unread:
+        summary += f" Could not read {counted(len(unread), 'route')}."
     Report(
         {"routes": [_as_data(each) for each in found], "needs_person": len(urgent)},
-        summary + f" Could not read {counted(len(unread), 'route')}." * bool(unread),
+        summary,
         [(each.name, (each.obstacle and f"stopped: {each.obstacle}") or "open") for each in found],
         tables=[
             Table(
@@ -70,7 +71,7 @@ def status(
             Table(
                 ("route", "in progress", "amount>", "age>", "state"),
                 rows,
-                note="--json lists all of them." * (len(items) > len(rows)),
+                note="--json lists all of them." if len(items) > len(rows) else "",
             ),
         ],
     ).print(as_json=as_json)

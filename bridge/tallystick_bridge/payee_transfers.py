@@ -148,7 +148,8 @@ async def look_up(
                 is_mark = record.credit_account == route.spare
                 if entry.ok:
                     sequences[hold] = entry.sequence
-                    further = max(further, 2 * limits.ROUND_PAYMENTS * is_mark)
+                    if is_mark:
+                        further = max(further, 2 * limits.ROUND_PAYMENTS)
                 elif not is_mark and entry.code is not Code.REFERENCE_USED:
                     found.refused.setdefault(hold, entry.code)
             if len(sequences) == len(holds) and (further <= 0 or found.refused.keys() >= {*holds}):

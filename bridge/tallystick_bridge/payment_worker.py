@@ -369,7 +369,9 @@ class PaymentWorker:
             return None
         self._set_at_risk(payment, done.amount)
         return Capture(
-            *(payment.hold, row.maximum, CaptureSource.PROVIDER_REPORTED),
+            payment.hold,
+            row.maximum,
+            CaptureSource.PROVIDER_REPORTED,
             final=True,
             destination=payment.destination,
             delivered=done.sequence,

@@ -166,7 +166,7 @@ class Route:
         return (
             position.obstacle
             or self._closed_reason(self.source.ledger.client.now_ns())
-            or f"the funds or limits of {self.target} are used up" * is_short
+            or (f"the funds or limits of {self.target} are used up" if is_short else "")
         )
 
     def _closed_reason(self, now_ns: int) -> str:

@@ -169,7 +169,11 @@ class Reader:
             if line.meter.group in TOKENS and line.same_as is None:
                 flags = LineFlag.SAME_AS | line.flags & LineFlag.ANY
                 empty = PriceLine(
-                    *(line.model, line.meter, 0, line.tier, line.region),
+                    line.model,
+                    line.meter,
+                    0,
+                    line.tier,
+                    line.region,
                     flags=flags,
                     same_as=Meter.UNKNOWN,
                 )

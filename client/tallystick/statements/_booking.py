@@ -156,7 +156,7 @@ class Batch:
             for meter, used in lines
         ]
         amount, is_estimate = effects[0].amount, int(source in ESTIMATES)
-        values: Values = [1, amount, 0, is_estimate, amount * is_estimate]
+        values: Values = [1, amount, 0, is_estimate, amount if is_estimate else 0]
         self._set_quantities(values, lines)
         self._charged[entry.sequence] = key
         ids = known.counterparty, hold.payer, model, _or_empty(hold.end_user)

@@ -175,7 +175,7 @@ class ChargeReader:
             zone, payers = file.zone, dict[Any, set[Any]]()
             _, end_ns = day_span(in_zone(max(1, to_ns) - 1, zone).date(), zone)
             own = replace(selection, to_ns=min(selection.to_ns, end_ns))
-            by = (Dimension.COUNTERPARTY,) * (len(own.customers or ()) == 1)
+            by = (Dimension.COUNTERPARTY,) if len(own.customers or ()) == 1 else ()
             for group in reports.sums(file, own, Dimension.DAY, *by, zone=zone):
                 payers.setdefault(group.day, set()).add(group.counterparty)
             # What only a grant paid or got back may be missing from the customer's history.

@@ -347,4 +347,4 @@ class SlimSync(Sync):
         if at_ns >= tables.postings_from_ns:
             return Sync._matches(self, account, entry)  # noqa: SLF001
         is_charge = _sums.next_charge_ns(tables, at_ns) == at_ns
-        return [_sums.next_sequence(tables, at_ns) == entry.sequence] * is_charge
+        return [_sums.next_sequence(tables, at_ns) == entry.sequence] if is_charge else []

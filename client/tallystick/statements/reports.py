@@ -310,7 +310,10 @@ def invoice_sums(
     Without a `zone`, all days are added up under `date.min`.
     """
     by = [Dimension.COUNTERPARTY, Dimension.KIND]
-    by += [Dimension.MODEL] * by_model + [Dimension.DAY] * (zone is not None)
+    if by_model:
+        by.append(Dimension.MODEL)
+    if zone is not None:
+        by.append(Dimension.DAY)
     groups = sums(projection, selection, *by, zone=zone or UTC).items()
     found: dict[_Line, Sum] = {}
     for group, total in sorted(groups, key=lambda item: item[0].kind == EntryKind.USAGE):
@@ -438,7 +441,8 @@ def _summary_tables(tables: Tables, selection: Selection, by: Collection[Dimensi
     needed = {_column(each, selection) for each in (*by, *_filters(selection))}
     needed -= {"account", "day", "kind"}
     if needed <= {"model"}:
-        return ["total"] * (not needed) + (["daily_model"] if tables.zone else ["hour", "quarter"])
+        by_time = ["daily_model"] if tables.zone else ["hour", "quarter"]
+        return by_time if needed else ["total", *by_time]
     monthly = "customer_month" if needed <= {"customer", "counterparty"} else "month"
     if tables.zone:
         return [monthly, "daily"]

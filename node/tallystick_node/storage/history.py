@@ -83,7 +83,7 @@ class RunCatalog:
     def encode(self) -> bytes:
         head = _HEAD.pack(_VERSION, 0, self.chunk_records)
         return head + b"".join(
-            _RUN.pack(run.level, run.is_complete * _IS_COMPLETE, run.first, run.end)
+            _RUN.pack(run.level, _IS_COMPLETE if run.is_complete else 0, run.first, run.end)
             for run in self.runs
         )
 

@@ -126,5 +126,7 @@ async def submit_others(
         parts[number] = OUTCOME.pack(*row), answer.results[at : at + size] or bytes(size)
         at += size
     outcomes, results = map(b"".join, zip(*(parts[x] for x in sorted(parts)), strict=True))
-    wait_ms = max(answer.retry_after_ms, limits.RETRY_AFTER_MS * (_RETRY in refusals.values()))
+    wait_ms = answer.retry_after_ms
+    if _RETRY in refusals.values():
+        wait_ms = max(wait_ms, limits.RETRY_AFTER_MS)
     return replace(answer, outcomes=outcomes, results=results, retry_after_ms=wait_ms)

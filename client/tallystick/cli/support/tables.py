@@ -85,7 +85,7 @@ def column_widths(
     headings: Sequence[str], rows: Sequence[Sequence[str]], width: int
 ) -> list[int] | None:
     """Returns column widths that fit within `width`, or None if none do."""
-    columns = list(zip(*([heading.rstrip(">") for heading in headings], *rows), strict=True))
+    columns = list(zip([heading.rstrip(">") for heading in headings], *rows, strict=True))
     wanted = [max(map(cell_len, column)) for column in columns]
     least = [
         full if heading.endswith(">") else min(full, max(map(_min_width, column)))
