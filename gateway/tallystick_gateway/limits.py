@@ -153,6 +153,8 @@ CONSOLE_RESTART_S: Final = 3.0
 # How often a worker publishes what has changed, and how long a dead worker stays listed.
 STATUS_EVERY_S: Final = 1.0
 WORKER_STATUS_LIFE_S: Final = 60
+# An upgrade watches PostgreSQL's other sessions for this long, in which a worker polls many times.
+UPGRADE_WATCH_S: Final = 2.5
 # How often servers are probed and rate cards read for the console. The result is large, so it is
 # rarely written unless it changes.
 CATALOG_REFRESH_S: Final = 15.0

@@ -1,16 +1,17 @@
-"""The current release takes over the PostgreSQL database of a gateway of release 0.4.0."""
+"""The current release takes over the PostgreSQL database of gateways of earlier releases."""
 
 import asyncio
 import json
 import subprocess
 import sys
+from contextlib import closing
 
 import aiohttp
 import psycopg
 import pytest
 from tests.gateway.agents import payment_for
-from tests.gateway.processes import SHOP, TALLYSTICK, whose
-from tests.gateway.replica_processes import replica, until
+from tests.gateway.processes import ACME, SHOP, TALLYSTICK, whose
+from tests.gateway.replica_processes import TIMEOUT_S, replica, until
 from tests.gateway.runtime.test_workers import (  # noqa: F401 - fixtures
     CALL,
     cost,
@@ -19,25 +20,27 @@ from tests.gateway.runtime.test_workers import (  # noqa: F401 - fixtures
     server,
     shop,
 )
-from tests.gateway.store.old_database import make_old
+from tests.gateway.store.old_database import drop_tables
 from tests.released.programs import RELEASES, python_sources
 from x402 import x402Client
 
 from tallystick import Client, ConfigurationError, Signer, X402Scheme
-from tallystick_gateway import ApiKeys, Restrictions
-from tallystick_gateway.customers.administration import copy_key
+from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_gateway import ApiKeys, Gateway, Settings, limits
+from tallystick_gateway.cli.database import upgrade_database
 from tallystick_gateway.runtime.replicas import prepare
-from tallystick_gateway.store.database import SQLITE_FILE, URL_VARIABLE
+from tallystick_gateway.store.database import URL_VARIABLE
+from tallystick_gateway.store.engine import DatabaseEngine
+from tallystick_gateway.store.upgrade import upgrade
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(scope="module")
-def old_program():
-    environment = "env", f"PYTHONPATH={python_sources(RELEASES['0.4.0'])}"
+def program_of(release):
+    environment = "env", f"PYTHONPATH={python_sources(RELEASES[release])}"
     show = "import tallystick_gateway as a, tallystick_console as b; print(a, b)"
     shown = subprocess.check_output([*environment, sys.executable, "-c", show], text=True)
-    assert shown.count(RELEASES["0.4.0"]) == 2
+    assert shown.count(RELEASES[release]) == 2
     return *environment, TALLYSTICK
 
 
@@ -51,21 +54,86 @@ def query(url, text):
         return connection.execute(text).fetchall()
 
 
+async def create_with(old_program, shop):  # noqa: F811
+    """Creates a gateway whose database and API key come from an earlier release."""
+    await shop.create()
+    empty_database(shop.directory)
+    (shop.directory / "gateway.bound").unlink()
+    shop.edit("publish_prices = true\n", "")  # unknown to them
+    owner = shop.directory.with_name("acme.key")
+    write_key_file(owner, KeyFile(ACME, whose(shop.home, "acme")))
+    new_key = "new-key", "acme", "--account", "acme.usd", "-k", owner, "--profile", shop.home
+    shop.api_key = (await command(old_program, shop.directory, *new_key))["api_key"]
+
+
+def empty_database(directory):
+    with closing(DatabaseEngine(directory)) as engine:
+        drop_tables(engine)
+
+
+async def until_database_is(state, session):
+    async with asyncio.timeout(TIMEOUT_S):
+        while True:
+            response = await session.get("/ready")
+            if (await response.json())["database"] == state:
+                return response.status
+            await asyncio.sleep(0.1)
+
+
+async def test_an_upgrade_beside_0_5_0_and_the_way_back(shop, database, monkeypatch):  # noqa: F811
+    monkeypatch.setenv("TALLYSTICK_GATEWAY_ADMIN_TOKEN", token := "t" * 40)
+    old_program = program_of("0.5.0")
+    await create_with(old_program, shop)
+    elsewhere = shop.directory.with_name("elsewhere")
+    async with (
+        replica(shop.directory, 1, old_program) as old,
+        aiohttp.ClientSession(f"{old.url}/") as to_old,
+    ):
+        assert not query(database, "SELECT name FROM worker_status")  # it has no console
+        monkeypatch.setattr(limits, "UPGRADE_WATCH_S", TIMEOUT_S)
+        with pytest.raises(ConfigurationError, match="earlier release use it"):
+            upgrade_database(elsewhere)
+        assert (await shop.post(to_old)).status == 200
+
+        monkeypatch.setattr(limits, "UPGRADE_WATCH_S", 0)  # as if the worker were cut off
+        with closing(DatabaseEngine(elsewhere)) as engine:
+            copy = await asyncio.to_thread(upgrade, engine, is_visitor=True, is_explicit=True)
+        assert await until_database_is("away", to_old) == 503
+        admin = {"Authorization": f"Bearer {token}"}
+        changed = await to_old.patch("/admin/v1/keys/acme", json={"discount": "10"}, headers=admin)
+        assert changed.status == 503
+
+    async with (
+        Gateway(Settings.load(shop.directory)) as new,
+        aiohttp.ClientSession(f"{new.url}/") as to_new,
+    ):
+        assert (await shop.post(to_new)).status == 200
+        query(database, "UPDATE gateway_state SET schema_version = 99 RETURNING 1")
+        assert await until_database_is("incompatible", to_new) == 503
+    assert await shop.spent() == 2 * cost(5)
+
+    empty_database(shop.directory)
+    await command(old_program, shop.directory, "restore", copy)
+    later = await command(old_program, shop.directory, "new-key", "later", "--like", "acme")
+    with pytest.raises(ConfigurationError, match="went back to that release"):
+        ApiKeys(shop.directory)
+    upgrade_database(shop.directory)
+    keys = ApiKeys(shop.directory)
+    assert [keys.payer(x)[0] for x in (shop.api_key, later["api_key"])] == ["acme", "later"]
+
+
 async def test_the_first_gateway_upgrades_the_database_of_0_4_0(
     shop,  # noqa: F811
     database,  # noqa: F811
-    old_program,
     monkeypatch,
 ):
-    with monkeypatch.context() as patch:  # in SQLite, so that 0.4.0 creates PostgreSQL's tables
-        patch.delenv(URL_VARIABLE)
-        await shop.create()
-        limited = copy_key(ApiKeys(shop.directory), "limited", "acme", Restrictions(rate_limit=3))
-        make_old(ApiKeys(shop.directory).database)
-    shop.edit("publish_prices = true\n", "")  # unknown to 0.4.0
+    old_program = program_of("0.4.0")
+    await create_with(old_program, shop)
+    like = "new-key", "limited", "--like", "acme", "--rate-limit", "3"
+    limited = (await command(old_program, shop.directory, *like))["api_key"]
     shop.edit("unit =", "x402 = true\nunit =")
     shop.edit("[routes", "[console]\n[routes")
-    await command(old_program, shop.directory, "restore", shop.directory / SQLITE_FILE)
+    second = shop.directory.with_name("second")
     async with (
         replica(shop.directory, 1, old_program) as old,
         aiohttp.ClientSession(f"{old.url}/") as to_old,
@@ -73,10 +141,9 @@ async def test_the_first_gateway_upgrades_the_database_of_0_4_0(
         hold = await serve_uncharged(shop, to_old, database)
         with pytest.raises(ConfigurationError, match="earlier release is running"):
             ApiKeys(shop.directory)
+        with pytest.raises(ConfigurationError, match=r"earlier release use it: '.* #0'"):
+            prepare(second)
     await command(old_program, shop.directory, "backup", shop.directory / "old.db")
-    second = shop.directory.with_name("second")
-    with pytest.raises(ConfigurationError, match="start the first gateway"):
-        prepare(second)
     async with (
         replica(shop.directory, 1) as first,
         aiohttp.ClientSession(f"{first.url}/") as to_first,

@@ -1,6 +1,7 @@
 """The commands for a gateway's database."""
 
 import os
+from contextlib import closing
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
@@ -11,9 +12,12 @@ from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
+from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings import FILE_NAME
-from tallystick_gateway.store import maintenance, uncharged_calls
-from tallystick_gateway.store.database import URL_VARIABLE, Database
+from tallystick_gateway.store import maintenance, migrations, uncharged_calls
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.engine import URL_VARIABLE, DatabaseEngine
+from tallystick_gateway.store.upgrade import stored_version, upgrade
 
 app = typer.Typer()
 
@@ -42,9 +46,26 @@ def backup(
     as_json: JsonOption = False,
 ) -> None:
     """Back up the API keys, customers, providers, top-ups and the audit log, at any time."""
-    maintenance.back_up(keys_in(directory).database, file)
+    with closing(_open_without_upgrade(directory)) as database:
+        maintenance.back_up(database, file)
     headline = f"Wrote {file}. A restore also needs the database's secret: keep that elsewhere."
     Report({"file": str(file)}, headline).print(as_json=as_json)
+
+
+def _open_without_upgrade(directory: Path) -> DatabaseEngine:
+    if not (directory / FILE_NAME).is_file():
+        keys_in(directory)  # reports the missing gateway
+    engine = DatabaseEngine(directory)
+    version = stored_version(engine)
+    if 0 < version < len(migrations.STEPS):
+        return engine
+    engine.close()
+    if not version and (directory / "api-keys.json").exists():
+        raise ConfigurationError(
+            f"The gateway in {directory} is of release 0.3.0, which has no database.",
+            advice="Copy the whole directory instead.",
+        )
+    return keys_in(directory).database
 
 
 @app.command()
@@ -56,20 +77,24 @@ def restore(
     as_json: JsonOption = False,
 ) -> None:
     """Restore a backup into an empty database."""
-    maintenance.restore(Database(directory), file)
+    maintenance.restore(Database(directory, is_visitor=True), file)
     headline = f"Restored {file}. Next, run `tallystick gateway repeat-revocations EXPORT`."
     Report({"file": str(file)}, headline).print(as_json=as_json)
 
 
 @app.command()
 def upgrade_database(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
-    """Upgrade the database of an earlier release, and trust all rows in it. Stop that release's
-    gateways first. Only needed where the first gateway's directory is not available.
+    """Save a copy of an earlier release's database, and upgrade it. Stop that release's gateways
+    first. Needed after going back to that release, or without the first gateway's directory.
     """
     if not os.environ.get(URL_VARIABLE) and not (directory / FILE_NAME).is_file():
         keys_in(directory)  # reports the missing gateway
-    Database(directory, trusts_unbound=True, is_visitor=True).close()
-    Report({"upgraded": True}, "The database is up to date.").print(as_json=as_json)
+    with closing(DatabaseEngine(directory)) as engine:
+        copy = upgrade(engine, is_visitor=True, is_explicit=True)
+    headline = "The database is up to date."
+    if copy:
+        headline += f" Its earlier state is in {copy}."
+    Report({"upgraded": True, "copy": copy and str(copy)}, headline).print(as_json=as_json)
 
 
 @app.command()

@@ -48,14 +48,20 @@ class StatusApi:
     async def _check(self) -> Json:
         servers = await self._upstreams.check(each.route for each in self._catalog.upstreams)
         down = sum(not server.is_up for server in servers.values())
-        database = "read_only" if self._database.is_read_only else "ok"
         return {
             "ledger": "away" if self._ledger.is_unreachable else "ok",
             "journal": "ok" if self._journal.is_writable() else "full",
-            "database": "away" if self._database.is_unreachable else database,
+            "database": self._database_state(),
             "load": "overloaded" if self._budgets.is_overloaded else "ok",
             "upstreams": "down" if 0 < down == len(servers) else "degraded" if down else "ok",
         }
+
+    def _database_state(self) -> str:
+        if self._database.blocking.is_incompatible:
+            return "incompatible"
+        if self._database.is_unreachable:
+            return "away"
+        return "read_only" if self._database.is_read_only else "ok"
 
     async def _send(self, exchange: Exchange, body: Json) -> None:
         path, code = exchange.scope["path"], 200 if {*body.values()} <= {"ok", "degraded"} else 503

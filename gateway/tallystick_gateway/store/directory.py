@@ -2,6 +2,8 @@
 
 import fcntl
 import os
+import socket
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +16,11 @@ REPLICA_MARKER: Final = "replica"
 
 def is_replica(directory: Path) -> bool:
     return (directory / REPLICA_MARKER).exists()
+
+
+def replica_id(directory: Path) -> str:
+    """Identifies the gateway in a directory among all replicas, which can share a host."""
+    return sha256(os.fsencode(f"{socket.gethostname()} {directory.resolve()}")).hexdigest()
 
 
 def journal_path(directory: Path, worker: int) -> Path:

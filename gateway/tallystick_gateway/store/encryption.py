@@ -11,13 +11,13 @@ import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import cache
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
 from nacl.exceptions import CryptoError
 from nacl.secret import Aead
-from sqlalchemy import DefaultClause, Table
+from sqlalchemy import Column, DefaultClause, Integer, Table
 
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import read_text, write_text
@@ -65,6 +65,12 @@ class Cipher:
                 del values[name]
         return hmac.digest(self._mac_key, _CANONICAL([table.name, values]).encode(), "sha256")
 
+    def sign(self, table: Table, row: Mapping[Any, Any]) -> dict[str, object]:
+        """Returns a row as it is stored: with the table's columns, their defaults, and its MAC."""
+        given = {**defaults_of(table), **row, "mac": None}
+        stored = {x.name: _as_stored(x, given[x.name]) for x in table.columns}
+        return stored | {"mac": self.mac(table, stored)}
+
     def is_genuine(self, table: Table, row: Mapping[Any, Any]) -> bool:
         try:
             return hmac.compare_digest(row["mac"], self.mac(table, row))
@@ -72,7 +78,7 @@ class Cipher:
             return False
 
 
-@cache
+@lru_cache
 def defaults_of(table: Table) -> dict[str, object]:
     """Returns the default values of a table's text and integer columns."""
     given = ((x, x.server_default) for x in table.columns)
@@ -102,10 +108,21 @@ def ciphers(directory: Path, *, only_file: bool = False) -> list[Cipher]:
     return [Cipher(each) for each in secrets if each]
 
 
+def has_secret(directory: Path, check: bytes | None) -> bool:
+    """Whether the secret that a `secret_check` identifies is available."""
+    return any(each.check == check for each in ciphers(directory))
+
+
 def create_secret_file(directory: Path) -> Cipher:
     secret = MACHINE.random_bytes(32).hex()
     write_text(directory / SECRET_FILE, secret + "\n", mode=0o600)
     return Cipher(secret)
+
+
+def _as_stored(column: Column[Any], value: object) -> object:
+    if isinstance(column.type, Integer) and isinstance(value, float | bool):
+        return int(value)
+    return value
 
 
 def _context(row: Mapping[Any, Any]) -> bytes:

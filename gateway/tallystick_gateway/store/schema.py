@@ -1,4 +1,4 @@
-"""The database's current tables. A change needs a new step in `migrations.py`.
+"""The database's current tables. A change needs a new step in `migrations/`.
 
 The database holds credentials, records of outside payments and derived data, never balances. Ids
 are in hexadecimal, and times in seconds since 1970 unless their name ends in `_ns`.
@@ -9,7 +9,6 @@ A table whose rows grant access or money is defined with `_define_bound_table`. 
 `server_default`, which keeps the existing MACs valid.
 """
 
-from collections.abc import Callable
 from typing import Any, Final
 
 from sqlalchemy import (
@@ -48,7 +47,7 @@ STATE: Final = Table(
     "gateway_state",
     METADATA,
     Column("schema_version", Integer, primary_key=True, autoincrement=False),
-    Column("revision", BigInteger, nullable=False),
+    Column("last_revision", BigInteger, nullable=False, key="revision"),
     Column("account", Text),
     Column("secret_check", LargeBinary),
 )
@@ -288,8 +287,6 @@ PROBLEMS: Final = _define_expiring_table("replica_problems", replica=Text, probl
 REMOVALS: Final = _define_expiring_table("provider_removals", provider=Text, reason=Text)
 
 
-# A database of version N has had the first N of these.
-MIGRATIONS: Final[list[Callable[[Connection], None]]] = [*migrations.STEPS]
 FIRST_BOUND_VERSION: Final = 4
 
 
@@ -304,11 +301,11 @@ def version_of(connection: Connection) -> int:
     version: int = connection.execute(select(STATE.c.schema_version)).scalar_one()
     if version == 2 and inspect(connection).has_table(UNCHARGED_CALLS.name):
         return 3  # it was recorded as 2
-    if version > len(MIGRATIONS):
+    if version > len(migrations.STEPS):
         raise ConfigurationError(
             f"The gateway's database has schema version {version}, but this release supports only "
-            f"{len(MIGRATIONS)}.",
-            advice="Upgrade Tallystick.",
+            f"{len(migrations.STEPS)}.",
+            advice="Upgrade Tallystick, or restore the copy that the upgrade has saved.",
         )
     return version
 
@@ -318,19 +315,10 @@ def refuse_foreign_tables(connection: Connection, *, is_new: bool) -> None:
     found = inspect(connection)
     for name, table in METADATA.tables.items():
         if found.has_table(name) and (
-            is_new or {x["name"] for x in found.get_columns(name)} != {*table.columns.keys()}
+            is_new
+            or {x["name"] for x in found.get_columns(name)} != {x.name for x in table.columns}
         ):
             raise ConfigurationError(
                 f"The database has a table `{name}` that does not belong to a gateway.",
                 advice="Give the gateway an empty database of its own.",
             )
-
-
-def migrate(connection: Connection) -> None:
-    """Brings a database to the current schema. The caller must hold an exclusive transaction."""
-    version = version_of(connection)
-    if not version:
-        refuse_foreign_tables(connection, is_new=True)
-    for step in MIGRATIONS[version:]:
-        step(connection)
-    connection.execute(STATE.update().values(schema_version=len(MIGRATIONS)))

@@ -14,8 +14,8 @@ from typing import Any, Final
 from sqlalchemy import Row, Table, select
 
 from tallystick_gateway import limits
-from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.directory import replica_id
 from tallystick_gateway.store.schema import OFFERS, PROBLEMS, REMOVALS, SERVERS, WORKERS
 
 _REMOVAL_LIFE_S: Final = 86_400  # long enough for somebody to see the alert
@@ -133,29 +133,32 @@ def write_servers(database: Database, servers: Sequence[Fields]) -> None:
 
 def write_worker(database: Database, index: int, fields: Fields) -> None:
     name = f"{socket.gethostname()} #{index}"
-    row = {"id": f"{_replica(database)} {index}", "name": name, "seen_at": database.now_s()}
+    row = {
+        "id": f"{replica_id(database.directory)} {index}",
+        "name": name,
+        "seen_at": database.now_s(),
+    }
     _write(database, WORKERS, {**row, **fields}, limits.WORKER_STATUS_LIFE_S)
 
 
 def delete_worker(database: Database, index: int) -> None:
     with database.connect() as connection:
-        connection.execute(WORKERS.delete().where(WORKERS.c.id == f"{_replica(database)} {index}"))
+        connection.execute(
+            WORKERS.delete().where(WORKERS.c.id == f"{replica_id(database.directory)} {index}")
+        )
 
 
 def write_problems(database: Database, problems: list[str]) -> None:
     _write(
-        database, PROBLEMS, {"replica": _replica(database), "problems": problems}, _PROBLEMS_LIFE_S
+        database,
+        PROBLEMS,
+        {"replica": replica_id(database.directory), "problems": problems},
+        _PROBLEMS_LIFE_S,
     )
 
 
 def write_removal(database: Database, name: str, reason: str) -> None:
     _write(database, REMOVALS, {"provider": name, "reason": reason}, _REMOVAL_LIFE_S)
-
-
-def _replica(database: Database) -> str:
-    return hash_of(
-        f"{socket.gethostname()} {database.directory.resolve()}"
-    )  # they can share a host
 
 
 def _read(database: Database, table: Table) -> Sequence[Row[Any]]:

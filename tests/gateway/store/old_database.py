@@ -1,38 +1,50 @@
-"""Gives a database the schema of an earlier release."""
+"""Gives a database the schema of an earlier release, and rows that release 0.5.0 has written.
 
-from sqlalchemy import create_engine, inspect
+`rows_of_0_5_0.jsonl` starts with the secrets that open its rows.
+"""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+from sqlalchemy import LargeBinary, inspect
 
 from tallystick_gateway.store import encryption, migrations, schema
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.engine import DatabaseEngine
+
+_LINES = Path(__file__).with_name("rows_of_0_5_0.jsonl").read_text().splitlines()
+SECRETS = SimpleNamespace(**json.loads(_LINES[0]))
+WRITTEN_AT_NS = 1_700_000_000 * 10**9
 
 
-def lower_schema(database: Database, version: int = 2) -> None:
-    """Does what anybody with write access can."""
-    with create_engine("sqlite://").begin() as old:
-        for step in migrations.STEPS[:version]:
-            step(old)
-        found = inspect(old)
-        kept = {x: {y["name"] for y in found.get_columns(x)} for x in found.get_table_names()}
-    statements = [
-        "CREATE TABLE leases (name TEXT PRIMARY KEY, value TEXT, count BIGINT, expires_at BIGINT)"
-    ]
-    for name, table in schema.METADATA.tables.items():
-        if name not in kept:
-            statements.append(f"DROP TABLE {name}")
-        for column in (x for x in table.columns if x.name not in kept.get(name, [x.name])):
-            statements += [f"DROP INDEX ix_{name}_{column.name}"] * bool(column.index)
-            statements.append(f"ALTER TABLE {name} DROP COLUMN {column.name}")
-    with database.connect() as connection:
-        for statement in statements:
-            connection.exec_driver_sql(statement)
-        connection.execute(schema.STATE.update().values(schema_version=version))
-
-
-def make_old(database: Database, version: int = 2, *, keeps_marker: bool = False) -> None:
-    """Leaves the database, and its directory, as the earlier release would have written them."""
-    lower_schema(database, version)
-    check = encryption.ciphers(database.directory)[0].unbound_check
-    with database.connect() as connection:
+def install(database: DatabaseEngine, version: int, *, keeps_marker: bool = False) -> None:
+    """Leaves the database, and its directory, as an earlier release would have written them."""
+    tables = migrations.tables_of(version)
+    cipher = encryption.ciphers(database.directory)[0]
+    is_bound = version >= schema.FIRST_BOUND_VERSION
+    drop_tables(database)
+    with database.transaction(is_bulk=True) as connection:
+        database.lock_schema(connection)
+        migrations.create_tables(connection, version)
+        check = cipher.check if is_bound else cipher.unbound_check
         connection.execute(schema.STATE.update().values(secret_check=check))
+        for name, row in map(json.loads, _LINES[1:]):
+            if name in tables:
+                values = {x.name: _decode(x, row[x.name]) for x in tables[name].columns}
+                connection.execute(tables[name].insert(), values)
     if not keeps_marker:
-        (database.directory / "gateway.bound").unlink()
+        marker = database.path.with_suffix(".bound")
+        marker.unlink(missing_ok=True)
+        if is_bound:
+            marker.write_text("The database's rows are bound to its secret. Keep this file.\n")
+
+
+def drop_tables(database: DatabaseEngine) -> None:
+    with database.transaction(is_bulk=True) as connection:
+        database.lock_schema(connection)
+        for name in inspect(connection).get_table_names():
+            connection.exec_driver_sql(f"DROP TABLE {name}")
+
+
+def _decode(column, value):
+    return bytes.fromhex(value) if isinstance(column.type, LargeBinary) else value

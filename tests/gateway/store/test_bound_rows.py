@@ -1,20 +1,13 @@
 """Write access to the database, without its secret, creates and alters nothing that counts."""
 
-import json
-import shutil
-from contextlib import closing
-
 import pytest
 from sqlalchemy import Column, MetaData, Table, Text, select
-from tests.gateway.store.old_database import lower_schema, make_old
 from tests.gateway.store.test_database import ACCOUNT, PAYER, ROUTE
 from tests.gateway.top_up.conftest import SECRET, database, server  # noqa: F401 - fixtures
-from typer.testing import CliRunner
 
-from tallystick import ConfigurationError, SigningKey
+from tallystick import SigningKey
 from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired
 from tallystick_gateway.store import (
     customers,
@@ -22,10 +15,8 @@ from tallystick_gateway.store import (
     members,
     schema,
     sign_ups,
-    uncharged_calls,
 )
 from tallystick_gateway.store.admin_tokens import AdminTokens
-from tallystick_gateway.store.admission import claim_payment
 from tallystick_gateway.store.changes import changes_since
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -56,7 +47,7 @@ def store(database):  # noqa: F811
     (database.code,) = RedemptionCodes(database).create(5, 1, 0, "", "batch")
     ProviderStore(database).add(LAB, {"price": 1})
     Payments(database).record("bank", "1", ACCOUNT, 7, "")
-    database.write_document("note", [1])
+    sign_ups.allow(database, ["codes"])
     members.claim(database, [members.Member("cd", "ann", "ab", "ef", bytes(32))], ())
     debits.swap(database, None, debits.Debit("cd", "1", "return", 1, 1, 1))
     with database.change() as change:
@@ -73,7 +64,7 @@ def keys(store):
 
 
 def sql(store, *statements):
-    with store.connect() as connection:
+    with store.transaction() as connection:
         for statement in statements:
             connection.exec_driver_sql(statement)
 
@@ -84,7 +75,8 @@ def assert_whole(store, opened):
     assert RedemptionCodes(opened).look_up(store.code)[1] == 5
     assert [(x.file, x.terms) for x in ProviderStore(opened).all()] == [(LAB, {"price": 1})]
     assert [x.amount for x in Payments(opened).page(None, 1, None, only_open=True)] == [7]
-    assert (backlog(opened).pending_count, opened.read_document("note")) == (1, [1])
+    assert backlog(opened).pending_count == 1 + len(debits.pending(opened))
+    assert sign_ups.allowed(opened) == ["codes"]
 
 
 def altered(value):
@@ -197,67 +189,10 @@ def test_maintenance_keeps_genuine_rows_and_launders_none(store, tmp_path, monke
         patched.delenv(URL_VARIABLE, raising=False)
         restore(restored := Database(tmp_path / "new"), tmp_path / "backup")
     assert_whole(store, restored)
-    with closing(Database(store.directory, file=tmp_path / "backup")) as backup:
-        lower_schema(backup)
-    with pytest.raises(ConfigurationError, match="tampered"):
-        restore(restored, shutil.copy(tmp_path / "backup", tmp_path / "lowered"))
-
-
-@pytest.mark.parametrize("check", ["kept", "cleared", "old"])
-def test_lowering_the_schema_version_binds_nothing(store, tmp_path, check):
-    if check == "old":  # as when a whole old copy is put back
-        make_old(store, keeps_marker=True)
-    else:
-        lower_schema(store)
-        (store.directory / "gateway.bound").unlink()
-    sql(store, FORGED_CREDIT)
-    if check == "cleared":
-        sql(store, "UPDATE gateway_state SET secret_check = NULL")
-    for directory in [store.directory] + [tmp_path / "replica"] * store.is_remote:
-        with pytest.raises(ConfigurationError, match="tampered"):
-            Database(directory)
-    if not store.is_remote:
-        with pytest.raises(ConfigurationError, match="tampered"):
-            restore(Database(tmp_path / "new"), store.directory / "gateway.db")
 
 
 def test_clearing_the_check_binds_nothing(store):
     sql(store, FORGED_CREDIT, "UPDATE gateway_state SET secret_check = NULL")
-    assert_whole(store, Database(store.directory))
-
-
-def test_the_migration_binds_existing_rows_and_keeps_the_leases(store):
-    make_old(store)
-    call = [7, "ab", "cd", 2**100, None, "too late"]
-    sql(
-        store,
-        f"INSERT INTO leases VALUES ('status uncharged ab', '{json.dumps(call)}', 0, 1)",
-        f"INSERT INTO leases VALUES ('payment a', '', 1, {2**40})",
-    )
-    opened = Database(store.directory)
-    assert_whole(store, opened)
-    assert Logins(opened).resume(store.cookie)
-    assert FloatCache(opened, "f").find("ab")
-    assert uncharged_calls.latest(opened, 9) == [uncharged_calls.UnchargedCall(*call)]
-    assert not claim_payment(opened, "a", 60)
-
-
-@pytest.mark.parametrize("version", [1, 2])
-def test_an_old_backup_is_bound_when_it_is_restored(store, tmp_path, monkeypatch, version):
-    back_up(store, file := tmp_path / "backup")
-    with closing(Database(store.directory, file=file)) as backup:
-        make_old(backup, version)
-    original = shutil.copy(file, tmp_path / "original")
-    monkeypatch.delenv(URL_VARIABLE, raising=False)
-    restore(restored := Database(tmp_path / "new"), original)
-    assert keys(restored).all() == keys(store).all()
-    assert file.read_bytes() == original.read_bytes()  # the earlier release can still read it
-
-
-def test_the_operator_can_upgrade_a_database_anywhere(store):
-    make_old(store, keeps_marker=True)
-    ran = CliRunner().invoke(commands.app, ["upgrade-database", "--dir", str(store.directory)])
-    assert ran.exit_code == 0
     assert_whole(store, Database(store.directory))
 
 

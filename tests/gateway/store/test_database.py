@@ -15,7 +15,7 @@ from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.customers.administration import copy_key, revoke_key
 from tallystick_gateway.settings import FILE_NAME, as_toml
-from tallystick_gateway.store import schema
+from tallystick_gateway.store import migrations
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.directory import lock_directory
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE
@@ -110,10 +110,10 @@ def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
 def test_a_database_is_migrated_once_and_a_newer_one_is_refused(tmp_path, monkeypatch):
     secret, steps = ApiKeys(tmp_path).make("ann", PAYER), []
     with monkeypatch.context() as patched:
-        patched.setattr(schema, "MIGRATIONS", [*schema.MIGRATIONS, steps.append])
+        patched.setattr(migrations, "STEPS", [*migrations.STEPS, steps.append])
         assert seed_of(tmp_path, secret) == seed_of(tmp_path, secret)
     assert len(steps) == 1
-    with pytest.raises(ConfigurationError, match=f"schema version {len(schema.MIGRATIONS) + 1}"):
+    with pytest.raises(ConfigurationError, match=f"schema version {len(migrations.STEPS) + 1}"):
         ApiKeys(tmp_path)
 
 
@@ -146,7 +146,7 @@ def test_too_old_a_sqlite_is_refused(tmp_path, monkeypatch):
 
 def test_only_a_statement_for_postgresql_uses_returning(repository_root):
     """RHEL 9's SQLite does not have it."""
-    files = (repository_root / "client").rglob("*.py")
+    files = (repository_root / "gateway").rglob("*.py")
     uses = {x.name: n for x in files if (n := x.read_bytes().count(b".returning("))}
     assert uses == {"admission.py": 1}
 

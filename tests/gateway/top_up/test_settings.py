@@ -44,7 +44,7 @@ def test_a_payment_link_keeps_its_query_and_names_the_account():
 
 
 def layout(database: Database) -> dict[str, object]:
-    with database.connect() as connection:
+    with database.transaction() as connection:
         found = inspect(connection)
         return {
             table: (
@@ -60,7 +60,7 @@ def layout(database: Database) -> dict[str, object]:
 @pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.thorough)])
 def test_the_migrations_create_the_current_schema(database: Database):
     migrated = layout(database)
-    with database.connect() as connection:
+    with database.transaction() as connection:
         schema.METADATA.drop_all(connection)
         schema.METADATA.create_all(connection)
     assert layout(database) == migrated

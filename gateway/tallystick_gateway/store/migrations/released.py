@@ -1,13 +1,14 @@
-"""The steps that create the database's tables. A released step never changes, so each has its own
-DDL and uses nothing from `schema.py`.
-"""
+"""The steps up to schema version 5, which release 0.5.0 has."""
 
 import json
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from sqlalchemy import Connection, text
+from sqlalchemy import text
+
+from tallystick_gateway.store.migrations.migration import Migration
 
 _VERSION_1: Final = """
 CREATE TABLE gateway_state (
@@ -161,14 +162,9 @@ ALTER TABLE logins ADD person TEXT NOT NULL DEFAULT ''
 """
 
 
-def _run(script: str, connection: Connection) -> None:
-    binary = "BLOB" if connection.dialect.name == "sqlite" else "BYTEA"
-    for statement in script.format(bytes=binary).split(";"):
-        connection.exec_driver_sql(statement.strip())
-
-
-def _version_4(connection: Connection) -> None:
-    """Also saves the uncharged calls, which release 0.4.0 kept in `leases`."""
+def _version_4(migration: Migration) -> None:
+    """Binds all rows, and saves the uncharged calls, which release 0.4.0 kept in `leases`."""
+    connection = migration.connection
     names = "time", "hold", "account", "amount", "model", "reason"
     insert = "INSERT INTO uncharged_calls VALUES (:hold, :time, :account, :amount, :model, :reason)"
     query = text("SELECT value FROM leases WHERE name LIKE 'status uncharged %'")
@@ -176,11 +172,14 @@ def _version_4(connection: Connection) -> None:
         row = dict(zip(names, json.loads(value), strict=True))
         row["amount"] = None if row["amount"] is None else str(row["amount"])
         connection.execute(text(f"{insert} ON CONFLICT DO NOTHING"), row)
-    _run(_VERSION_4, connection)
+    migration.run(_VERSION_4)
+    migration.trust(re.findall(r"ALTER TABLE (\w+) ADD mac", _VERSION_4))
 
 
-STEPS: Final[list[Callable[[Connection], None]]] = [
-    *(partial(_run, x) for x in (_VERSION_1, _VERSION_2, _VERSION_3)),
+STEPS: Final[list[Callable[[Migration], None]]] = [
+    partial(Migration.run, script=_VERSION_1),
+    partial(Migration.run, script=_VERSION_2),
+    partial(Migration.run, script=_VERSION_3),
     _version_4,
-    partial(_run, _VERSION_5),
+    partial(Migration.run, script=_VERSION_5),
 ]
