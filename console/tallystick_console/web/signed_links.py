@@ -11,13 +11,13 @@ from typing import Final
 from tallystick import AccessDenied, Client, KeyRow, KeyStatus, PublicKey, Scope, SigningKey
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Role
+from tallystick_gateway.store.provider_records import claim_signed_link
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_ledger.signing.keys import is_valid_signature
 
 PREFIX: Final = "signed."
 LIFE_S: Final = 300
 _AHEAD_S: Final = 60  # for a provider whose clock is fast
-_DOCUMENT: Final = "signed links"
 _SECRET: Final = re.compile(r"signed\.([0-9a-f]{32})\.([0-9]{1,19})\.([0-9a-f]{192})")
 
 
@@ -53,15 +53,7 @@ def redeem_link(client: Client, database: Database, url: str, secret: str) -> Lo
         return None
     if not is_owner_key(client, file, key, file.signer(file.meter_key).key):
         return None
-    last_ns = at_ns
-
-    def advance(used: dict[str, int]) -> dict[str, int]:
-        nonlocal last_ns
-        last_ns = used.get(account, 0)
-        return used | {account: max(last_ns, at_ns)}
-
-    database.update_document(_DOCUMENT, advance, {})
-    return Login(Role.PROVIDER, account) if at_ns > last_ns else None
+    return Login(Role.PROVIDER, account) if claim_signed_link(database, account, at_ns) else None
 
 
 def _message(client: Client, url: str, file: ProviderFile, at_ns: int) -> bytes:

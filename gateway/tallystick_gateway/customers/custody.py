@@ -9,6 +9,7 @@ import hmac
 from asyncio import to_thread
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -34,11 +35,11 @@ from tallystick.texts.text_files import read_text, write_text
 from tallystick_gateway.customers import budgets
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.store import audit_log, customers, members
+from tallystick_gateway.store import audit_log, custody_seed, customers, members
+from tallystick_gateway.store.custody_seed import CustodySeed
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database
 
-_DOCUMENT: Final = "custody"
 _PREFIX: Final = "tallystick-custody-"
 _READS_AT_ONCE: Final = 20
 GAP: Final = 1_000  # unused indexes in a row after which a recovery stops
@@ -50,17 +51,15 @@ def owner_key(seed: bytes, index: int) -> SigningKey:
 
 def needs_copy(database: Database) -> bool:
     """Whether the seed is in use, but has never been exported."""
-    return not (database.read_document(_DOCUMENT) or {"is_exported": True})["is_exported"]
+    stored = custody_seed.read(database)
+    return stored is not None and not stored.is_exported
 
 
 def export_seed(database: Database, path: Path) -> None:
     """Writes the seed to a new file, with a checksum against mistakes in a handwritten copy."""
-    database.update_document(_DOCUMENT, lambda old: old, _new_document())
-    seed = database.read_document(_DOCUMENT)["seed"]
-    write_seed(path, bytes.fromhex(seed))
-    database.update_document(
-        _DOCUMENT, lambda old: old | {"is_exported": old["seed"] == seed}, None
-    )
+    seed = custody_seed.update(database, lambda old: old).seed
+    write_seed(path, seed)
+    custody_seed.update(database, lambda old: replace(old, is_exported=old.seed == seed))
     audit_log.notify(database, "custody.exported", "custody seed", "")
 
 
@@ -85,8 +84,9 @@ def next_seed(database: Database, path: Path) -> bytes:
     if not path.exists():
         write_seed(path, MACHINE.random_bytes(32))
         return read_seed(path)
-    seed, known = read_seed(path), database.read_document(_DOCUMENT) or {}
-    if not (known.get("is_replacing") and known["seed"] == seed.hex()):  # it may be the stolen one
+    seed = read_seed(path)
+    known = custody_seed.read(database)
+    if not (known and known.is_replacing and known.seed == seed):  # it may be the stolen one
         raise ConfigurationError(f"{path} already exists.", advice="Choose another file.")
     return seed
 
@@ -115,13 +115,13 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
     def adopt(*, is_newer: bool = False) -> None:
         """Derives new customers' keys from this seed, unless the database uses another one."""
 
-        def advance(old: dict[str, object]) -> object:
-            if old["seed"] == seed.hex():
-                return old | {"next": max(end, int(str(old["next"]))), "is_exported": True}
-            is_replaced = (is_newer or not old["next"]) and not old.get("is_replacing")
-            return _new_document(seed) | {"next": end} if is_replaced else old
+        def advance(old: CustodySeed) -> CustodySeed:
+            if old.seed == seed:
+                return replace(old, next_index=max(end, old.next_index), is_exported=True)
+            is_replaced = (is_newer or not old.next_index) and not old.is_replacing
+            return CustodySeed(seed, end, is_exported=True) if is_replaced else old
 
-        database.update_document(_DOCUMENT, advance, _new_document(seed))
+        custody_seed.update(database, advance)
 
     async for index, owner in _scan(client, seed, gap):
         end = index + 1
@@ -152,19 +152,16 @@ async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
     replaced. It is safe to repeat.
     """
     database, count, lost = teams.database, 0, []
-    new = _new_document(seed) | {"is_replacing": True}
-    await to_thread(
-        database.update_document, _DOCUMENT, lambda x: x if x["seed"] == seed.hex() else new, new
-    )
-    used = (await to_thread(database.read_document, _DOCUMENT))["next"]
-    derived = {owner_key(seed, index).seed for index in range(used)}
+    new = CustodySeed(seed, is_exported=True, is_replacing=True)
+    stored = await to_thread(custody_seed.update, database, lambda x: x if x.seed == seed else new)
+    derived = {owner_key(seed, index).seed for index in range(stored.next_index)}
     for customer in await to_thread(customers.managed, database):
         try:
             await _replace_keys(teams, customer, derived)
             count += 1
         except (AccessDenied, UnknownKey, RecordRefused):
             lost.append(customer.name)
-    await to_thread(database.update_document, _DOCUMENT, lambda x: x | {"is_replacing": False}, new)
+    await to_thread(custody_seed.update, database, lambda x: replace(x, is_replacing=False))
     return count, lost
 
 
@@ -240,21 +237,18 @@ async def _owner_of(client: AsyncClient, key: SigningKey) -> Signer | None:
 
 async def _next_key(client: AsyncClient, database: Database) -> tuple[SigningKey, int]:
     """Counts indexes until the ledger does not know one's key as active."""
-    seen: list[tuple[bytes, int]] = []
-
-    def advance(old: dict[str, object]) -> object:
-        seen.append((bytes.fromhex(str(old["seed"])), int(str(old["next"]))))
-        return old | {"next": seen[-1][1] + 1}
-
     while True:
-        await to_thread(database.update_document, _DOCUMENT, advance, _new_document())
-        if await _owner_of(client, key := owner_key(*seen[-1])) is None:
-            return key, seen[-1][1]
+        stored = await to_thread(
+            custody_seed.update, database, lambda old: replace(old, next_index=old.next_index + 1)
+        )
+        index = stored.next_index - 1
+        if await _owner_of(client, key := owner_key(stored.seed, index)) is None:
+            return key, index
 
 
 def _give_back(database: Database, index: int) -> None:
-    database.update_document(
-        _DOCUMENT, lambda old: old | {"next": index} if old["next"] == index + 1 else old, None
+    custody_seed.update(
+        database, lambda old: replace(old, next_index=index) if old.next_index == index + 1 else old
     )
 
 
@@ -264,11 +258,6 @@ def _save(
     with database.change() as change:
         customers.save(database, change, customer, action, is_managed=True)
         members.save_owner(database, change, customer.account, key, *more)
-
-
-def _new_document(seed: bytes | None = None) -> dict[str, object]:
-    """A seed that is passed comes from a file, so it has a copy."""
-    return {"seed": (seed or MACHINE.random_bytes(32)).hex(), "next": 0, "is_exported": bool(seed)}
 
 
 def _checksum(seed: bytes) -> bytes:

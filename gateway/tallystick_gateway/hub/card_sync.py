@@ -37,6 +37,7 @@ from tallystick_gateway.billing.pricing import (
 )
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.provider_records import read_cards, save_cards
 
 _NS_PER_S: Final = 1_000_000_000
 _NO_ROOM: Final = (
@@ -55,8 +56,7 @@ class CardSync:
         self.quotes = quotes
         self._client = client
         self._database = database
-        self._own_document = f"cards {account.hex()}"
-        self._pending_document = f"pending card {account.hex()}"
+        self._account = account.hex()
         self._marker = card_marker(account)
         self._rows: list[CardRow] = []
         self._cards: dict[CardId, ListedCard] = {}  # in effect now or later
@@ -75,13 +75,10 @@ class CardSync:
         `setting` is `publish_prices`. `is_long` is whether the routes need too many quotes.
         """
         database = self._database
-        stored = await database.run(partial(database.blocking.read_document, self._own_document))
-        pending = await database.run(
-            partial(database.blocking.read_document, self._pending_document)
-        )
+        stored, pending = await database.run(partial(read_cards, database.blocking, self._account))
         if stored or pending or (self.quotes.routes and (setting is not None or is_long)):
             await self._read_cards()
-        own = {CardId(bytes.fromhex(each)) for each in stored or ()}
+        own = {CardId(bytes.fromhex(each)) for each in stored}
         own |= {each for each, card in self._cards.items() if self._is_own(card, pending)}
         for row in sorted(self._rows, key=lambda each: -each.published_at_ns):
             if row.card in own:
@@ -124,7 +121,7 @@ class CardSync:
                 cards[row.card] = replace(card, row=row)
         self._rows, self._cards = rows, cards
 
-    def _is_own(self, card: ListedCard, pending: str | None) -> bool:
+    def _is_own(self, card: ListedCard, pending: str) -> bool:
         if marker := marker_of(card):
             return marker == self._marker[1]
         return (
@@ -241,9 +238,8 @@ class CardSync:
         # Superseded cards stay listed, because a restore of the ledger can lose their successors.
         rows = sorted(self._rows, key=lambda each: each.superseded_from_ns)
         own = [each.card.hex() for each in rows if each.card in self._own]
-        write = self._database.blocking.write_document
-        await self._database.run(partial(write, self._own_document, own))
-        await self._database.run(partial(write, self._pending_document, pending))
+        database = self._database
+        await database.run(partial(save_cards, database.blocking, self._account, own, pending))
 
 
 def _digest(lines: Iterable[Price | PriceLineRow]) -> str:

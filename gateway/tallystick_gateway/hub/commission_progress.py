@@ -1,5 +1,6 @@
 """How far the hub has added up a provider's history, in a form that survives a ledger restore."""
 
+from collections.abc import Mapping
 from dataclasses import astuple, dataclass, field, replace
 from typing import Any, Final, Self
 
@@ -36,15 +37,14 @@ class CommissionCursor:
             resumed = replace(resumed, cursor=Cursor.at(first, restore.epoch))
         return CommissionCursor(resumed, restore.epoch, tuple(earlier))
 
-    def encode(self) -> object:
-        # The cursors have their own key, so that replicas of earlier releases can read the rest.
+    def encode(self) -> dict[str, object]:
         known = (*self.earlier, self.position)
         positions, cursors = [astuple(x)[:-1] for x in known], [x.cursor for x in known]
         return {"epoch": self.epoch, "positions": positions, "cursors": cursors}
 
     @classmethod
-    def decode(cls, stored: dict[str, Any]) -> Self:
+    def decode(cls, stored: Mapping[str, Any]) -> Self:
         positions = [Position(Totals(*totals), *rest) for totals, *rest in stored["positions"]]
-        cursors = stored.get("cursors", [""] * len(positions))
+        cursors = stored["cursors"]
         *earlier, last = (replace(x, cursor=y) for x, y in zip(positions, cursors, strict=True))
         return cls(last, stored["epoch"], tuple(earlier))

@@ -34,6 +34,7 @@ from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.provider_records import read_commission, save_commission
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
 from tallystick_gateway.store.status import write_removal
 
@@ -176,8 +177,9 @@ class ProviderMonitor:
         self, provider: Provider, member: JoinedProvider, fee_card: CardId
     ) -> Totals:
         """Returns a provider's current totals, and stores the progress after each step."""
-        database, name = self._database.blocking, f"commission {member.file.account}"
-        stored = await self._database.run(partial(database.read_document, name))
+        database = self._database.blocking
+        account = member.file.account
+        stored = await self._database.run(partial(read_commission, database, account))
         progress = (
             CommissionCursor.decode(stored) if stored else CommissionCursor(Position(member.totals))
         )
@@ -202,7 +204,7 @@ class ProviderMonitor:
                 continue
             else:
                 progress = progress.at(position)
-            await self._database.run(partial(database.write_document, name, progress.encode()))
+            await self._database.run(partial(save_commission, database, account, progress.encode()))
         return progress.position.totals
 
     async def _rewind(

@@ -7,7 +7,6 @@ never shared.
 
 import os
 import tempfile
-from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
@@ -19,11 +18,11 @@ from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick.texts.text_files import atomic_replace
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
+from tallystick_gateway.store import replica_files
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.directory import REPLICA_MARKER
 from tallystick_gateway.store.directory import is_replica as is_replica  # noqa: PLC0414
 
-_DOCUMENT: Final = "settings"
 _FLOAT_KEY: Final = "float.key"
 _KEY_FILES: Final = {"key": "meter.key", "price_key": "price.key", "register_key": "register.key"}
 
@@ -65,24 +64,24 @@ def publish(database: Database, settings: Settings) -> None:
     if (top_up := settings.top_up) and settings.file(top_up.key).exists():
         files[_FLOAT_KEY] = settings.file(top_up.key).read_bytes()
         changes["top_up"] = top_up.model_copy(update={"key": Path(_FLOAT_KEY)})
-    files[FILE_NAME] = as_toml(
-        settings.model_copy(update=changes)
-    ).encode()  # last: it marks the end
-    database.write_document(_DOCUMENT, {x: b64encode(data).decode() for x, data in files.items()})
+    files[FILE_NAME] = as_toml(settings.model_copy(update=changes)).encode()
+    replica_files.replace(database, files)
 
 
 def fetch(database: Database) -> None:
     """Writes the published files that have changed into the database's directory."""
-    files, directory = database.read_document(_DOCUMENT), database.directory
-    if files is None:
+    files = replica_files.read(database)
+    directory = database.directory
+    if FILE_NAME not in files:
         raise ConfigurationError(
             f"No gateway found in {directory}, and the database has no settings for a replica.",
             advice="Start the gateway that `tallystick gateway init` created first.",
         )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / REPLICA_MARKER).touch()
-    for name, content in files.items():
-        path, data = directory / Path(name).name, b64decode(content)
+    files[FILE_NAME] = files.pop(FILE_NAME)  # last, because it marks the directory as complete
+    for name, data in files.items():
+        path = directory / Path(name).name
         # The client keeps its own members file up to date.
         if not path.exists() or (path.read_bytes() != data and not name.startswith("members")):
             with atomic_replace(path, mode=0o600) as temporary:

@@ -110,12 +110,14 @@ class RedemptionCodes:
 
     def mark_credited(self, payment_id: str) -> None:
         """Exempts a code from its batch's revocation, before its lost transfer is made again."""
-        self._database.write_document(f"credited {payment_id}", {})
+        with self._database.change(is_quiet=True) as change:
+            rows = self._database.rows(CODES, hash=payment_id)
+            self._database.put(change, CODES, rows, was_credited=True)
 
     def is_revoked(self, payment_id: str) -> bool:
         batch = self._batch_of(payment_id)
         is_revoked = bool(batch and batch["is_revoked"])
-        return is_revoked and self._database.read_document(f"credited {payment_id}") is None
+        return is_revoked and not self._database.rows(CODES, hash=payment_id, was_credited=1)
 
     def revoke(self, batch_id: str) -> None:
         require_id("batch id", batch_id)

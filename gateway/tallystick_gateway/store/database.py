@@ -167,6 +167,15 @@ class Database(DatabaseEngine):
                     return found[:limit]
                 size *= 4  # forged rows must not crowd out the others
 
+    def row(self, table: Table, /, **key: Any) -> Row | None:  # noqa: ANN401 - any column's type
+        """Returns the genuine row with this primary key, if any."""
+        return next(iter(self.rows(table, **key)), None)
+
+    def save(self, table: Table, *rows: Row) -> None:
+        """Like `put`, in the running change or else in a new one."""
+        with self.change() as change:
+            self.put(change, table, rows)
+
     def put(
         self, change: WriteTransaction, table: Table, rows: Iterable[Row], /, **values: object
     ) -> int:
@@ -244,13 +253,6 @@ class Database(DatabaseEngine):
     def write_document(self, name: str, content: object) -> None:
         with self.change() as change:
             self._write_document(change, name, content)
-
-    def update_document(self, name: str, update: Callable[[Any], object], default: object) -> None:
-        """Replaces a document, or else `default`, with what `update` makes of it, atomically."""
-        with self.change() as change:
-            found = self.decrypted(DOCUMENTS, self.rows(DOCUMENTS, name=name))
-            old = json.loads(found[0][1]) if found else default
-            self._write_document(change, name, update(old))
 
     def _write_document(self, change: WriteTransaction, name: str, content: object) -> None:
         sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})

@@ -1,31 +1,23 @@
 """The permanent record of money that the seller takes back from customers. All functions block.
 
-A debit is a row of `withdrawals` and a document, which change together by compare-and-swap.
-Replicas of release 0.5.0 know only the row: they send its envelope, and delete the row if the
-ledger refuses. So an envelope that repeats a lost debit is stored in the document instead.
+A debit is a row of `withdrawals`, which changes by compare-and-swap.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, fields, replace
 from typing import Final
+
+from sqlalchemy import or_
 
 from tallystick import reference_number
 from tallystick_gateway.store import audit_log, customers
-from tallystick_gateway.store.database import Database, WriteTransaction
-from tallystick_gateway.store.schema import DOCUMENTS, WITHDRAWALS
+from tallystick_gateway.store.database import Database, Row, WriteTransaction
+from tallystick_gateway.store.schema import RESTORE_CHECKS, WITHDRAWALS
 
 RETURN: Final = "return"
 CHARGEBACK: Final = "chargeback"
 _NS_PER_S: Final = 1_000_000_000
-_EPOCH_DOCUMENT: Final = "debits epoch"
-_UNSETTLED: Final = "unsettled debit "  # starts the names of empty documents that form an index
-_DOCUMENT_FIELDS: Final = (
-    "created_at_ns",
-    "sequence",
-    "epoch",
-    "may_be_lost",
-    "repeated_amount",
-    "shortfall",
-)
+_SUBJECT: Final = "debits"  # in `restore_checks`
+_AMOUNTS: Final = ("requested", "amount", "repeated_amount", "shortfall")  # stored as text
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,31 +78,22 @@ class Debit:
 
 
 def get(database: Database, account: str, debit_id: str) -> Debit | None:
-    # The document is read first, so that a concurrent change cannot make an old amount look final.
-    document = database.read_document(f"debit {account} {debit_id}") or {}
-    for row in database.rows(WITHDRAWALS, account=account, id=debit_id):
-        amounts = int(row["requested"]), int(row["amount"])
-        envelope = row["envelope"] or bytes.fromhex(document.get("envelope", ""))
-        more = {name: document[name] for name in _DOCUMENT_FIELDS if name in document}
-        return Debit(account, debit_id, row["kind"], *amounts, row["created_at"], envelope, **more)
-    return None
+    row = database.row(WITHDRAWALS, account=account, id=debit_id)
+    return _from_row(row) if row else None
 
 
 def of_account(database: Database, account: str, limit: int | None = None) -> list[Debit]:
     """Returns a customer's debits, newest first."""
     newest = WITHDRAWALS.c.created_at.desc()
     rows = database.rows(WITHDRAWALS, order=[newest], limit=limit, account=account)
-    return _load(database, {(account, row["id"]) for row in rows})[::-1]
+    return _oldest_first(rows)[::-1]
 
 
 def unsettled(database: Database) -> list[Debit]:
     """Returns the debits that are pending or have a shortfall, oldest first."""
-    in_flight = database.rows(WITHDRAWALS, WITHDRAWALS.c.envelope != b"")
-    names = {(row["account"], row["id"]) for row in in_flight}
-    for row in database.rows(DOCUMENTS, DOCUMENTS.c.name.startswith(_UNSETTLED)):
-        account, _, debit_id = row["name"].removeprefix(_UNSETTLED).partition(" ")
-        names.add((account, debit_id))
-    return _load(database, names)
+    columns = WITHDRAWALS.c
+    is_unsettled = or_(columns.envelope != b"", columns.may_be_lost != 0, columns.shortfall != "0")
+    return _oldest_first(database.rows(WITHDRAWALS, is_unsettled))
 
 
 def pending(database: Database) -> list[Debit]:
@@ -146,14 +129,14 @@ def discard(database: Database, seen: Debit) -> bool:
             return False
         where = WITHDRAWALS.c.account == seen.account, WITHDRAWALS.c.id == seen.id
         change.connection.execute(WITHDRAWALS.delete().where(*where))
-        _delete_document(change, f"debit {seen.account} {seen.id}")
         _record(change, "customer.debit_failed", seen, seen.requested)
     return True
 
 
 def checked_epoch(database: Database) -> int:
     """Returns the latest restore epoch that `reopen` has handled."""
-    return database.read_document(_EPOCH_DOCUMENT) or 0
+    row = database.row(RESTORE_CHECKS, subject=_SUBJECT)
+    return row["epoch"] if row else 0
 
 
 def reopen(database: Database, epoch: int, last_sequence: int, since_s: int) -> None:
@@ -163,14 +146,14 @@ def reopen(database: Database, epoch: int, last_sequence: int, since_s: int) -> 
     with database.change(is_bulk=True) as change:
         if checked_epoch(database) == epoch:
             return
-        for debit in _load(database, {(x["account"], x["id"]) for x in database.rows(WITHDRAWALS)}):
+        for debit in _oldest_first(database.rows(WITHDRAWALS)):
             if debit.is_pending:  # so that a receipt from before the restore cannot complete it
                 _put(change, replace(debit, epoch=epoch))
             elif debit.amount and (
                 debit.sequence > last_sequence if debit.sequence else debit.created_at > since_s
             ):
                 _put(change, replace(debit, epoch=epoch, may_be_lost=True))
-        database.write_document(_EPOCH_DOCUMENT, epoch)
+        database.save(RESTORE_CHECKS, {"subject": _SUBJECT, "epoch": epoch})
 
 
 def reopen_after(change: WriteTransaction, account: str, sequence: int) -> None:
@@ -180,26 +163,20 @@ def reopen_after(change: WriteTransaction, account: str, sequence: int) -> None:
             _put(change, replace(debit, may_be_lost=True))
 
 
-def _load(database: Database, names: set[tuple[str, str]]) -> list[Debit]:
-    found = filter(None, (get(database, *name) for name in names))
-    return sorted(found, key=lambda debit: (debit.time_ns, debit.id))
+def _oldest_first(rows: list[Row]) -> list[Debit]:
+    return sorted(map(_from_row, rows), key=lambda debit: (debit.time_ns, debit.id))
+
+
+def _from_row(row: Row) -> Debit:
+    values = {each.name: row[each.name] for each in fields(Debit)}
+    values |= {name: int(row[name]) for name in _AMOUNTS}
+    values["may_be_lost"] = bool(row["may_be_lost"])
+    return Debit(**values)
 
 
 def _put(change: WriteTransaction, debit: Debit) -> None:
-    database, name = change.database, f"{debit.account} {debit.id}"
-    row = {x: str(getattr(debit, x)) for x in ("account", "id", "kind", "requested", "amount")}
-    first, repeated = (b"", debit.envelope) if debit.may_be_lost else (debit.envelope, b"")
-    database.put(change, WITHDRAWALS, [row], created_at=debit.created_at, envelope=first)
-    document = {x: getattr(debit, x) for x in _DOCUMENT_FIELDS}
-    database.write_document(f"debit {name}", document | {"envelope": repeated.hex()})
-    if debit.may_be_lost or debit.shortfall:
-        database.write_document(_UNSETTLED + name, {})
-    else:
-        _delete_document(change, _UNSETTLED + name)
-
-
-def _delete_document(change: WriteTransaction, name: str) -> None:
-    change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
+    amounts = {name: str(getattr(debit, name)) for name in _AMOUNTS}
+    change.database.put(change, WITHDRAWALS, [asdict(debit) | amounts])
 
 
 def _record(change: WriteTransaction, action: str, debit: Debit, amount: int) -> None:

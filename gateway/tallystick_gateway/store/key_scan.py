@@ -3,7 +3,7 @@
 from tallystick import InvalidArgument, MandateId, MandateRow
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.schema import API_KEYS, DOCUMENTS
+from tallystick_gateway.store.schema import API_KEYS, KNOWN_MANDATES
 
 
 def parent_names(database: Database, after: str, size: int) -> list[str]:
@@ -37,25 +37,25 @@ class KnownMandates:
 
     def sync(self, mandate: MandateId, row: MandateRow | None) -> MandateRow | None:
         """Remembers and returns the ledger's row. Without one, returns the remembered row."""
-        name = f"mandate {mandate.hex()}"
-        stored = self._database.read_document(name)
+        stored = self._read(mandate, "ledger_row")
         known = MandateRow.decode(bytes.fromhex(stored)) if stored else None
         if row and not (known and known.ended_at_ns == row.ended_at_ns):
-            self._database.write_document(name, row.encode().hex())
+            self._update(mandate, ledger_row=row.encode().hex())
         return row or known
 
     def unknown(self, rows: list[MandateRow]) -> list[MandateRow]:
         """Returns those that no API key is known to have had."""
-        names = {f"mandate {each.mandate.hex()}": each for each in rows}
-        known = {x["name"] for x in self._database.rows(DOCUMENTS, DOCUMENTS.c.name.in_(names))}
-        return [row for name, row in names.items() if name not in known]
+        is_listed = KNOWN_MANDATES.c.mandate.in_([each.mandate.hex() for each in rows])
+        stored = self._database.rows(KNOWN_MANDATES, is_listed)
+        known = {each["mandate"] for each in stored if each["ledger_row"]}
+        return [row for row in rows if row.mandate.hex() not in known]
 
     def latest(self, mandate: MandateId) -> MandateId:
         """Follows a mandate's recorded successors."""
         seen = set()
         while mandate not in seen:
             seen.add(mandate)
-            if stored := self._database.read_document(f"successor {mandate.hex()}"):
+            if stored := self._read(mandate, "successor"):
                 mandate = MandateId(bytes.fromhex(stored))
         return mandate
 
@@ -65,12 +65,12 @@ class KnownMandates:
         if self.latest(new.mandate) == mandate:  # a restore has undone that renewal
             self.forget_successor(new.mandate)
         if is_inferred:
-            self._database.write_document(f"inferred {new.mandate.hex()}", mandate.hex())
-        self._database.write_document(f"successor {mandate.hex()}", new.mandate.hex())
+            self._update(new.mandate, inferred_from=mandate.hex())
+        self._update(mandate, successor=new.mandate.hex())
         self.sync(new.mandate, new)
 
     def forget_successor(self, mandate: MandateId) -> None:
-        self._database.write_document(f"successor {mandate.hex()}", None)
+        self._update(mandate, successor="")
 
     def assign(self, rows: list[MandateRow]) -> None:
         """Remembers the mandates that the seller gives to an API key.
@@ -79,10 +79,19 @@ class KnownMandates:
             InvalidArgument: Another key has taken one for the renewal of its own.
         """
         for row in rows:
-            if old := self._database.read_document(f"inferred {row.mandate.hex()}"):
+            if old := self._read(row.mandate, "inferred_from"):
                 raise InvalidArgument(
                     f"The mandate {row.mandate.hex()} already pays for the API keys of the expired "
                     f"mandate {old}, whose terms it repeats.",
                     advice="Share it with --like, or ask the customer to end it and give another.",
                 )
             self.sync(row.mandate, row)
+
+    def _read(self, mandate: MandateId, column: str) -> str:
+        row = self._database.row(KNOWN_MANDATES, mandate=mandate.hex())
+        return row[column] if row else ""
+
+    def _update(self, mandate: MandateId, **values: str) -> None:
+        with self._database.change() as change:
+            row = self._database.row(KNOWN_MANDATES, mandate=mandate.hex()) or {}
+            self._database.put(change, KNOWN_MANDATES, [row], mandate=mandate.hex(), **values)

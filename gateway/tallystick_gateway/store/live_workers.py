@@ -40,8 +40,8 @@ def require_no_workers(
         raise ConfigurationError(
             "Cannot upgrade the gateway's database while workers of an earlier release use it: "
             f"{', '.join(f'{each!a:.80}' for each in sorted(names))}.",
-            advice="Stop all replicas, and try again. A worker that was killed can count as running "
-            f"for up to {limits.WORKER_STATUS_LIFE_S} s.",
+            advice="Stop all replicas, and try again. A worker that was killed can count as "
+            f"running for up to {limits.WORKER_STATUS_LIFE_S} s.",
         )
 
 

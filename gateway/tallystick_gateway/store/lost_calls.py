@@ -6,12 +6,12 @@ The console's cache is their last record, so the console saves them here before 
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from sqlalchemy import select
+from sqlalchemy import ColumnElement, true
 
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.schema import DOCUMENTS
+from tallystick_gateway.store.schema import LOST_CALLS
 
-_PREFIX: Final = "lost-calls/"
+_PAGE_ROWS: Final = 1_000
 
 
 class LostCall(NamedTuple):
@@ -33,18 +33,16 @@ class LostCall(NamedTuple):
 
 
 def save_lost_calls(database: Database, calls: Sequence[LostCall]) -> None:
-    """Saves a batch, newest first. Batches can overlap, because each replica saves what it saw."""
-    database.write_document(f"{_PREFIX}{calls[0].timestamp_ns}-{len(calls)}", calls)
+    """Saves a batch. Batches can overlap, because each replica saves what it saw."""
+    database.save(LOST_CALLS, *(each._asdict() | {"amount": str(each.amount)} for each in calls))
 
 
 def read_lost_calls(database: Database) -> Iterator[LostCall]:
-    """Yields each lost call once, starting with the newest batch."""
-    query = select(DOCUMENTS.c.name).where(DOCUMENTS.c.name.startswith(_PREFIX))
-    with database.connect() as connection:
-        names = sorted(connection.scalars(query), reverse=True)
-    seen = set()
-    for name in names:
-        for call in map(LostCall._make, database.read_document(name) or ()):
-            if call.timestamp_ns not in seen:
-                seen.add(call.timestamp_ns)
-                yield call
+    """Yields the lost calls, newest first."""
+    time = LOST_CALLS.c.timestamp_ns
+    is_unread: ColumnElement[bool] = true()
+    while rows := database.rows(LOST_CALLS, is_unread, order=[time.desc()], limit=_PAGE_ROWS):
+        for row in rows:
+            call = LostCall._make(row[name] for name in LostCall._fields)
+            yield call._replace(amount=int(row["amount"]))
+        is_unread = time < rows[-1]["timestamp_ns"]

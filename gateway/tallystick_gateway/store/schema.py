@@ -108,6 +108,18 @@ WITHDRAWALS: Final = _define_bound_table(
     *(Column(each, Text, nullable=False) for each in ("kind", "requested", "amount")),
     Column("created_at", BigInteger, nullable=False),
     Column("envelope", LargeBinary, nullable=False),
+    Column("created_at_ns", BigInteger, nullable=False, server_default="0"),
+    Column("sequence", BigInteger, nullable=False, server_default="0"),
+    Column("epoch", BigInteger, nullable=False, server_default="0"),
+    Column("may_be_lost", Integer, nullable=False, server_default="0"),
+    Column("repeated_amount", Text, nullable=False, server_default="0"),
+    Column("shortfall", Text, nullable=False, server_default="0"),
+)
+# The latest restore of the ledger after which a subject, such as the debits, has been checked.
+RESTORE_CHECKS: Final = _define_bound_table(
+    "restore_checks",
+    Column("subject", Text, primary_key=True),
+    Column("epoch", BigInteger, nullable=False),
 )
 # `totals` caches the running totals of the commission, which can be derived from the ledger.
 PROVIDERS: Final = _define_bound_table(
@@ -120,6 +132,46 @@ PROVIDERS: Final = _define_bound_table(
     Column("totals", JSON, nullable=False),
     Column("position", BigInteger, nullable=False),
     Column("revision", BigInteger, nullable=False),
+)
+# For the next three, see `provider_records.py`.
+PUBLISHED_CARDS: Final = _define_bound_table(
+    "published_cards",
+    Column("account", Text, primary_key=True),
+    Column("cards", JSON, nullable=False),
+    Column("pending", Text, nullable=False),
+)
+COMMISSION_PROGRESS: Final = _define_bound_table(
+    "commission_progress",
+    Column("account", Text, primary_key=True),
+    Column("epoch", BigInteger, nullable=False),
+    Column("positions", JSON, nullable=False),
+    Column("cursors", JSON, nullable=False),
+)
+SIGNED_LINKS: Final = _define_bound_table(
+    "signed_links",
+    Column("account", Text, primary_key=True),
+    Column("signed_at_ns", BigInteger, nullable=False),
+)
+# `inferred_from` is the expired mandate whose API keys have taken this mandate as its renewal.
+KNOWN_MANDATES: Final = _define_bound_table(
+    "known_mandates",
+    Column("mandate", Text, primary_key=True),
+    Column("ledger_row", Text, nullable=False, server_default=""),
+    Column("successor", Text, nullable=False, server_default=""),
+    Column("inferred_from", Text, nullable=False, server_default=""),
+)
+CUSTODY_SEED: Final = _define_bound_table(
+    "custody_seed",
+    Column("name", Text, primary_key=True),
+    Column("sealed", LargeBinary, nullable=False),
+    Column("next_index", BigInteger, nullable=False),
+    Column("is_exported", Boolean, nullable=False),
+    Column("is_replacing", Boolean, nullable=False),
+)
+REPLICA_FILES: Final = _define_bound_table(
+    "replica_files",
+    Column("name", Text, primary_key=True),
+    Column("sealed", LargeBinary, nullable=False),
 )
 DOCUMENTS: Final = _define_bound_table(
     "documents",
@@ -145,6 +197,8 @@ SIGN_UPS: Final = _define_bound_table(
     *(Column(x, BigInteger, nullable=False) for x in ("created_at_ns", "expires_at", "held_until")),
     Column("is_revoked", Boolean, nullable=False),
 )
+# What a stranger may sign up with.
+SIGN_UP_KINDS: Final = _define_bound_table("sign_up_kinds", Column("kind", Text, primary_key=True))
 # Outside payments, which are never deleted: see `payments.py`. Amounts have 128 bits, so
 # they are text. `sequence` is 0 until the transfer is known to be committed.
 CREDITS: Final = _define_bound_table(
@@ -185,6 +239,23 @@ CODES: Final = _define_bound_table(
     "codes",
     Column("hash", Text, primary_key=True),
     Column("batch", Text, nullable=False, index=True),
+    Column("was_credited", Integer, nullable=False, server_default="0"),
+)
+STRIPE_REFUNDS: Final = _define_bound_table(
+    "stripe_refunds",
+    Column("intent", Text, primary_key=True),
+    *(Column(x, Text, nullable=False) for x in ("refunded", "disputed", "reviewed")),
+    Column("is_full", Boolean, nullable=False),
+)
+LOST_CALLS: Final = _define_bound_table(
+    "lost_calls",
+    Column("timestamp_ns", BigInteger, primary_key=True, autoincrement=False),
+    Column("receipt", BigInteger, nullable=False),
+    *(
+        Column(each, Text, nullable=False)
+        for each in ("hold", "provider", "customer", "customer_account", "key", "model", "amount")
+    ),
+    Column("usage", JSON, nullable=False),
 )
 UNCHARGED_CALLS: Final = Table(
     "uncharged_calls",

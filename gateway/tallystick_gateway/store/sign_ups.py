@@ -11,12 +11,11 @@ from tallystick_gateway.errors import NotFound, Rejected
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.database import Database, Row
-from tallystick_gateway.store.schema import SIGN_UPS
+from tallystick_gateway.store.schema import SIGN_UP_KINDS, SIGN_UPS
 
 PREFIX: Final = "invite-"
 INVITATIONS: Final = "invitations"
 CODES: Final = "codes"
-_DOCUMENT: Final = "sign-up"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +52,14 @@ class SignUp:
 
 def allowed(database: Database) -> list[str]:
     """Returns the kinds with which a stranger may sign up."""
-    return database.read_document(_DOCUMENT) or []
+    stored = {row["kind"] for row in database.rows(SIGN_UP_KINDS)}
+    return [kind for kind in (INVITATIONS, CODES) if kind in stored]
 
 
 def allow(database: Database, kinds: list[str]) -> None:
     with database.change() as change:
-        database.write_document(_DOCUMENT, kinds)
+        change.connection.execute(SIGN_UP_KINDS.delete())
+        database.put(change, SIGN_UP_KINDS, [{"kind": kind} for kind in {*kinds}])
         audit_log.record(change, "sign_up.changed", "sign-up", allowed=kinds)
 
 

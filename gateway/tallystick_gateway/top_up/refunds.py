@@ -4,14 +4,15 @@ A refund names only the PaymentIntent, whose id is in its payment's note.
 """
 
 import re
+from dataclasses import replace
 from typing import Final
 
-from tallystick_gateway.store import audit_log, debits
+from tallystick_gateway.store import audit_log, debits, stripe_refunds
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.payments import CANCELLED, HELD, Credit, Payments
+from tallystick_gateway.store.stripe_refunds import RefundTotals
 
 STRIPE_SOURCE: Final = "stripe"
-_NONE: Final = {"refunded": 0, "disputed": 0, "reviewed": 0, "is_full": False}
 
 
 def intent_of(credit: Credit) -> str:
@@ -22,32 +23,36 @@ def intent_of(credit: Credit) -> str:
 
 def record(database: Database, intent: str, refunded: int, disputed: int, *, is_full: bool) -> None:
     """Records the totals so far. The order of the calls does not matter."""
-    new = {"refunded": refunded, "disputed": disputed, "is_full": is_full}
+    reported = {"refunded": refunded, "disputed": disputed, "is_full": is_full}
     with database.change() as change:
-        old = database.read_document(f"refund {intent}") or _NONE
-        new = {name: max(old[name], value) for name, value in new.items()}
-        database.write_document(f"refund {intent}", old | new)
-        if old | new != old:
+        old = _totals_of(database, intent)
+        new = {name: max(getattr(old, name), value) for name, value in reported.items()}
+        totals = replace(old, **new)
+        stripe_refunds.save(database, intent, totals)
+        if totals != old:
             audit_log.record(change, "payment.refunded", intent, **new)
-        if disputed > old["disputed"]:
+        if disputed > old.disputed:
             audit_log.record(change, "alert.chargeback", intent, disputed=disputed)
 
 
 def has_any(database: Database, intent: str) -> bool:
-    return database.read_document(f"refund {intent}") is not None
+    return stripe_refunds.find(database, intent) is not None
 
 
 def mark_reviewed(database: Database, intent: str) -> None:
     """Lets a payment be credited despite its partial refunds and disputes so far."""
     with database.change() as change:
-        database.update_document(f"refund {intent}", lambda x: x | {"reviewed": _total(x)}, _NONE)
+        totals = _totals_of(database, intent)
+        stripe_refunds.save(database, intent, replace(totals, reviewed=totals.total))
         audit_log.record(change, "payment.reviewed", intent)
 
 
 def failure_of(database: Database, intent: str) -> str:
     """Returns the `failure` that a payment gets for its refunds, or ""."""
-    found = database.read_document(f"refund {intent}") or _NONE
-    return CANCELLED if found["is_full"] else HELD if _total(found) > found["reviewed"] else ""
+    totals = _totals_of(database, intent)
+    if totals.is_full:
+        return CANCELLED
+    return HELD if totals.total > totals.reviewed else ""
 
 
 def blocking_failure(database: Database, credit: Credit) -> str:
@@ -78,5 +83,5 @@ def _was_taken_back(database: Database, credit: Credit) -> bool:
     )
 
 
-def _total(document: dict[str, int]) -> int:
-    return document["refunded"] + document["disputed"]
+def _totals_of(database: Database, intent: str) -> RefundTotals:
+    return stripe_refunds.find(database, intent) or RefundTotals()

@@ -20,7 +20,7 @@ from tallystick_gateway.errors import (
     Rejected,
 )
 from tallystick_gateway.settings import Console
-from tallystick_gateway.store import audit_log, customers, sign_ups
+from tallystick_gateway.store import audit_log, custody_seed, customers, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes, new_batch_id
 from tallystick_gateway.store.payments import Payments
@@ -56,7 +56,8 @@ def balance(shop, name: str) -> int:
 
 
 def registered(shop) -> int:
-    return (shop.keys.database.read_document("custody") or {"next": 0})["next"]
+    stored = custody_seed.read(shop.keys.database)
+    return stored.next_index if stored else 0
 
 
 def sign_up(shop, code: str, name: str, nonce: str = ""):

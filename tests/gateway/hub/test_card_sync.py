@@ -23,6 +23,7 @@ from tallystick_gateway.billing.pricing import card_marker
 from tallystick_gateway.hub.card_sync import CardSync
 from tallystick_gateway.runtime.components import Worker
 from tallystick_gateway.settings import FILE_NAME, as_toml
+from tallystick_gateway.store.provider_records import save_cards
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.limits import MAX_CARDS
 from tallystick_ledger.records import Card, Price, Reserve, head_fields
@@ -333,7 +334,7 @@ async def test_a_marked_card_is_recognized_without_the_database(place, seller):
     card = await seller.client.cards.current(seller.owner, "a")
     lines = [Price(NO_CARD, each.model, each.meter, each.price) for each in card.lines]
     assert await seller.client.cards.find("TOKEN", lines) is None
-    ApiKeys(place.directory).database.write_document(f"cards {account.hex()}", [])
+    save_cards(ApiKeys(place.directory).database, account.hex(), [], "")
     async with seller.run(a=2):
         await seller.wait()
         assert (await seller.call(), await seller.public()) == ((2, "card"), [2])

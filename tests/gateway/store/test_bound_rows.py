@@ -9,12 +9,17 @@ from tallystick import SigningKey
 from tallystick_gateway import ApiKeys, Restrictions
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.errors import CodeExpired
+from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.store import (
+    custody_seed,
     customers,
     debits,
     members,
+    provider_records,
+    replica_files,
     schema,
     sign_ups,
+    stripe_refunds,
 )
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.changes import changes_since
@@ -22,7 +27,9 @@ from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE, Cipher
 from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, FloatCursor
+from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Login, Logins, Role
+from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.maintenance import back_up, restore, rotate_secret
 from tallystick_gateway.store.payments import Payments, backlog
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
@@ -32,6 +39,7 @@ pytestmark = pytest.mark.parametrize(
 )
 IDS = {"name": "lab", "principal": "0" * 32, "account": "1" * 32, "meter_key": "0" * 64}
 LAB = ProviderFile.model_validate(IDS | {"routes": {"m": ROUTE}})
+LOST_CALL = LostCall(9, 8, "ab", "lab", "ann", "cd", "ef", "m", {"input": 1}, -(2**70))
 FORGED_CREDIT = (
     "INSERT INTO credits (source, payment_id, account, amount, note, created_at_ns, sequence, "
     f"failure, envelope) VALUES ('bank', 'x', '{'ee' * 16}', '500', '', {2**62}, 0, '', '')"
@@ -56,6 +64,16 @@ def store(database):  # noqa: F811
     AdminTokens(database).create("shop", ["all"])
     transfer = CachedTransfer("ab", "f", "cd", "1", 1, 1)
     FloatCache(database, "f").advance(FloatCursor(), FloatCursor(1), [transfer], [], is_last=True)
+    database.write_document("note", 1)
+    debits.reopen(database, 1, 0, 1)
+    custody_seed.update(database, lambda new: new)
+    replica_files.replace(database, {"meter.key": b"private"})
+    stripe_refunds.save(database, "pi_1", stripe_refunds.RefundTotals(5))
+    provider_records.save_cards(database, LAB.account, ["ab"], "")
+    provider_records.save_commission(database, LAB.account, CommissionCursor().encode())
+    provider_records.claim_signed_link(database, LAB.account, 1)
+    KnownMandates(database).forget_successor(bytes(16))
+    save_lost_calls(database, [LOST_CALL])
     return database
 
 
@@ -139,7 +157,7 @@ def test_a_change_does_not_bind_an_altered_row(store):
 
 def test_unreadable_values_do_not_fail_a_query(store):
     if store.is_remote:
-        sql(store, "INSERT INTO documents VALUES ('other', 'x', NULL)")
+        sql(store, "INSERT INTO replica_files VALUES ('other', 'x', NULL)")
     else:
         sql(
             store,

@@ -15,7 +15,7 @@ from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.customers.administration import copy_key, revoke_key
 from tallystick_gateway.settings import FILE_NAME, as_toml
-from tallystick_gateway.store import migrations
+from tallystick_gateway.store import migrations, replica_files
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 from tallystick_gateway.store.directory import lock_directory
 from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE
@@ -24,6 +24,7 @@ from tallystick_gateway.store.providers import ProviderFile
 
 ACCOUNT, PRINCIPAL, KEY = AccountId(b"a" * 16), PrincipalId(b"p" * 16), SigningKey(b"seed" * 8)
 PAYER = Payer(ACCOUNT, PRINCIPAL, Signer(KEY, PRINCIPAL, "ann"))
+FILES = {"meter.key": b"private"}
 ROUTE = {"upstream": "http://127.0.0.1:1/v1", "max_output": 9}
 
 
@@ -80,16 +81,16 @@ def test_a_stolen_database_cannot_spend(tmp_path, monkeypatch):
 def test_a_database_with_its_own_secret_keeps_an_existing_secret_file(tmp_path, monkeypatch):
     secret = ApiKeys(tmp_path).make("ann", PAYER)
     monkeypatch.setenv(SECRET_VARIABLE, "s" * 32)
-    Database(tmp_path, file=tmp_path / "own.db", has_own_secret=True).write_document("note", 1)
+    replica_files.replace(Database(tmp_path, file=tmp_path / "own.db", has_own_secret=True), FILES)
     monkeypatch.delenv(SECRET_VARIABLE)
-    assert Database(tmp_path, file=tmp_path / "own.db").read_document("note") == 1
+    assert replica_files.read(Database(tmp_path, file=tmp_path / "own.db")) == FILES
     assert seed_of(tmp_path, secret) == KEY.seed
 
 
 def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
     old, new = tmp_path / "old", tmp_path / "new"
     secret = ApiKeys(old).make("ann", PAYER, Restrictions(regions=["eu"]))
-    Database(old).write_document("note", [1])
+    replica_files.replace(Database(old), FILES)
     back_up(Database(old), tmp_path / "backup")
     restore(Database(new), tmp_path / "backup")
     shutil.copy(old / "secret", new)
@@ -103,7 +104,7 @@ def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
         assert rotate_secret(Database(new)) == 2
         assert running.payer(secret) is not None
     monkeypatch.delenv(OLD_SECRET_VARIABLE)
-    assert (seed_of(new, secret), Database(new).read_document("note")) == (KEY.seed, [1])
+    assert (seed_of(new, secret), replica_files.read(Database(new))) == (KEY.seed, FILES)
     assert [path.name for path in new.glob("secret*")] == ["secret.old"]
 
 
@@ -132,9 +133,9 @@ def test_a_restore_refuses_another_programs_table(tmp_path, was_adopted):
     back_up(Database(tmp_path / "old"), tmp_path / "backup")
     if was_adopted:
         Database(tmp_path).close()
-        sql(tmp_path, "DROP TABLE documents")
-    sql(tmp_path, "CREATE TABLE documents AS SELECT 1 AS id")
-    with pytest.raises(ConfigurationError, match="`documents` that does not belong"):
+        sql(tmp_path, "DROP TABLE credits")
+    sql(tmp_path, "CREATE TABLE credits AS SELECT 1 AS id")
+    with pytest.raises(ConfigurationError, match="`credits` that does not belong"):
         restore(Database(tmp_path), tmp_path / "backup")
 
 

@@ -7,22 +7,45 @@ from contextlib import closing
 import pytest
 from sqlalchemy import select
 from tests.gateway.store.old_database import SECRETS, WRITTEN_AT_NS, install
-from tests.gateway.store.test_bound_rows import FORGED_CREDIT, assert_whole, keys, sql
+from tests.gateway.store.test_bound_rows import (
+    FORGED_CREDIT,
+    LAB,
+    LOST_CALL,
+    assert_whole,
+    keys,
+    sql,
+)
 from tests.gateway.store.test_database import PAYER
 from tests.gateway.top_up.conftest import database, server  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 
 from tallystick import ConfigurationError
+from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import limits
 from tallystick_gateway.cli import database as commands
 from tallystick_gateway.errors import DatabaseUnavailable
-from tallystick_gateway.store import encryption, migrations, schema, status, uncharged_calls
+from tallystick_gateway.hub.commission_progress import CommissionCursor
+from tallystick_gateway.store import (
+    custody_seed,
+    debits,
+    encryption,
+    migrations,
+    provider_records,
+    replica_files,
+    schema,
+    status,
+    stripe_refunds,
+    uncharged_calls,
+)
 from tallystick_gateway.store.admission import claim_payment
+from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import lock_directory, replica_id
 from tallystick_gateway.store.engine import DatabaseEngine
 from tallystick_gateway.store.float_cache import FloatCache
+from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Logins
+from tallystick_gateway.store.lost_calls import read_lost_calls
 from tallystick_gateway.store.maintenance import back_up, restore
 
 POSTGRESQL = pytest.param("postgresql", marks=pytest.mark.thorough)
@@ -88,6 +111,46 @@ def test_a_backup_migrates_nothing_and_an_upgrade_saves_a_copy(old, tmp_path):
     (copy,) = copies(old)
     assert contents_of_file(copy) == before
     assert copy.stat().st_mode & 0o077 == 0
+
+
+@on_both
+def test_every_kind_of_document_moves_into_its_table(old):
+    new = reopen(old)
+    assert custody_seed.read(new) == custody_seed.CustodySeed(b"s" * 32, 3, is_exported=True)
+    assert replica_files.read(new) == {"meter.key": b"key", "gateway.toml": b"toml"}
+    assert stripe_refunds.find(new, "pi_1") == stripe_refunds.RefundTotals(5)
+    assert stripe_refunds.find(new, "pi_2").is_full
+    assert debits.pending(new) == [debits.Debit("cd", "1", "return", 1, 1, 1, b"e")]
+    assert [*read_lost_calls(new)] == [LOST_CALL]
+
+    assert provider_records.read_cards(new, LAB.account) == (["0c" * 16], "")
+    progress = CommissionCursor.decode(provider_records.read_commission(new, LAB.account))
+    assert progress == CommissionCursor(Position(Totals(2**70, 2, 3), 4), epoch=1)
+    assert not provider_records.claim_signed_link(new, LAB.account, 77)
+    assert provider_records.claim_signed_link(new, LAB.account, 78)
+
+    assert KnownMandates(new).latest(b"\x0a" * 16) == b"\x0b" * 16
+    renewal = new.row(schema.KNOWN_MANDATES, mandate="0b" * 16)
+    assert (renewal["ledger_row"], renewal["inferred_from"]) == ("abcd", "0a" * 16)
+
+    codes = RedemptionCodes(new)
+    credited = codes.look_up(SECRETS.code)[0]
+    codes.revoke("batch")
+    assert not codes.is_revoked(credited)
+
+
+def test_a_debit_and_its_document_become_one_row(old):
+    more = {"sequence": 5, "may_be_lost": True, "repeated_amount": 1, "shortfall": 2**70}
+    documents = {"debit cd 1": more | {"envelope": "ab"}, "debits epoch": 2}
+    with old.transaction() as connection:
+        writer = migrations.Migration(connection, cipher=old.first_cipher())
+        writer.put("withdrawals", [x | {"envelope": b""} for x in writer.rows("withdrawals")])
+        for name, content in documents.items():
+            sealed = writer.encrypt(json.dumps(content).encode(), {"name": name})
+            writer.put("documents", [{"name": name, "sealed": sealed}])
+    new = reopen(old)
+    assert debits.unsettled(new) == [debits.Debit("cd", "1", "return", 1, 1, 1, b"\xab", **more)]
+    assert debits.checked_epoch(new) == 2
 
 
 def test_a_backup_leaves_the_key_files_of_0_3_0_alone(tmp_path):
