@@ -361,6 +361,8 @@ MAX_PAGE_BLOCK_BYTES: Final = 32 * _MIB
 MAX_PAGE_CANDIDATES: Final = 4_096
 # A page also ends after this long, so that a busy node responds within a client's attempt timeout.
 MAX_PAGE_S: Final = 0.5
+# The epochs in which a page searches a counterparty's history. Each may need a few S3 requests.
+MAX_PAGE_EPOCHS: Final = 8
 # Records compared with a counterparty's per page, which takes a few milliseconds.
 MAX_PAGE_COMPARED: Final = 1 << 18
 # Concurrent history searches. Further ones wait.

@@ -160,6 +160,9 @@ class ArchivedLog:
     def tree_time_ns(self, leaf_count: int) -> int | None:
         return self.files.checked(partial(self.epochs.tree_time_ns, leaf_count))
 
+    def epoch_end(self, sequence: int) -> int:
+        return self.epochs.summary(self.epochs.number_of_sequence(sequence)).next_sequence
+
     def search(
         self,
         search: HistorySearch,

@@ -43,6 +43,7 @@ from tallystick_node.limits import (
     MAX_PAGE_BYTES,
     MAX_PAGE_CANDIDATES,
     MAX_PAGE_COMPARED,
+    MAX_PAGE_EPOCHS,
     MAX_PAGE_S,
     MAX_SEARCHED_HOLDS,
 )
@@ -285,7 +286,7 @@ class HistoryReads:
             wanted = [(sequence, 0, tag) for sequence, tag in found]
         else:
             wanted, end = self._merged_matches(listings, low, high, most, until_s)
-            until_s = self._monotonic_s() + MAX_PAGE_S  # or a slow search would yield one record
+        until_s = self._monotonic_s() + MAX_PAGE_S  # or a slow search would yield one record
         rows: list[tuple[bytes, bytes, bytes, bytes]] = []
         looked_at = size = 0
         for row, own_effects, own_conts in self._read_rows(listings, wanted):
@@ -359,20 +360,39 @@ class HistoryReads:
             return [], end
         if listing.newest_first:
             own, tags = own[::-1], tags[::-1]
-        within, numbers = (own[0], own[-1] + 1), own.tobytes()
-        search, _ = self._search(listing, other, within, MAX_PAGE_CANDIDATES, listed=numbers)
+        spans = self._spans_by_epoch(own)
+        if listing.newest_first:
+            spans.reverse()
         shared: list[tuple[int, int]] = []
-        for sequence, other_tag in zip(
-            _unpack_integers(search.sequences), search.tags, strict=True
-        ):
-            tag = tags[bisect_left(own, sequence)]
-            # If either account was only touched by a sweep, the effects decide.
-            shared.append((sequence, tag if other_tag & _KIND_MASK else tag & ~_KIND_MASK))
-        if len(shared) == MAX_PAGE_CANDIDATES:
-            return shared, shared[-1][0]
-        if len(own) < most:
+        numbers = own.tobytes()
+        for span in spans[:MAX_PAGE_EPOCHS]:
+            room = MAX_PAGE_CANDIDATES - len(shared)
+            search, _ = self._search(listing, other, span, room, listed=numbers)
+            for sequence, other_tag in zip(
+                _unpack_integers(search.sequences), search.tags, strict=True
+            ):
+                tag = tags[bisect_left(own, sequence)]
+                # If either account was only touched by a sweep, the effects decide.
+                shared.append((sequence, tag if other_tag & _KIND_MASK else tag & ~_KIND_MASK))
+            if len(shared) == MAX_PAGE_CANDIDATES:
+                return shared, shared[-1][0]
+        if len(own) < most and len(spans) <= MAX_PAGE_EPOCHS:
             return shared, end
-        return shared, own[0] if listing.newest_first else own[-1]
+        return shared, span[0] if listing.newest_first else span[1] - 1
+
+    def _spans_by_epoch(self, sequences: Sequence[int]) -> list[tuple[int, int]]:
+        """Covers ascending sequence numbers with ranges [low, high) that skip the other epochs."""
+        base = self._store.base
+        spans = []
+        start = 0
+        while start < len(sequences):
+            first = sequences[start]
+            if base and first < base.next_sequence:
+                start = bisect_left(sequences, self._store.old_log().epoch_end(first))
+            else:
+                start = len(sequences)
+            spans.append((first, sequences[start - 1] + 1))
+        return spans
 
     def _search(
         self,

@@ -78,6 +78,9 @@ class OldLog(Protocol):
     def tree_hashes(self, level: int, first: int, count: int) -> bytes: ...
     def tree_time_ns(self, leaf_count: int) -> int | None: ...
 
+    def epoch_end(self, sequence: int) -> int:
+        """Returns the sequence number that follows a record's epoch, without reading a file."""
+
     def search(
         self,
         search: HistorySearch,

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import count, product
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from tests.ledger.governance import test_members_file as members
@@ -238,6 +239,33 @@ async def test_cold_history_pauses_between_epochs_and_never_ends_early(world, mo
     assert (await world.pages.page(newest, 0, end, 1)).records == before[4][0][:240]
     with pytest.raises(ArchiveUnavailableError, match=r"the archive.s epochs/.* is missing"):
         await world.listing(newest)
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+async def test_a_counterparty_is_searched_in_few_epochs_a_page(world, newest_first, monkeypatch):
+    alice, bob = world.book.alice.account, world.book.bob.account
+    query = HistoryQuery(alice, newest_first, counterparty=bob)
+    before, _ = await world.listing(query)
+    world.move(5, 4)
+    await world.restart()
+    pages = world.pages_with(lambda: 0.0)
+    _, page_count = await world.listing(query, pages)
+    monkeypatch.setattr("tallystick_node.reading.history_pages.MAX_PAGE_EPOCHS", 1)
+    assert await world.listing(query, pages) == (before, 6)
+    assert page_count < 6
+    second, _, _, fifth = (each.next_sequence for each in world.summaries[:4])
+    spans = pages._spans_by_epoch([second - 1, second, second + 2, fifth])
+    assert spans == [(second - 1, second), (second, second + 3), (fifth, fifth + 1)]
+
+
+async def test_a_slow_search_leaves_time_to_read_its_records(world, monkeypatch):
+    world.move(5, 4)
+    await world.restart()
+    search_epoch = Mock(wraps=world.store.old._add_matches)
+    monkeypatch.setattr(world.store.old, "_add_matches", search_epoch)
+    pages = world.pages_with(lambda: search_epoch.call_count)  # a second for each epoch
+    _, page_count = await world.listing(world.queries()[0], pages)
+    assert page_count <= 6
 
 
 async def test_cold_tile_that_spans_epochs_is_read_in_several_attempts(world, monkeypatch):
