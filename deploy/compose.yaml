@@ -25,6 +25,9 @@ x-database: &database
   TALLYSTICK_GATEWAY_SECRET: ${TALLYSTICK_GATEWAY_SECRET:-}
   TALLYSTICK_GATEWAY_OLD_SECRET: ${TALLYSTICK_GATEWAY_OLD_SECRET:-}
 
+# The root is read-only and /tmp is memory, so tokenizers and epochs go to the volume.
+x-scratch: &scratch {HOME: /data, TMPDIR: /data}
+
 x-node: &node
   <<: *tallystick
   command: [python, -m, tallystick_node, /data/node]
@@ -51,7 +54,7 @@ services:
     profiles: [admin]
     entrypoint: [tallystick]
     env_file: [{path: .env, required: false}, {path: admin.env, required: false}]
-    environment: {<<: *database, TALLYSTICK_PROFILE: /data/ledger}
+    environment: {<<: [*database, *scratch], TALLYSTICK_PROFILE: /data/ledger}
     extra_hosts: ["host.docker.internal:host-gateway"]
     volumes: [{<<: *data, source: ./data}]
 
@@ -76,6 +79,7 @@ services:
     env_file: [{path: .env, required: false}] # for the model servers' API keys
     environment:
       <<: *database
+      HOME: /data # for tokenizers
       TALLYSTICK_GATEWAY_ADMIN_TOKEN: ${TALLYSTICK_GATEWAY_ADMIN_TOKEN:-}
       TALLYSTICK_GATEWAY_WEBHOOK_SECRET: ${TALLYSTICK_GATEWAY_WEBHOOK_SECRET:-}
       TALLYSTICK_STRIPE_WEBHOOK_SECRET: ${TALLYSTICK_STRIPE_WEBHOOK_SECRET:-}
@@ -110,7 +114,7 @@ services:
     profiles: [backup]
     command: [tallystick, backup, "${ARCHIVE_URL:-archive}", --follow, --key, auditor.key]
     env_file: [{path: admin.env, required: false}]
-    environment: {TALLYSTICK_ENDPOINTS: "node-1:7401,node-2:7401,node-3:7401"}
+    environment: {<<: *scratch, TALLYSTICK_ENDPOINTS: "node-1:7401,node-2:7401,node-3:7401"}
     restart: unless-stopped
     volumes: [{<<: *data, source: ./data/backup}]
 
