@@ -72,6 +72,8 @@ def extend_archive(
             client, backup, writer, pace, quorum=quorum, on_copied=on_copied, on_commit=on_commit
         )
         build()
+        if is_done and not failures:
+            writer.merge_small_files()
     if failures:
         raise failures[0]
     return complaints, is_done

@@ -22,7 +22,7 @@ from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.backups.files import Backup, BackupError
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
@@ -69,7 +69,7 @@ def back_up(
             # A proof has only a majority's signatures, so an explicit quorum must sign the end.
             proof = writer.proof if quorum is None or writer.tree_size < end else None
             writer.commit(proof or _collect_signatures(client, backup, writer, quorum))
-        except AccessDenied:
+        except (AccessDenied, DamagedBackupError):
             raise
         except (BackupError, TallystickError, ValueError) as error:
             writer.roll_back()

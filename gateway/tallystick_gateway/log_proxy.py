@@ -24,6 +24,7 @@ from tallystick_gateway.apis.base import generated_text
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
+from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _FREE: Final = (
@@ -191,8 +192,12 @@ async def running(upstream: str, host: str, port: int, log: Path) -> AsyncIterat
         OSError: The address is in use, or the log cannot be written.
     """
     log.open("a").close()
+    network = http_settings(upstream)
     async with aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S),
+        connector=aiohttp.TCPConnector(
+            limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S, ssl=network.tls or True
+        ),
+        proxy=network.proxy,
         timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
         cookie_jar=aiohttp.DummyCookieJar(),
     ) as session:

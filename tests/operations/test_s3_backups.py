@@ -110,11 +110,16 @@ def log() -> SignedLog:
     return SignedLog(4)
 
 
+def events_of(bucket: Bucket):
+    """Returns the library's hooks for a bucket's requests."""
+    return bucket._client._connection.client.meta.events
+
+
 def writer_with(log: SignedLog, url: str, count: int, on_put: Callable[[], None]) -> None:
     """Extends the backup to `count` blocks, and calls `on_put` before each write request."""
     bucket = open_storage(url)
     bucket._has_conditions = True
-    bucket._client.meta.events.register("before-call.s3.PutObject", lambda **_: on_put())
+    events_of(bucket).register("before-call.s3.PutObject", lambda **_: on_put())
     with closing(BackupWriter(Backup(bucket))) as writer:
         log.extend(writer, count)
 
@@ -162,7 +167,7 @@ def test_a_server_that_ignores_conditions_is_rejected(log: SignedLog, url: str) 
         params.pop("IfMatch", None)
 
     bucket = open_storage(url)
-    bucket._client.meta.events.register("before-parameter-build.s3.PutObject", drop_conditions)
+    events_of(bucket).register("before-parameter-build.s3.PutObject", drop_conditions)
     with pytest.raises(StorageError, match="ignores conditional writes"):
         Backup.create(bucket, log.genesis)
     Backup.create(open_storage(url), log.genesis)  # the first attempt left only the genesis

@@ -72,8 +72,10 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_bridge": frozenset({"tallystick"}),
-    "tallystick_gateway": frozenset({"tallystick"}),
-    "tallystick_console": frozenset({"tallystick", "tallystick_gateway", "tallystick_ledger"}),
+    "tallystick_gateway": frozenset({"tallystick", "tallystick_proto"}),
+    "tallystick_console": frozenset(
+        {"tallystick", "tallystick_gateway", "tallystick_ledger", "tallystick_proto"}
+    ),
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_cluster": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_admin": FIRST_PARTY - _ABOVE_CLUSTER - {"tallystick_cluster"},
@@ -133,11 +135,10 @@ _NODE: Final = frozenset(
     }
 )
 _CLUSTER: Final = frozenset({"psutil", "rich", "typer"})
-_S3: Final = frozenset({"boto3", "botocore", "urllib3"})
 THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset({"nacl"}),
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
-    "tallystick_node": _SDK | _NODE | _S3,
+    "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
     "tallystick_admin": _SDK | _NODE | _COMMAND_LINE,
     "tallystick_demo": _SDK | _NODE | _CLUSTER,

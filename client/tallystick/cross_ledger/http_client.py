@@ -1,18 +1,19 @@
 """A minimal HTTP client for requests to untrusted relayers.
 
-Responses are limited in size and time. Redirects, proxies, cookies and compression are not
-supported. TLS uses the system's CAs, or `SSL_CERT_FILE`.
+Responses are limited in size and time. Redirects, cookies and compression are not supported.
 """
 
 import asyncio
 import os
 import ssl
-from functools import cache
+from base64 import b64encode
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
 
 import h11
+
+from tallystick_proto.transport.http_settings import http_settings
 
 _HEAD_BYTES: Final = 16 << 10
 _READ_BYTES: Final = 4 << 10
@@ -56,17 +57,52 @@ async def get(url: str, max_bytes: int, within_s: float) -> str:
 
 async def _get(url: str, max_bytes: int) -> bytes:
     parts = urlsplit(url)
-    tls = _tls_context() if parts.scheme == "https" else None
-    port = parts.port or (443 if tls else 80)
-    reader, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
+    settings = http_settings(url)
+    first_hop = urlsplit(settings.proxy or url)
+    tls = http_settings(settings.proxy).tls if settings.proxy else settings.tls
+    reader, writer = await asyncio.open_connection(first_hop.hostname, _port(first_hop), ssl=tls)
     try:
-        connection = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES)
+        target = parts.path
         headers = [("Host", parts.netloc), ("Connection", "close")]
-        writer.write(connection.send(h11.Request(method="GET", target=parts.path, headers=headers)))
-        connection.send(h11.EndOfMessage())
+        if settings.proxy and settings.tls:
+            await _open_tunnel(reader, writer, first_hop, parts)
+            await writer.start_tls(settings.tls, server_hostname=parts.hostname)
+        elif settings.proxy:
+            target = url
+            headers += _proxy_headers(first_hop)
+        connection = _send(writer, h11.Request(method="GET", target=target, headers=headers))
         return await _read_response(connection, reader, max_bytes)
     finally:
         writer.transport.abort()
+
+
+def _port(url: SplitResult) -> int:
+    return url.port or (443 if url.scheme == "https" else 80)
+
+
+def _send(writer: asyncio.StreamWriter, request: h11.Request) -> h11.Connection:
+    connection = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES)
+    writer.write(connection.send(request))
+    connection.send(h11.EndOfMessage())
+    return connection
+
+
+def _proxy_headers(proxy: SplitResult) -> list[tuple[str, str]]:
+    if proxy.username is None:
+        return []
+    credentials = unquote_to_bytes(f"{proxy.username}:{proxy.password or ''}")
+    return [("Proxy-Authorization", f"Basic {b64encode(credentials).decode()}")]
+
+
+async def _open_tunnel(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, proxy: SplitResult, url: SplitResult
+) -> None:
+    address = url.netloc if url.port else f"{url.netloc}:{_port(url)}"
+    headers = [("Host", address), *_proxy_headers(proxy)]
+    connection = _send(writer, h11.Request(method="CONNECT", target=address, headers=headers))
+    response = await _next_event(connection, reader)
+    if not isinstance(response, h11.Response) or response.status_code != HTTPStatus.OK:
+        raise BadResponseError("cannot be reached through the proxy in https_proxy", may_pass=True)
 
 
 async def _read_response(
@@ -105,8 +141,3 @@ async def _next_event(connection: h11.Connection, reader: asyncio.StreamReader) 
             raise EOFError from error
         raise
     return event
-
-
-@cache
-def _tls_context() -> ssl.SSLContext:
-    return ssl.create_default_context()

@@ -1,6 +1,5 @@
 """Where an export of finished days goes: a directory, or a prefix in an S3-compatible bucket."""
 
-import os
 import re
 import tempfile
 from collections.abc import Iterator
@@ -14,16 +13,6 @@ from tallystick.texts.text_files import atomic_replace, locked
 
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://")
 _S3_URL: Final = re.compile(r"s3://([A-Za-z0-9][\w.-]*(?:/(?!\.\.?(?:/|$))[^/?#\s]+)*)/?")
-_CONNECT_TIMEOUT_S: Final = 10
-_REQUEST_TIMEOUT_S: Final = 60
-_ADVICE: Final = {
-    "NO_SUCH_BUCKET": "Create the bucket first.",
-    "NETWORK_CONNECTION": "Check AWS_ENDPOINT_URL, and that the server is running.",
-}
-_DEFAULT_ADVICE: Final = (
-    "Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and that the bucket exists and "
-    "may be listed, read and written."
-)
 
 
 class Store(Protocol):
@@ -88,54 +77,45 @@ class _Directory:
 class _Bucket:
     def __init__(self, root: str) -> None:
         try:
-            import pyarrow.fs  # noqa: PLC0415 - an extra, and slow to load
+            from tallystick_proto.transport import s3  # noqa: PLC0415 - an extra, and slow to load
         except ModuleNotFoundError as error:
-            raise not_installed("Parquet", error, "export") from error
-        self._arrow, self._root, self.location = pyarrow, root, f"s3://{root}"
-        setting = os.environ.get
+            raise not_installed("An export to S3", error, "s3") from error
+        self.location = f"s3://{root}"
+        self._s3_error = s3.S3Error
+        bucket, _, prefix = f"{root}/".partition("/")
         with self._translate_errors():
-            self._files = pyarrow.fs.S3FileSystem(
-                endpoint_override=setting("AWS_ENDPOINT_URL_S3") or setting("AWS_ENDPOINT_URL"),
-                region=setting("AWS_REGION") or setting("AWS_DEFAULT_REGION"),
-                connect_timeout=_CONNECT_TIMEOUT_S,
-                request_timeout=_REQUEST_TIMEOUT_S,
-            )
+            self._client = s3.S3Client(bucket, prefix, allows_anonymous=True)
 
     def lock(self) -> AbstractContextManager[None]:
         return nullcontext()
 
     def sizes(self) -> dict[str, int]:
-        everything = self._arrow.fs.FileSelector(self._root, allow_not_found=True, recursive=True)
         with self._translate_errors():
-            found = self._files.get_file_info(everything)
-        return {x.path.removeprefix(f"{self._root}/"): x.size for x in found if x.is_file}
+            return dict(self._client.sizes())
 
     def read(self, name: str) -> bytes:
-        with self._translate_errors(), self._files.open_input_file(f"{self._root}/{name}") as file:
-            return bytes(file.read())
+        with self._translate_errors():
+            return self._client.get(name)[0]
 
     @contextmanager
     def replace(self, name: str) -> Iterator[Path]:
         with tempfile.TemporaryDirectory() as home:
             new = Path(home, "new")
             yield new
-            # A single write, because closing the stream publishes it even after an interruption.
-            with (
-                self._arrow.memory_map(str(new)) as source,
-                self._translate_errors(),
-                self._files.open_output_stream(f"{self._root}/{name}", compression=None) as target,
-            ):
-                target.write(source.read_buffer())
+            with new.open("rb") as file, self._translate_errors():
+                self._client.put_file(name, file)
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
-        """Reports only an error's code, because the server's text may contain credentials."""
         try:
             yield
-        except (OSError, self._arrow.ArrowException) as error:
-            found = re.search(r"AWS Error ([A-Z_]+)", str(error))
-            code = found[1] if found else "UNKNOWN"
+        except self._s3_error as error:
             raise ConfigurationError(
-                f"Failed to export to {self.location}: S3 error {code}.",
-                advice=_ADVICE.get(code, _DEFAULT_ADVICE),
+                f"Failed to export to {self.location}: {error.problem}.",
+                advice=f"{error.advice[0].upper()}{error.advice[1:]}.",
+            ) from None
+        except FileNotFoundError:
+            raise ConfigurationError(
+                f"Failed to export to {self.location}: the S3 server returned 404.",
+                advice="Check AWS_ENDPOINT_URL, and run the export again.",
             ) from None

@@ -17,17 +17,17 @@ from authlib.integrations.base_client import (
     OAuth2Mixin,
     OpenIDMixin,
 )
-from authlib.integrations.requests_client import OAuth2Session
 
 from tallystick_console import limits
 from tallystick_console.errors import IdentityProviderError
+from tallystick_console.web.oidc_session import ProviderSession
 from tallystick_gateway.settings.oidc import Oidc
 
 _ENDPOINTS: Final = ("authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint")
 
 
 class _App(OAuth2Mixin[Any], OpenIDMixin, BaseApp[Any]):
-    client_cls = OAuth2Session
+    client_cls = ProviderSession
 
 
 class IdentityProvider:

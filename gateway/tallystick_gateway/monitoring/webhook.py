@@ -19,6 +19,7 @@ from tallystick_gateway.settings.webhook import Webhook, read_secret
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import Entry
+from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _PAGE_ENTRIES: Final = 100
@@ -40,7 +41,11 @@ class WebhookSender:
 
     async def run(self) -> None:
         timeout = aiohttp.ClientTimeout(total=limits.WEBHOOK_TIMEOUT_S)
-        async with aiohttp.ClientSession(timeout=timeout) as session:
+        network = http_settings(str(self._settings.url))
+        connector = aiohttp.TCPConnector(ssl=network.tls or True)
+        async with aiohttp.ClientSession(
+            connector=connector, proxy=network.proxy, timeout=timeout
+        ) as session:
             await background.repeat(partial(self._send_pending, session), limits.WEBHOOK_POLL_S)
 
     async def close(self) -> None:

@@ -9,13 +9,11 @@ import logging
 import os
 import re
 import socket
-import urllib.request
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
-from urllib.parse import urlsplit
 
 import aiohttp
 from aiohttp.abc import AbstractStreamWriter, ResolveResult
@@ -30,10 +28,12 @@ from tallystick_gateway.isolation.memory import MemoryBudget
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
 from tallystick_gateway.upstreams.networks import WrongNetwork, network_of
+from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
-_LOOPBACK: Final = frozenset({"127.0.0.1", "localhost", "::1"})
+# aiohttp's `trust_env` would repeat the lookup on every request.
+_http_settings: Final = cache(http_settings)
 _MODEL_CHARACTERS: Final = 256
 _MAX_CONTEXT: Final = 10**9  # as in the settings
 _CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
@@ -116,7 +116,9 @@ class Upstreams:
     def _session(self, route: Route) -> aiohttp.ClientSession:
         """Returns the session for a server. An HTTP proxy resolves host names itself."""
         joined = route.joined
-        networks = None if joined is None or _proxy_for(route.upstream) else joined.networks
+        networks = (
+            None if joined is None or _http_settings(route.upstream).proxy else joined.networks
+        )
         if networks not in self._sessions:
             connector = aiohttp.TCPConnector(
                 limit=0,
@@ -207,7 +209,8 @@ class Upstreams:
             data=_JsonBody(dumps(body), attempt or Attempt()),
             headers=headers,
             allow_redirects=False,
-            proxy=_proxy_for(route.upstream),
+            proxy=_http_settings(route.upstream).proxy,
+            ssl=_http_settings(route.upstream).tls or True,
         )
 
     def body_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamBody:
@@ -259,7 +262,8 @@ class Upstreams:
                     f"{route.upstream}/models",
                     headers=_base_headers(route),
                     allow_redirects=False,
-                    proxy=_proxy_for(route.upstream),
+                    proxy=_http_settings(route.upstream).proxy,
+                    ssl=_http_settings(route.upstream).tls or True,
                 ) as response,
             ):
                 status = ServerStatus(response.status)
@@ -275,18 +279,6 @@ class Upstreams:
 def _base_headers(route: Route) -> dict[str, str]:
     credentials = {"Authorization": f"Bearer {secret}"} if (secret := route.secret) else {}
     return {"Accept-Encoding": "identity", **credentials}
-
-
-@cache
-def _proxy_for(address: str) -> str | None:
-    """Returns the proxy that the environment sets for a URL. Replaces aiohttp's `trust_env`, which
-    repeats the lookup on every request.
-    """
-    parts = urlsplit(address)
-    if parts.hostname in _LOOPBACK or urllib.request.proxy_bypass(parts.netloc):
-        return None
-    proxy = urllib.request.getproxies().get(parts.scheme)
-    return proxy and (proxy if "://" in proxy else f"http://{proxy}")
 
 
 def _rejects_cap_field(request: Request, error: UpstreamError, name: str) -> bool:

@@ -254,7 +254,7 @@ class Backup:
                 self._copies = None
 
     def _copy_open_files(self, copies: DirectoryStorage) -> bool:
-        """Returns False if a writer has dropped one of the files meanwhile."""
+        """Returns False if a writer has dropped or merged one of the files meanwhile."""
         for part in (each for each in self.contents.parts if each.slot):
             with (
                 copies.edit(part.name, is_new=True) as copy,
@@ -265,8 +265,7 @@ class Backup:
             try:
                 self.verify(part)
             except DamagedBackupError:
-                parts = Manifest.decode(self._read(CONTENTS_FILE)).parts
-                if parts and parts[0].first_sequence > part.first_sequence:
+                if part not in Manifest.decode(self._read(CONTENTS_FILE)).parts:
                     return False
                 raise
         return True

@@ -10,7 +10,7 @@ import os
 import zlib
 from array import array
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import accumulate
@@ -99,8 +99,12 @@ class LogFileAppender:
         del self._pending[:CHUNK_BYTES]
 
 
-def verify(file: IO[bytes], part: LogFileEntry) -> "_Hash":
+def verify(
+    file: IO[bytes], part: LogFileEntry, on_chunk: Callable[[bytes], None] = lambda _: None
+) -> "_Hash":
     """Reads `part` from the start of a file, and returns its hash object.
+
+    `on_chunk` gets the log as it is read, before the checksum is compared.
 
     Raises:
         LogFileError: The file is truncated or corrupt.
@@ -110,6 +114,7 @@ def verify(file: IO[bytes], part: LogFileEntry) -> "_Hash":
     while left > 0:
         chunk = _read_chunk(file, part, left)
         found.update(chunk)
+        on_chunk(chunk)
         left -= len(chunk)
     if found.hexdigest() != part.sha256:
         raise LogFileError(f"{part.name} is corrupt: checksum mismatch")

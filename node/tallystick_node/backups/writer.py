@@ -8,13 +8,16 @@ the next one is added. Forging a membership therefore requires signatures from t
 Nodes that have left cannot sign any more. Their signatures on each change come from the members
 file (`import_proofs`), and the log between two such changes is committed together with the later
 one.
+
+A bucket cannot append to a file. There, each commit to an archive is a file of its own, and
+`merge_small_files` keeps the manifest short.
 """
 
 import secrets
 from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import count
+from itertools import chain, count
 from typing import Final
 
 from tallystick_core import block_header, check_block
@@ -33,14 +36,22 @@ from tallystick_node.backups.log_files import (
     LogFileEntry,
     LogFileError,
     unreadable_file_error,
+    verify,
 )
 from tallystick_node.epochs.boundaries import starts_epoch
 from tallystick_node.epochs.merkle_leaves import find_members_record, leaf_hashes
 from tallystick_node.object_store.storage import CONTENTS_FILE
 
 _SEED_BYTES: Final = 32
-# In format 3, every round rereads the last file.
+# In format 3, every round rereads the last file of a directory.
 _OPEN_PART_BYTES: Final = 16 * 1024 * 1024
+# A merged file is at least this many times as large as each of its sources, so that no block is
+# merged more than five times.
+_MERGE_FACTOR: Final = 8
+# A bucket's slots are used in turn, so that a merged file's sources stay readable for hours.
+_ROTATING_SLOTS: Final = 1024
+# The amount of log that costs a run about as much traffic as one more entry in the manifest.
+_ENTRY_COST_BYTES: Final = 1024
 
 
 class BackupWriter:
@@ -201,8 +212,35 @@ class BackupWriter:
             parts = self._store_log_file(self._tail, parts)
         self.amend(replace(self._new, parts=parts, checkpoint=note.encode()))
         self._has_cut = False
-        if self._is_long:
+        if self._is_long or not self._backup.storage.can_append:
             self._close_log_file()
+
+    def merge_small_files(self) -> None:
+        """Replaces the last small log files of an archive in a bucket with one file, if it is due.
+
+        All blocks must be committed, and all finished epochs stored.
+
+        Raises:
+            BackupError: A file is damaged, or reading the merged file back failed.
+        """
+        backup = self._backup
+        parts = backup.contents.parts
+        sources = _files_to_merge(parts)
+        if backup.storage.can_append or not sources:
+            return
+        merged = self._create_log_file(sources[0].first_sequence)
+        with merged.file:
+            for source in sources:
+                self._copy_log(source, merged)
+            parts = self._store_log_file(merged, parts[: -len(sources)])
+        self.amend(replace(backup.contents, parts=parts))
+
+    def _copy_log(self, source: LogFileEntry, target: LogFileAppender) -> None:
+        try:
+            with self._backup.open(source.name) as file:
+                verify(file, source, on_chunk=target.write)
+        except LogFileError as error:
+            raise self._backup.damage_error(source, error) from error
 
     def amend(self, contents: Manifest) -> None:
         """Stores a manifest that describes all the blocks added so far."""
@@ -220,21 +258,15 @@ class BackupWriter:
         self._close_log_file()
         contents, self._has_cut = self._backup.contents, False
         self._new = replace(contents, signers=len(contents.members))
+        if not self._backup.storage.can_append:
+            return
         if not contents.parts or contents.parts[-1].size_bytes >= self._part_bytes:
             return
         last = contents.parts[-1]
         if not last.gzip or (contents.epoch and not last.slot):  # of an earlier format
             self._backup.verify(last)
-            return
-        try:
-            file = self._backup.storage.edit(last.name, is_new=False)
-        except FileNotFoundError as error:
-            raise self._backup.damage_error(last, unreadable_file_error(last, error)) from error
-        try:
-            self._tail = LogFileAppender(file, last)
-        except LogFileError as error:
-            file.close()
-            raise self._backup.damage_error(last, error) from error
+        else:
+            self._tail = self._reopen_log_file(last)
 
     def close(self) -> None:
         """Closes the open log file and releases the lock, without committing."""
@@ -258,12 +290,57 @@ class BackupWriter:
         return (*(each for each in parts if each.name != part.name), part)
 
     def _open_log_file(self) -> LogFileAppender:
-        used = {*self._new.retired, *(each.slot for each in self._new.parts)}
-        slot = next(each for each in count(1) if each not in used) if self._new.epoch else 0
-        part = LogFileEntry(self._new.next_sequence, 0, "", gzip=True, slot=slot)
+        """Opens the file for the next block.
+
+        The files of a plain backup are never merged. So that its manifest does not grow with every
+        run, a bucket's last file is uploaded again while that costs less than the manifest does.
+        """
+        parts = self._new.parts
+        if parts and self._new.epoch is None and not self._backup.storage.can_append:
+            last = parts[-1]
+            small_bytes = min(len(parts) * _ENTRY_COST_BYTES, self._part_bytes)
+            if last.gzip and last.size_bytes < small_bytes:
+                return self._reopen_log_file(last)
+        return self._create_log_file(self._new.next_sequence)
+
+    def _reopen_log_file(self, part: LogFileEntry) -> LogFileAppender:
+        try:
+            file = self._backup.storage.edit(part.name, is_new=False)
+        except FileNotFoundError as error:
+            raise self._backup.damage_error(part, unreadable_file_error(part, error)) from error
+        try:
+            return LogFileAppender(file, part)
+        except LogFileError as error:
+            file.close()
+            raise self._backup.damage_error(part, error) from error
+
+    def _create_log_file(self, first_sequence: int) -> LogFileAppender:
+        slot = self._free_slot() if self._new.epoch else 0
+        part = LogFileEntry(first_sequence, 0, "", gzip=True, slot=slot)
         return LogFileAppender(self._backup.storage.edit(part.name, is_new=True), part)
+
+    def _free_slot(self) -> int:
+        parts = self._new.parts
+        used = {*self._new.retired, *(each.slot for each in parts)}
+        first = parts[-1].slot + 1 if parts and not self._backup.storage.can_append else 1
+        slots = chain(range(first, _ROTATING_SLOTS + 1), count(1))
+        return next(each for each in slots if each not in used)
 
     def _close_log_file(self) -> None:
         if self._tail is not None:
             self._tail.file.close()
         self._tail = None
+
+
+def _files_to_merge(parts: tuple[LogFileEntry, ...]) -> tuple[LogFileEntry, ...]:
+    """Returns the longest run of small files at the end that `_MERGE_FACTOR` allows to merge."""
+    found: tuple[LogFileEntry, ...] = ()
+    total_bytes = largest_bytes = 0
+    for length, part in enumerate(reversed(parts), 1):
+        total_bytes += part.size_bytes
+        largest_bytes = max(largest_bytes, part.size_bytes)
+        if not part.slot or total_bytes > _OPEN_PART_BYTES:
+            break
+        if total_bytes >= _MERGE_FACTOR * largest_bytes:
+            found = parts[-length:]
+    return found

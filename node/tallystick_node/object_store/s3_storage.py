@@ -1,7 +1,8 @@
-"""Backup storage in an S3-compatible bucket, configured like any other AWS client.
+"""Backup storage in an S3-compatible bucket.
 
-Objects cannot be appended to, so a writer uploads the last log file again, with the committed log
-unchanged at its start. There are no locks either. Conditional writes take their place:
+Objects cannot be appended to, so a writer starts a new log file, or uploads a small last file again
+with the committed log unchanged at its start. There are no locks either. Conditional writes take
+their place:
 
 1. A small file is replaced only if it has not changed since this process read it. Of two runs that
    started from the same manifest, only one can commit.
@@ -12,79 +13,32 @@ unchanged at its start. There are no locks either. Conditional writes take their
 
 A stalled writer therefore cannot overwrite what another one has committed, and a killed writer
 leaves nothing to clean up. Nothing is ever deleted.
-
-Messages never quote the library or the server, whose texts may contain credentials.
 """
 
-import base64
-import errno
 import gzip
-import hashlib
 import io
 import json
 import os
-import re
 import secrets
-import shutil
 import tempfile
-import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from http import HTTPStatus
 from typing import IO, Any, Final
 
-import boto3
-from boto3.s3.transfer import TransferConfig
-from botocore import exceptions
-from botocore.config import Config
-from urllib3.exceptions import HTTPError
-
 from tallystick_node.object_store.storage import CONTENTS_FILE, IN_USE, StorageError
 from tallystick_node.peers.identity import GENESIS_FILE
+from tallystick_proto.transport.s3 import S3Client, S3Error
 
-# Smaller than in a directory, because every run downloads and uploads the last file.
+# Smaller than in a directory, because a log file is uploaded from memory in one request.
 PART_BYTES: Final = 32 * 1024 * 1024
 _RANGE_BYTES: Final = 1024 * 1024
 # Room for a manifest that lists 10 TB of log.
 _MAX_SMALL_FILE_BYTES: Final = 64 * 1024 * 1024
-_CONFIG: Final = Config(
-    connect_timeout=10,
-    read_timeout=60,
-    retries={"mode": "standard"},
-    # Not all servers support the library's checksums. Uploads carry Content-MD5 instead.
-    request_checksum_calculation="when_required",
-    response_checksum_validation="when_required",
-)
-# Large files are uploaded in parts, one at a time.
-_TRANSFER: Final = TransferConfig(PART_BYTES, multipart_chunksize=PART_BYTES, use_threads=False)
-# Cloudflare R2 allows one write to a key per second, and the library retries sooner than that.
-_THROTTLED_PAUSE_S: Final = 1.0
-_MAX_THROTTLED_ATTEMPTS: Final = 5
-_THROTTLED: Final = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 _WRONG_ETAG: Final = f'"{"0" * 32}"'
 _NO_CONDITIONS: Final = (
     "the S3 server {} conditional writes, so overlapping runs could damage the backup: back up to "
     "a directory, and copy that to the bucket"
-)
-_CREDENTIALS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-_ADVICE: Final = {
-    "NoSuchBucket": "create the bucket first",
-    "AccessDenied": f"{_CREDENTIALS}, and that they may list, read and write the bucket",
-    "TooManyRequests": "try again later",
-    "InvalidAccessKeyId": _CREDENTIALS,
-    "SignatureDoesNotMatch": _CREDENTIALS,
-}
-_CAUSES: Final = (
-    (
-        (exceptions.NoCredentialsError, exceptions.PartialCredentialsError),
-        f"no S3 credentials were found: {_CREDENTIALS}",
-    ),
-    (exceptions.SSLError, "the S3 server's TLS certificate was rejected: check AWS_CA_BUNDLE"),
-    (exceptions.ConnectionError, "the S3 server is unreachable: check AWS_ENDPOINT_URL"),
-    (
-        (exceptions.ReadTimeoutError, exceptions.ConnectionClosedError, HTTPError),
-        "the connection to the S3 server was lost",
-    ),
 )
 
 
@@ -94,65 +48,51 @@ class _ConflictError(StorageError):
 
 @contextmanager
 def _translate_errors() -> Iterator[None]:
-    """Converts the library's errors to `FileNotFoundError` or `StorageError`."""
     try:
         yield
-    except exceptions.ClientError as error:
-        code = str(error.response.get("Error", {}).get("Code"))
-        if code in {"NoSuchKey", "404"}:
-            raise FileNotFoundError(errno.ENOENT, "No such object") from None
-        if code == "PreconditionFailed":
+    except S3Error as error:
+        if error.code == "PreconditionFailed":
             raise _ConflictError(IN_USE) from None
-        if code == "ConditionalRequestConflict":
+        if error.code == "ConditionalRequestConflict":
             raise StorageError(IN_USE) from None
-        code = code if re.fullmatch(r"(?:[A-Z][a-z]+){1,6}|\d{3}", code) else "an error"
-        advice = _ADVICE.get(code, "check the server and the AWS_* environment variables")
-        raise StorageError(f"the S3 server returned {code}: {advice}") from None
-    except (exceptions.BotoCoreError, HTTPError, ValueError) as error:
-        other = f"the S3 request failed ({type(error).__name__}): check the AWS_* settings"
-        causes = (text for kinds, text in _CAUSES if isinstance(error, kinds))
-        raise StorageError(next(causes, other)) from None
+        raise StorageError(str(error)) from None
 
 
 class Bucket:
     """Backup storage under a key prefix, which is empty or ends with a slash."""
 
     part_bytes = PART_BYTES
+    can_append = False
 
     def __init__(self, bucket: str, prefix: str) -> None:
-        self._bucket, self._prefix = bucket, prefix
         # The ETag of each small file as last read or written, or None if it did not exist.
         self._etags: dict[str, str | None] = {}
         self._manifest = b""
         self._has_conditions = False
         self._quotes_etags = True
         with _translate_errors():
-            self._client = boto3.Session().client("s3", config=_CONFIG)
+            self._client = S3Client(bucket, prefix)
 
     def __str__(self) -> str:
-        return f"s3://{self._bucket}/{self._prefix}".removesuffix("/")
+        return str(self._client)
 
     def lock(self) -> AbstractContextManager[None]:
         return nullcontext()
 
     def names(self) -> Iterator[str]:
         with _translate_errors():
-            pages = self._client.get_paginator("list_objects_v2")
-            for page in pages.paginate(Bucket=self._bucket, Prefix=self._prefix):
-                keys = (each["Key"] for each in page.get("Contents", ()))
-                yield from (key.removeprefix(self._prefix) for key in keys if key[-1] != "/")
+            yield from (name for name, _ in self._client.sizes())
 
     def read(self, name: str) -> bytes | None:
         try:
             with _translate_errors():
-                response = self._client.get_object(**self._key(name))
-                content: bytes = response["Body"].read(_MAX_SMALL_FILE_BYTES + 1)
+                content, etag = self._client.get(name, _MAX_SMALL_FILE_BYTES + 1)
         except FileNotFoundError:
             self._etags[name] = None
             return None
         if len(content) > _MAX_SMALL_FILE_BYTES:
             raise StorageError(f"{name} is larger than {_MAX_SMALL_FILE_BYTES:,} bytes")
-        self._cache_etag(name, response["ETag"], content)
+        self._cache_etag(name, etag, content)
         return content
 
     def write(self, name: str, content: bytes) -> None:
@@ -163,14 +103,14 @@ class Bucket:
         self._cache_etag(name, self._put(name, content, self._etags[name]), content)
 
     def open(self, name: str) -> IO[bytes]:
-        return io.BufferedReader(_ObjectReader(self._client, self._key(name)), _RANGE_BYTES)
+        return io.BufferedReader(_ObjectReader(self, name), _RANGE_BYTES)
 
     def edit(self, name: str, *, is_new: bool) -> IO[bytes]:
         file = tempfile.TemporaryFile()  # noqa: SIM115 - the caller closes it
         try:
             if not is_new:
                 with _translate_errors():
-                    shutil.copyfileobj(self._client.get_object(**self._key(name))["Body"], file)
+                    file.write(self._client.get(name)[0])
         except BaseException:
             file.close()
             raise
@@ -179,7 +119,7 @@ class Bucket:
     def save(self, name: str, file: IO[bytes]) -> None:
         etag = None
         with suppress(FileNotFoundError), _translate_errors():
-            etag = self._client.head_object(**self._key(name))["ETag"]
+            etag = self._client.etag(name)
         token = secrets.token_hex(16)
         claimed = json.loads(self._manifest) | {"writer": token}
         self.write(CONTENTS_FILE, json.dumps(claimed, indent=1).encode() + b"\n")
@@ -194,18 +134,12 @@ class Bucket:
     replace = save
 
     def read_range(self, name: str, offset: int, size: int) -> bytes:
-        buffer = bytearray(size)
-        reader = _ObjectReader(self._client, self._key(name))
-        reader.seek(offset)
-        return bytes(buffer[: reader.readinto(buffer)]) if size else b""
+        with _translate_errors():
+            return self._client.get_range(name, offset, size)
 
     def put_file(self, name: str, file: IO[bytes]) -> None:
-        file.seek(0)
         with _translate_errors():
-            self._client.upload_fileobj(file, **self._key(name), Config=_TRANSFER)
-
-    def _key(self, name: str) -> dict[str, str]:
-        return {"Bucket": self._bucket, "Key": self._prefix + name}
+            self._client.put_file(name, file)
 
     def _cache_etag(self, name: str, etag: str, content: bytes) -> None:
         self._etags[name] = etag
@@ -217,12 +151,11 @@ class Bucket:
         with suppress(_ConflictError):
             return self._upload(name, body, etag)
         with _translate_errors():
-            found = self._client.get_object(**self._key(name))
-            with closing(found["Body"]) as stored:
-                # The library repeats a write whose response was lost, and that conflicts with it.
-                if stored.read(len(body) + 1) == body:
-                    return str(found["ETag"])
-        if found["ETag"] != etag:
+            stored, stored_etag = self._client.get(name, len(body) + 1)
+        # The library repeats a write whose response was lost, and that conflicts with it.
+        if stored == body:
+            return stored_etag
+        if stored_etag != etag:
             raise StorageError(IN_USE)
         if not self._quotes_etags:
             raise StorageError(_NO_CONDITIONS.format("rejects valid"))
@@ -232,26 +165,16 @@ class Bucket:
         return self._put(name, body, etag)
 
     def _upload(self, name: str, body: bytes, etag: str | None) -> str:
-        """Sends a conditional write, and repeats it while the server throttles."""
-        digest = hashlib.md5(body, usedforsecurity=False).digest()
-        request = self._key(name) | {"ContentMD5": base64.b64encode(digest).decode()}
-        if etag is None:
-            request["IfNoneMatch"] = "*"
-        else:
-            request["IfMatch"] = etag if self._quotes_etags else etag.strip('"')
-        attempts = 0
+        """Sends a conditional write, with the ETag in the form that the server accepts."""
+        if etag is not None and not self._quotes_etags:
+            etag = etag.strip('"')
         with _translate_errors():
-            while True:
-                try:
-                    return str(self._client.put_object(**request, Body=body)["ETag"])
-                except exceptions.ClientError as error:
-                    status = error.response["ResponseMetadata"]["HTTPStatusCode"]
-                    if status == HTTPStatus.NOT_IMPLEMENTED:
-                        raise StorageError(_NO_CONDITIONS.format("does not support")) from None
-                    attempts += 1
-                    if status not in _THROTTLED or attempts == _MAX_THROTTLED_ATTEMPTS:
-                        raise
-                time.sleep(_THROTTLED_PAUSE_S)
+            try:
+                return self._client.put_if(name, body, etag)
+            except S3Error as error:
+                if error.status == HTTPStatus.NOT_IMPLEMENTED:
+                    raise StorageError(_NO_CONDITIONS.format("does not support")) from None
+                raise
 
     def _require_conditions(self) -> None:
         """Raises `StorageError` if the server ignores conditions, as some do without an error."""
@@ -270,8 +193,10 @@ class Bucket:
 class _ObjectReader(io.RawIOBase):
     """A seekable reader of one object, which makes one range request for each read."""
 
-    def __init__(self, client: Any, key: dict[str, str]) -> None:  # noqa: ANN401 - untyped library
-        self._client, self._key, self._at = client, key, 0
+    def __init__(self, bucket: Bucket, name: str) -> None:
+        self._bucket = bucket
+        self._name = name
+        self._at = 0
 
     def readable(self) -> bool:
         return True
@@ -284,17 +209,7 @@ class _ObjectReader(io.RawIOBase):
         return self._at
 
     def readinto(self, buffer: Any) -> int:  # noqa: ANN401 - any writable buffer
-        wanted = f"bytes={self._at}-{self._at + len(buffer) - 1}"
-        with _translate_errors():
-            try:
-                body = self._client.get_object(**self._key, Range=wanted)["Body"]
-                content = body.read(len(buffer) + 1)
-            except exceptions.ClientError as error:
-                if error.response.get("Error", {}).get("Code") != "InvalidRange":
-                    raise
-                return 0  # the range starts after the end of the object
-        if len(content) > len(buffer):
-            raise StorageError("the S3 server ignores range requests")
+        content = self._bucket.read_range(self._name, self._at, len(buffer))
         buffer[: len(content)] = content
         self._at += len(content)
         return len(content)

@@ -35,9 +35,11 @@ class Storage(Protocol):
 
     Attributes:
         part_bytes: The amount of log at which a log file is full.
+        can_append: Whether a log file can grow without being transferred again.
     """
 
     part_bytes: int
+    can_append: bool
 
     def lock(self) -> AbstractContextManager[None]:
         """Keeps concurrent writers from damaging the backup. Read the manifest again inside."""
@@ -74,6 +76,7 @@ class DirectoryStorage:
     """Backup storage in a local directory."""
 
     part_bytes = PART_BYTES
+    can_append = True
 
     def __init__(self, path: Path) -> None:
         self.path = path

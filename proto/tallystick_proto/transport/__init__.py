@@ -1,1 +1,1 @@
-"""Message framing, TLS and Submit codecs, shared by the node and the SDK."""
+"""Network code that the node and the SDK share: framing, TLS, codecs, HTTP settings and S3."""

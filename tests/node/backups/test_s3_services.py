@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import io
+import math
 from collections import Counter
 from contextlib import closing
 from unittest.mock import Mock
@@ -10,11 +11,18 @@ from unittest.mock import Mock
 import pytest
 from botocore.exceptions import ClientError
 from tests.node.backup_tools import SignedLog
+from tests.node.backups.fake_ledger import FakeLedger
+from tests.node.backups.test_archive import FAST, size_of
 
-from tallystick_node.backups.files import Backup
+from tallystick_admin.archiving import extend_archive
+from tallystick_admin.backup import back_up
+from tallystick_admin.backup_repair import repair
+from tallystick_node.backups.archiver import Archiver
+from tallystick_node.backups.files import Backup, DamagedBackupError
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store import s3_storage
 from tallystick_node.object_store.storage import CONTENTS_FILE, StorageError
+from tallystick_proto.transport import s3
 
 
 def error(status, code):
@@ -26,15 +34,25 @@ def error(status, code):
 class Service:
     """Replaces the library's client. It always requires a checksum, as Object Lock does."""
 
+    meta = Mock(endpoint_url="http://127.0.0.1")
+
     def __init__(self, traits):
         self.traits, self.objects, self.attempts = traits.split(), {}, Counter()
+        self.log_traffic = []  # the key of each request for a log file
+        self.writes_left = math.inf
 
-    def get_paginator(self, _):
-        return Mock(paginate=lambda **_: [{"Contents": [{"Key": x} for x in self.objects]}])
+    def list_objects_v2(self, **request):
+        at = int(request.get("ContinuationToken", 0))
+        page = [{"Key": key, "Size": len(x)} for key, x in self.objects.items()][at : at + 2]
+        return {"Contents": page, "NextContinuationToken": str(at + 2) if page else None}
 
     def get_object(self, **request):
         if (content := self.objects.get(request["Key"])) is None:
             raise error(404, "NoSuchKey")
+        if "cold" in self.traits:
+            raise error(403, "InvalidObjectState")
+        if request["Key"].endswith(".gz"):
+            self.log_traffic.append(request["Key"])
         first, last = request.get("Range", f"bytes=0-{len(content)}")[6:].split("-")
         body = io.BytesIO(content[int(first) : int(last) + 1])
         return {"ETag": f'"{hashlib.sha1(content).hexdigest()}"', "Body": body}
@@ -44,6 +62,9 @@ class Service:
     def put_object(self, **request):
         key, body = request["Key"], request["Body"]
         assert base64.b64decode(request["ContentMD5"]) == hashlib.md5(body).digest()
+        self.writes_left -= 1
+        if self.writes_left < 0:
+            raise error(500, "InternalError")
         self.attempts[key] += 1
         if "unconditional" in self.traits:
             raise error(501, "NotImplemented")
@@ -66,11 +87,21 @@ class Service:
 
 
 @pytest.fixture
-def bucket(traits, monkeypatch):
+def traits():
+    return ""
+
+
+@pytest.fixture
+def service(traits):
+    return Service(traits)
+
+
+@pytest.fixture
+def bucket(service, monkeypatch):
     """Returns a function that opens the same bucket each time, as a new run would."""
-    session = Mock(client=Mock(return_value=Service(traits)))
-    monkeypatch.setattr(s3_storage.boto3, "Session", lambda: session)
-    monkeypatch.setattr(s3_storage, "_THROTTLED_PAUSE_S", 0)
+    session = Mock(create_client=Mock(return_value=service))
+    monkeypatch.setattr(s3, "Session", lambda: session)
+    monkeypatch.setattr(s3, "_THROTTLED_PAUSE_S", 0)
     return lambda: s3_storage.Bucket("backups", "")
 
 
@@ -102,9 +133,92 @@ def test_a_backup_continues_and_a_second_writer_is_still_detected(bucket):
         ("unconditional", "does not support conditional writes"),
         ("never-matches", "rejects valid conditional writes"),
         ("ignores-unquoted", "ignores conditional writes"),
+        ("cold", "move the files from cold storage"),
         ("overloaded", "TooManyRequests: try again later"),
     ],
 )
 def test_an_unusable_service_is_reported_with_its_cause(bucket, message):
     with pytest.raises(StorageError, match=message):
         back_up_twice(bucket)
+
+
+@pytest.fixture
+def ledger():
+    return FakeLedger(0)
+
+
+@pytest.fixture
+def follow(bucket, ledger):
+    """Returns a function that runs a round at each given log size, and returns the log files."""
+    backup = Backup.create(bucket(), ledger.genesis)
+
+    def run_rounds(*sizes):
+        for ledger.size in sizes:
+            extend_archive(ledger, backup, archiver, FAST)
+        return backup.contents.parts
+
+    with closing(Archiver(backup)) as archiver:
+        yield run_rounds
+
+
+def test_a_round_transfers_only_its_new_blocks(follow, service, ledger):
+    follow(30)
+    service.log_traffic.clear()
+    follow(30, 30)
+    assert not service.log_traffic
+    _, new = follow(31)
+    assert ({*service.log_traffic}, new.size_bytes) == ({new.name}, len(ledger.log[30]))
+
+
+def test_a_plain_backup_uploads_only_a_small_file_again(bucket, service, ledger):
+    backup = Backup.create(bucket(), ledger.genesis)
+    transferred = []
+    for ledger.size in (30, 30, 31, 32, 32):
+        service.log_traffic.clear()
+        with closing(BackupWriter(backup)) as writer:
+            back_up(ledger, backup, writer, FAST)
+        transferred.append({*service.log_traffic})
+    large, small = ({part.name} for part in backup.contents.parts)
+    assert transferred == [large, set(), small, small, set()]
+    assert size_of(bucket(), ledger) == 32
+    assert {*bucket().names()} == {*service.objects}
+
+
+def test_merges_keep_the_manifest_short_and_an_earlier_one_readable(follow, bucket, ledger):
+    follow(*range(1, 8))
+    earlier = Backup(bucket())
+    assert len(follow(*range(8, 49))) == 6
+    assert size_of(bucket(), ledger) == 48
+    earlier.verify_checksums()
+
+
+def test_a_reader_moves_on_when_a_merged_files_slot_is_reused(follow, bucket, ledger, monkeypatch):
+    monkeypatch.setattr("tallystick_node.backups.writer._ROTATING_SLOTS", 10)
+    follow(1, 2, 3)
+    reader = Backup(bucket())
+    follow(*range(4, 20))
+    with reader.pinned(), reader.blocks() as blocks:
+        assert [*blocks] == ledger.log[:19]
+
+
+@pytest.mark.parametrize("writes", range(6))
+def test_a_round_that_merges_can_fail_at_each_write(writes, follow, service, bucket, ledger):
+    follow(*range(1, 8))
+    service.writes_left = writes
+    with pytest.raises(StorageError):
+        follow(8)
+    assert size_of(bucket(), ledger) == (7 if writes < 3 else 8)
+    service.writes_left = math.inf
+    assert (len(follow(8)), size_of(bucket(), ledger)) == (1, 8)
+
+
+@pytest.mark.parametrize("is_missing", [False, True])
+def test_a_damaged_file_is_merged_only_after_a_repair(is_missing, follow, service, bucket, ledger):
+    first, second, *_ = follow(*range(1, 8))
+    service.objects[first.name] = service.objects[second.name]
+    if is_missing:
+        del service.objects[first.name]
+    with pytest.raises(DamagedBackupError, match="--repair"):
+        follow(8)
+    assert repair(ledger, Backup(bucket()), FAST) == [first.name]
+    assert (len(follow(8)), size_of(bucket(), ledger)) == (1, 8)
