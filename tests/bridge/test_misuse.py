@@ -265,7 +265,7 @@ async def test_idle_connections_do_not_exhaust_file_descriptors(scene, monkeypat
             stack.callback(writer.close)
             readers.append(reader)
         assert (await get(f"{agent.url}/offers/{scene.south.client.ledger_id.hex()}"))[0] == 200
-        async with asyncio.timeout(3):
+        async with asyncio.timeout(15):  # an idle connection would last 30 s
             assert [await each.read() for each in readers[:4]] == [b""] * 4
 
 

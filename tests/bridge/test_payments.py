@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import pytest
 from tests.bridge.conftest import Scene, get, metric
 from tests.bridge.world import MONEY, until
+from tests.stalls import with_short_life
 
 from tallystick import (
     Destination,
@@ -297,15 +298,19 @@ async def test_stalled_relayers_late_transfer_is_rejected(scene):
 
 
 async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
-    lost, _ = await scene.send(life_s=1.5), await scene.send(life_s=1.5)
+    lost, _ = [await with_short_life(lambda x: scene.send(life_s=x)) for _ in range(2)]
     await scene.pay_by_hand(lost)
 
-    async def items():
+    async def have_expired():
         await scene.south.issue(scene.payer.account, 1)  # advances the ledger's time
+        holds = scene.south.client.holds
+        return not await holds.list_open(scene.payer.account, signer=scene.payer.signer)
+
+    async def items():
         (status,) = await read_status(scene.company.settings(), lost_days=1)
         return [(it.what, it.amount) for it in status.items if it.needs_person]
 
-    await asyncio.sleep(1.5)
+    await until(have_expired)
     assert await until(items) == [(lost.hex(), "7.00 CNY")]
 
 

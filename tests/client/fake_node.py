@@ -21,6 +21,7 @@ from tests.client.fake_market import FakeMarket
 from tests.client.fake_netting import netting_of
 from tests.client.fake_orders import FakeReads, name_lost, orders_of, upgrade_in
 from tests.spec_rows import SpecRows
+from tests.stalls import LoopClock
 
 from tallystick.results import OUTCOME
 from tallystick_ledger.cited_payments import Postings
@@ -508,7 +509,7 @@ def _whole(message: bytes, code: Code, retry_after_ms: int = 0) -> wire.SubmitRe
 
 
 class FakeCluster:
-    """The fake nodes of one ledger."""
+    """The fake nodes of one ledger. While they run, their event loop's clock skips stalls."""
 
     def __init__(
         self,
@@ -517,6 +518,7 @@ class FakeCluster:
         credentials: grpc.ServerCredentials | None = None,
     ) -> None:
         self.clock = Clock()
+        self.loop_clock = LoopClock()
         self.genesis = genesis or make_genesis(node_count)
         self.ledger = FakeLedger(self.genesis, self.clock)
         self.credentials = credentials
@@ -531,8 +533,10 @@ class FakeCluster:
     async def __aenter__(self) -> Self:
         for node in self.nodes:
             await node.start()
+        self.loop_clock.start()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         for node in self.nodes:
             await node.stop()
+        self.loop_clock.stop()

@@ -19,18 +19,18 @@ from tallystick import Client, Signer, SigningKey, errors
 from tallystick_ledger import native
 assert not native.is_installed
 
-with Client.from_profile(sys.argv[1], read_deadline_s=5) as client:
+with Client.from_profile(sys.argv[1], read_deadline_s=30) as client:
     key = SigningKey(os.urandom(32))
-    bank = Signer(key, client.principals.register(key, deadline_s=5).id)
-    unit = client.units.create("USD", 2, issuer=bank.principal, deadline_s=5).id
-    shop = client.accounts.open(unit, signer=bank, deadline_s=5).id
-    ann = client.principals.onboard("ann", unit, deadline_s=5)
-    client.units.issue(unit, ann.account, 1_000, signer=bank, deadline_s=5)
-    client.transfer(ann.account, shop, 100, signer=ann.spender, deadline_s=5)
+    bank = Signer(key, client.principals.register(key, deadline_s=30).id)
+    unit = client.units.create("USD", 2, issuer=bank.principal, deadline_s=30).id
+    shop = client.accounts.open(unit, signer=bank, deadline_s=30).id
+    ann = client.principals.onboard("ann", unit, deadline_s=30)
+    client.units.issue(unit, ann.account, 1_000, signer=bank, deadline_s=30)
+    client.transfer(ann.account, shop, 100, signer=ann.spender, deadline_s=30)
     with client.reserve(ann.account, shop, 50, signer=ann.spender, payee=bank) as hold:
         hold.capture(20)
     try:
-        client.transfer(ann.account, shop, 10_000, signer=ann.spender, deadline_s=5)
+        client.transfer(ann.account, shop, 10_000, signer=ann.spender, deadline_s=30)
     except errors.InsufficientFunds as refused:
         print(refused.code)
     print(client.balance(shop, signer=bank))

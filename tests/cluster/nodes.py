@@ -125,7 +125,7 @@ class Nodes:
         return ask_status(self.layout, address, with_digest=with_digest, timeout_s=CALL_TIMEOUT_S)
 
     def must_say(self, raft_id: int) -> ledger_pb2.GetStatusResponse:
-        answer = self.status(raft_id)
+        answer = ask_status(self.layout, self.address(raft_id), timeout_s=PATIENCE_S)
         assert answer is not None, f"node {raft_id} does not answer"
         return answer
 
@@ -158,7 +158,9 @@ class Nodes:
         """Waits until all nodes converge, and returns their state digest."""
         return settle(self.layout, WAIT_S)
 
-    def submit(self, raft_id: int, message: bytes, timeout_s: float = 10.0) -> wire.SubmitResponse:
+    def submit(
+        self, raft_id: int, message: bytes, timeout_s: float = PATIENCE_S
+    ) -> wire.SubmitResponse:
         """Submits once to this specific node.
 
         Raises:

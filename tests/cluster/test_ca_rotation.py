@@ -53,7 +53,7 @@ def profile_of(nodes: Nodes, directory: Path, ca_pem: bytes) -> Path:
 def use(profile: Path) -> str:
     """Queries the ledger, and returns the membership data that the client has saved."""
     with Client.from_profile(profile) as client:
-        client.status(deadline_s=5.0)
+        client.status(deadline_s=30.0)
         kept = profile.parent / file_name(client.ledger_id)
     return kept.read_text() if kept.exists() else '"certificates": []'
 

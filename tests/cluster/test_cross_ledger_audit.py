@@ -9,6 +9,7 @@ import pytest
 from tests.client.cli.test_cli import run
 from tests.cluster.two_ledgers import AMOUNT, PRICE, Side, Trip, reserve, side
 from tests.node.history_tools import until_ended
+from tests.stalls import with_short_life
 
 from tallystick import SignedReceipt, verify_crossing
 from tallystick.cross_ledger.address_book import RemoteAddressBook
@@ -52,8 +53,9 @@ class Story:
 
 async def _honest(story: Story) -> None:
     a, b, begin = story.a, story.b, story.begin
-    await begin("expired", life_s=3)
-    await (await begin("paid and expired", life_s=3, agent="rival")).pay()
+    await with_short_life(lambda x: begin("expired", life_s=x))
+    expiring = await with_short_life(lambda x: begin("paid and expired", life_s=x, agent="rival"))
+    await expiring.pay()
     # A payment by the relayer that matches no hold.
     await replace(await begin("open"), hold=b"\x77" * 16).pay()
     first = await (await begin("arrived")).finish()
@@ -76,7 +78,8 @@ async def _honest(story: Story) -> None:
     await begin("third ledger", destination=replace(spare, ledger=b"else"))
     await (await begin("paid")).pay()
     await (await reserve(b, a)).finish()
-    await until_ended(a.client, story.trips["paid and expired"].hold, a.signers["payer"])
+    for name in ("expired", "paid and expired"):
+        await until_ended(a.client, story.trips[name].hold, a.signers["payer"])
 
 
 async def _dishonest(story: Story) -> None:

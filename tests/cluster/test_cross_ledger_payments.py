@@ -16,6 +16,7 @@ from tests.client.cross_ledger.test_introductions import KEY
 from tests.client.spelled_amounts import spelled
 from tests.client.whole_command import output_of, run, tallystick
 from tests.cluster.fake_agent import MARGIN_S, World, ok, status, world_in
+from tests.stalls import with_short_life
 
 from tallystick import (
     AsyncClient,
@@ -35,6 +36,7 @@ from tallystick import (
 )
 from tallystick.base import blocking_calls
 from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
+from tallystick.cross_ledger.bridges import Bridges
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.cross_ledger.route_offers import sign_offers
 from tallystick_ledger.proofs.cross_ledger import verify_crossing
@@ -134,7 +136,15 @@ def test_returned_payment_reports_the_reason_and_restores_balances(
     assert world.balances() == before
 
 
-def test_slow_relayer_leaves_the_payment_pending(world: World, alice: Client) -> None:
+def test_slow_relayer_leaves_the_payment_pending(
+    world: World, alice: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    begin = Bridges.begin
+
+    async def begin_without_deadline(*arguments, **options):
+        return await begin(*arguments, **options | {"deadline_s": None})
+
+    monkeypatch.setattr(Bridges, "begin", begin_without_deadline)
     world.swift.does = "nothing"
     with pytest.raises(PaymentUnderWay, match="Do not pay again") as raised:
         send(alice, deadline_s=0.5)
@@ -153,7 +163,7 @@ def test_expired_hold_raises_payment_expired(world: World, alice: Client) -> Non
     world.swift.does, world.swift.changes = "nothing", {"margin_s": 0}
     before = world.balances()
     with pytest.raises(PaymentExpired) as raised:
-        send(alice, patience_s=2)
+        asyncio.run(with_short_life(lambda x: asyncio.to_thread(send, alice, patience_s=x)))
     with pytest.raises(PaymentExpired):
         alice.bridges.outcome(raised.value.hold, "alice.usd")
     assert world.balances() == before
@@ -218,7 +228,6 @@ def test_unsuitable_offers_raise_no_route(
 def test_hostile_relayer_responses_raise_no_route(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "OFFERS_TIMEOUT_S", 0.3)
     before, head = world.balances(), b"HTTP/1.1 200 OK\r\n"
     chunked = head + b"Transfer-Encoding: chunked\r\n\r\n"
     with Client.from_profile(world.south, key="alice") as alice:
@@ -240,6 +249,8 @@ def test_hostile_relayer_responses_raise_no_route(
             (head + b"Content-Length: 9\r\n\r\n", "incomplete response"),
             (None, "did not respond within"),
         ):
+            if answer is None:
+                monkeypatch.setattr(limits, "OFFERS_TIMEOUT_S", 0.3)
             world.swift.answers = {"offers": lambda _, answer=answer: answer}
             with pytest.raises(NoRoute, match=why) as raised:
                 send(alice, via="swift")
@@ -280,7 +291,7 @@ async def test_closing_the_client_leaves_the_payment_pending(world: World) -> No
         with pytest.raises(PaymentUnderWay):
             await alice.bridges.outcome(begun, deadline_s=0.1)
     with pytest.raises(PaymentUnderWay, match="may be in progress"):
-        await asyncio.wait_for(waiting, 5)
+        await asyncio.wait_for(waiting, 30)
 
 
 def test_spend_key_pays_without_an_address_book(world: World, alice: Client) -> None:

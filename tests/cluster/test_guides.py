@@ -36,8 +36,9 @@ class Reader:
         this_month = datetime.now(UTC).replace(day=1)
         self.instead = {  # replacements for text on the page
             "http://127.0.0.1:8000/v1": model_url,
-            "2026-12": f"{this_month:%Y-%m}",
+            # The later month is first, so that no result is replaced again.
             "2027-01": f"{this_month + timedelta(31):%Y-%m}",
+            "2026-12": f"{this_month:%Y-%m}",
         }
 
     def type(self, line: str) -> Any:

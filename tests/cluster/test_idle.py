@@ -44,14 +44,16 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
         yield made
 
 
-def _id_now() -> EnvelopeId:
-    return new_envelope_id(time.time_ns() // 1_000_000, os.urandom(10))
+def _new_id() -> EnvelopeId:
+    """Returns an id that is dated ahead, so that its short lifetime outlasts a stall."""
+    made_ns = time.time_ns() + MAX_ID_AHEAD_NS * 3 // 4
+    return new_envelope_id(made_ns // 1_000_000, os.urandom(10))
 
 
 def _registration(nodes: Nodes) -> bytes:
     """Builds an operator's envelope that registers a principal, with the maximum lifetime."""
     genesis = Genesis.decode(nodes.layout.genesis)
-    operator, envelope_id = operator_principal(genesis.ledger_id, 0), _id_now()
+    operator, envelope_id = operator_principal(genesis.ledger_id, 0), _new_id()
     key = SigningKey(os.urandom(32))
     principal = PrincipalId(object_id(genesis.ledger_id, operator, envelope_id, 0))
     possession = prove_possession(key, genesis.ledger_id, principal)
@@ -88,12 +90,12 @@ def _decided(nodes: Nodes, raft_id: int, envelope_id: EnvelopeId) -> None:
         assert time.time_ns() > made_ns + LIFETIME_NS
         return True
 
-    until(is_decided, "NEVER", 30.0)
+    until(is_decided, "NEVER")
 
 
 def test_idle_ledger_resolves_an_unsent_id_to_never(nodes: Nodes) -> None:
     leader = nodes.leader()
-    never_sent = _id_now()
+    never_sent = _new_id()
     sent = _submit(nodes, leader)
     assert _presence(nodes, leader, never_sent) == Presence.NOT_YET
     _decided(nodes, leader, never_sent)
@@ -104,7 +106,7 @@ def test_idle_ledger_resolves_an_unsent_id_to_never(nodes: Nodes) -> None:
 
 def test_new_leader_resolves_envelopes_admitted_by_its_predecessor(nodes: Nodes) -> None:
     first = nodes.leader()
-    never_sent = _id_now()
+    never_sent = _new_id()
     sent = _submit(nodes, first)
     nodes.kill(first)
     others = [raft_id for raft_id in nodes.raft_ids if raft_id != first]
@@ -116,7 +118,7 @@ def test_new_leader_resolves_envelopes_admitted_by_its_predecessor(nodes: Nodes)
 def test_new_leader_resolves_an_envelope_lost_with_its_predecessor(nodes: Nodes) -> None:
     """The envelope lost with a leader may have been the first in a long time."""
     first = nodes.leader()
-    lost = _id_now()
+    lost = _new_id()
     nodes.kill(first)
     second = nodes.leader(*[raft_id for raft_id in nodes.raft_ids if raft_id != first])
     assert _presence(nodes, second, lost) == Presence.NOT_YET
@@ -125,7 +127,7 @@ def test_new_leader_resolves_an_envelope_lost_with_its_predecessor(nodes: Nodes)
 
 def test_idle_ledger_stops_appending_entries(nodes: Nodes) -> None:
     leader = nodes.leader()
-    never_sent = _id_now()
+    never_sent = _new_id()
     _submit(nodes, leader)
     _decided(nodes, leader, never_sent)
     # A leader ticks once more for what its predecessors may have admitted.
@@ -149,7 +151,7 @@ def test_paused_follower_does_not_block_envelope_resolution(nodes: Nodes) -> Non
     leader = nodes.leader()
     follower = next(raft_id for raft_id in nodes.raft_ids if raft_id != leader)
     nodes.signal(follower, signal.SIGSTOP)
-    never_sent = _id_now()
+    never_sent = _new_id()
     _submit(nodes, leader)
     _decided(nodes, leader, never_sent)
     nodes.signal(follower, signal.SIGCONT)

@@ -21,7 +21,7 @@ from tallystick import CaptureSource, CardId, NameKind
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import UnitEntry, load_book
-from tallystick_gateway import ApiKeys, Gateway, Payer, Settings
+from tallystick_gateway import ApiKeys, Gateway, Payer, Settings, limits
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.records import Capture, Record, decode, head_fields
 
@@ -29,6 +29,8 @@ _R = TypeVar("_R", bound=Record)
 # Per million tokens, in a unit with three decimals: 2 and 8 minor units per token.
 INPUT, OUTPUT = 2, 8
 NEXT_PRICES_S = 20
+DAY_S = 86_400
+MIDNIGHT_MARGIN_S = 60
 PRICES = {"input": "2000", "output": "8000"}
 MODEL = {"model": "m-small"}
 HELLO = [{"role": "user", "content": "Hello!"}]
@@ -103,6 +105,11 @@ class Place:
     async def chat(self, gateway: Gateway, **fields: Any) -> Reply:
         return await self.post(gateway, "chat/completions", {"messages": HELLO} | fields)
 
+    def pass_time(self, seconds: int) -> None:
+        """Advances the ledger's clock and the gateway's timers."""
+        self.ahead_ns += seconds * 10**9
+        self.market.cluster.loop_clock.advance_s(seconds)
+
     def key_for(self, payer: Payer, name: str) -> str:
         return ApiKeys(self.directory).make(name, payer)
 
@@ -138,8 +145,17 @@ class Place:
         return int(row.debits_pending)
 
 
+@pytest.fixture(autouse=True)
+def _within_one_day() -> None:
+    """Delays a test that would run across midnight UTC, when budgets start again."""
+    left_s = -time.time() % DAY_S
+    if left_s < MIDNIGHT_MARGIN_S:
+        time.sleep(left_s)
+
+
 @pytest_asyncio.fixture
 async def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Place]:
+    monkeypatch.setattr(limits, "MAX_LAG_S", 60)  # a stall must not turn other errors into 429
     async with FakeCluster(1) as cluster, fake_model.running() as model:
         market = await populate(cluster)
         shop = await Shop.open(market)

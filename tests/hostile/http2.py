@@ -156,6 +156,13 @@ class RawConnection:
         self._parse()
         return is_open
 
+    def wait_for(self, kind: int, count: int = 1) -> None:
+        """Reads until `count` frames of a kind have come, the node closes, or 30 s have passed."""
+        until_s = time.monotonic() + 30
+        while self.pump(0.2) and time.monotonic() < until_s:
+            if sum(each[0] == kind for each in self.seen) >= count:
+                return
+
     def _parse(self) -> None:
         at = 0
         while at + _HEAD.size <= len(self._unread):

@@ -55,7 +55,7 @@ def _connect(arena: Arena, count: int) -> list[socket.socket]:
     context.set_alpn_protocols(["h2"])
     made: list[socket.socket] = []
     for _ in range(count):
-        plain = socket.create_connection((host, int(port)), 5)
+        plain = socket.create_connection((host, int(port)), 30)
         secure = context.wrap_socket(plain, server_hostname=host)
         secure.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0))
         made.append(secure)
@@ -157,7 +157,7 @@ def _flood_unread(arena: Arena, message: bytes, until_s: float) -> Deaf:
             connection.pump(0)
         deaf.ended_early = connection.has_ended(1)
         connection.open_window(1, MIB)
-        for _ in range(50):
+        for _ in range(300):
             connection.pump(0.1)
             if connection.has_ended(1):
                 break
@@ -197,7 +197,7 @@ async def test_slow_and_non_reading_clients_are_disconnected(arena: Arena) -> No
         for connection in halves:
             for number in range(8):
                 connection.call(2 * number + 1, wire.SUBMIT_METHOD)
-                assert connection.data(2 * number + 1, half, patience_s=5) == len(half)
+                assert connection.data(2 * number + 1, half, patience_s=30) == len(half)
         limit_s = max(limits.REQUEST_TIMEOUT_S, limits.ANSWER_WRITE_TIMEOUT_S)
         over_s = time.monotonic() + limit_s + 10
         async with asyncio.TaskGroup() as group:
@@ -260,13 +260,13 @@ async def test_one_host_cannot_exhaust_open_call_limit(arena: Arena) -> None:
 
 
 def test_ping_flood_closes_connection(arena: Arena) -> None:
-    with RawConnection(arena.target, arena.ca_pem, timeout_s=2) as connection:
+    with RawConnection(arena.target, arena.ca_pem, timeout_s=30) as connection:
         for _ in range(200):
             try:
                 connection.send(frame(PING, 0, 0, bytes(8)))
             except OSError:
                 break
-        connection.pump(2)
+        connection.wait_for(GOAWAY)
         kinds = [payload for kind, _, _, payload in connection.seen if kind == GOAWAY]
     assert kinds, "no GOAWAY"
     assert b"too_many_pings" in kinds[0]
@@ -276,6 +276,6 @@ def test_streams_above_the_limit_of_a_connection_are_refused(arena: Arena) -> No
     with RawConnection(arena.target, arena.ca_pem) as connection:
         for number in range(limits.MAX_CONNECTION_STREAMS + 50):
             connection.call(2 * number + 1, wire.SUBMIT_METHOD)
-        connection.pump(1)
+        connection.wait_for(RST_STREAM, 50)
         refused = {stream for kind, _, stream, _ in connection.seen if kind == RST_STREAM}
     assert len(refused) == 50

@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import time
 import weakref
 from collections.abc import Callable
 
@@ -54,13 +53,17 @@ async def test_hold_is_renewed_through_minutes_without_usage(
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 30)
 
 
-@pytest.mark.thorough
 async def test_hold_is_renewed_by_the_real_timer(
-    market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
+    market: Market, reserve: Callable[..., Reservation]
 ) -> None:
-    monkeypatch.setattr(type(market.cluster.clock), "__call__", lambda _: time.time_ns())
-    async with reserve(expires_in_s=3) as hold:
-        await asyncio.sleep((hold.expires_at_ns - time.time_ns()) / 1e9 + 0.1)
+    async with reserve() as hold:
+        first_expiry_ns = hold.expires_at_ns
+        market.cluster.clock.advance_s(31)
+        market.cluster.loop_clock.advance_s(31)
+        async with asyncio.timeout(20):
+            while hold.expires_at_ns == first_expiry_ns:  # noqa: ASYNC110 - there is no event
+                await asyncio.sleep(0.01)
+        market.cluster.clock.advance_s(31)
         await hold.observe(30)
     assert (await row_of(market, hold)).captured == 30
 

@@ -16,6 +16,7 @@ import pytest
 from tests.client.cluster_profile import cluster_in, open_market
 from tests.client.fake_node import FakeCluster, Manner
 from tests.ledger.receipt_samples import GENESIS, note
+from tests.stalls import short_deadline
 
 from tallystick import cli
 from tallystick.base import blocking_calls
@@ -152,14 +153,11 @@ def test_refusals_exit_3_and_change_nothing(run: Run) -> None:
     assert shown.splitlines()[-1] == "1 record, some rejected."
 
 
-def test_an_unknown_outcome_exits_4_with_the_id(
-    market: FakeCluster, run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("TALLYSTICK_VALID_FOR_S", "0.2")
-    monkeypatch.setattr("tallystick.limits.DECISION_MARGIN_S", 0.05)
+def test_an_unknown_outcome_exits_4_with_the_id(market: FakeCluster, run: Run) -> None:
     for node in market.nodes:
         node.manners.extend([Manner.DROP_ANSWER] + [Manner.BREAK] * 100)
-    ran = run("transfer", "till", "shop", "1", "USD", "-k", "alice", "--json")
+    with short_deadline():
+        ran = run("transfer", "till", "shop", "1", "USD", "-k", "alice", "--json")
     assert ran.exit_code == 4
     assert ran.json["error"]["code"] == "OUTCOME_UNKNOWN"
     for node in market.nodes:
@@ -435,16 +433,14 @@ def test_channel_key_is_deleted_if_open_is_rejected(run: Run, tmp_path: Path) ->
 
 
 def test_channel_key_is_kept_if_open_outcome_is_unknown(
-    market: FakeCluster, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    market: FakeCluster, run: Run, tmp_path: Path
 ) -> None:
-    monkeypatch.setenv("TALLYSTICK_VALID_FOR_S", "0.2")
-    monkeypatch.setattr("tallystick.limits.DECISION_MARGIN_S", 0.05)
     for node in market.nodes:
         node.manners.extend([Manner.DROP_ANSWER] + [Manner.BREAK] * 100)
-    assert run(*OPEN).exit_code == 4
+    with short_deadline():
+        assert run(*OPEN).exit_code == 4
     for node in market.nodes:
         node.manners.clear()
-    monkeypatch.delenv("TALLYSTICK_VALID_FOR_S")
     (path,) = (tmp_path / "keys").glob("channel-*.key")
     channel = path.stem.removeprefix("channel-")
     voucher = run("channel", "voucher", channel, "1", "USD", "-k", "alice").out.split()[-1]

@@ -9,6 +9,7 @@ import grpc
 import pytest
 from grpc import aio
 from tests.ledger.receipt_samples import GENESIS, MINE, PAYER, TIME_NS, note, receipt
+from tests.stalls import LoopClock
 
 from tallystick import AsyncClient, Signer, errors
 from tallystick_ledger.governance import restore
@@ -80,10 +81,13 @@ async def asked(*tellers: Teller) -> AsyncIterator[AsyncClient]:
         await teller.start()
     endpoints = [teller.address for teller in tellers]
     signer = Signer(PAYER, PrincipalId(b"\x01" * 16))
+    clock = LoopClock()
+    clock.start()
     try:
         async with AsyncClient(endpoints, GENESIS, tls=None, signer=signer) as client:
             yield client
     finally:
+        clock.stop()
         for teller in tellers:
             await teller.stop()
 
@@ -166,7 +170,7 @@ async def test_checkpoint_of_a_different_size_is_not_reported_as_a_fork() -> Non
     older = note((2, b"\x07" * 32), (3,))
     async with asked(Teller(alone(1)), Teller(alone(2)), Teller(older)) as client:
         with pytest.raises(errors.ConnectionFailed, match="a different tree size than requested"):
-            await client.signed_checkpoint(deadline_s=5)
+            await client.signed_checkpoint(deadline_s=2)
 
 
 async def test_invalid_consistency_proof_is_not_reported_as_a_fork() -> None:

@@ -141,15 +141,15 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
         def drop_connections(self) -> None:
             self.has_let_go = True
 
-    pools, process = [Pool(), Pool()], fork_safety._ForkHandlers()
+    pools, process = [Pool() for _ in range(20)], fork_safety._ForkHandlers()
     monkeypatch.setattr(fork_safety, "_ALL", pools)
     monkeypatch.setattr(fork_safety, "_TURN_TIMEOUT_S", 0.5)
     monkeypatch.setattr(fork_safety, "_grpc_outlives_wait", lambda _: True)
     forking, started_s = threading.Thread(target=process.before_fork), time.monotonic()
     forking.start()
     forking.join()  # blocks the loop
-    # waiting for every turn of every pool would take 5.5 s
-    assert 0.5 <= time.monotonic() - started_s < 2
+    # waiting once for every pool would take 10 s
+    assert 0.5 <= time.monotonic() - started_s < 10
     await asyncio.sleep(0)
     assert all(pool.has_let_go for pool in pools)
 

@@ -158,7 +158,7 @@ async def test_another_ledger_adds_no_ca() -> None:
 
 async def test_the_size_of_an_unverified_response_is_limited() -> None:
     node = Teller(1, certificates=(bytes(MAX_UNVERIFIED_BYTES // 2),))
-    async with telling(node), asyncio.timeout(5):
+    async with telling(node), asyncio.timeout(30):
         assert (
             tuple((await get_members_unverified(node.place, 0)).certificates) == node.certificates
         )

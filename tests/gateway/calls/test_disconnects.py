@@ -1,7 +1,6 @@
 """When a client or model server disconnects, only the tokens generated so far are charged."""
 
 import asyncio
-import time
 from collections.abc import Callable
 
 import httpx2
@@ -11,7 +10,9 @@ from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick import CaptureSource
+from tallystick.environment import Environment
 from tallystick_gateway import Gateway, limits
+from tallystick_gateway.billing.hold import Hold
 from tallystick_ledger.records import Extend, Reserve
 
 HELLO = [{"role": "user", "content": "Hello!"}]
@@ -124,19 +125,40 @@ async def test_shutdown_drains_responses_and_charges_interrupted_ones(place: Pla
     assert place.earned == 2 * PROMPT_TOKENS * INPUT + 13 * OUTPUT
 
 
+async def outlive_hold(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Skips to a new hold's renewal, waits for that attempt, and skips past the first expiry."""
+    extend, attempted = Hold.extend, asyncio.Event()
+
+    async def observed(*arguments) -> None:
+        try:
+            await extend(*arguments)
+        finally:
+            attempted.set()
+
+    monkeypatch.setattr(Hold, "extend", observed)
+    place.pass_time(limits.HOLD_LIFE_S // 2 + 1)
+    await until(attempted.is_set)
+    place.pass_time(limits.HOLD_LIFE_S // 2)
+
+
 @pytest.mark.thorough
 async def test_hold_is_renewed_during_a_long_response(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HOLD_LIFE_S", 6.0)
+    monkeypatch.setattr(limits, "HOLD_LIFE_S", 40)
     place.model.stops_at = 2
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
+    clock = Environment(place.market.cluster.clock)
+    async with (
+        Gateway(place.settings(), environment=clock) as gateway,
+        place.client(gateway) as client,
+    ):
         asking = asyncio.create_task(
             client.chat.completions.create(model="m-small", messages=HELLO)
         )
-        await until(lambda: len(place.sent(Reserve)) == 1)
-        ends_ns = place.sent(Reserve)[0].expires_at_ns
-        await until(lambda: time.time_ns() > ends_ns + 10**9)
+        await until(lambda: place.model.sent == 2)
+        await outlive_hold(place, monkeypatch)
+        (reserve,) = place.sent(Reserve)
+        assert clock.now_ns() > reserve.expires_at_ns
         assert place.sent(Extend)
         place.model.goes_on.set()
         await asking

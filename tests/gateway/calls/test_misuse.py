@@ -11,12 +11,13 @@ from typing import Any
 import aiohttp
 import openai
 import pytest
-from tests.gateway.calls.test_disconnects import until
+from tests.gateway.calls.test_disconnects import outlive_hold, until
 from tests.gateway.calls.test_reserve import leave_only
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick import CaptureSource, Scope, Signer, SigningKey
+from tallystick.environment import Environment
 from tallystick_gateway import ApiKeys, Gateway, Payer, limits
 from tallystick_gateway.runtime.server import raise_open_file_limit
 from tallystick_ledger.records import Reserve
@@ -145,19 +146,22 @@ async def test_calls_without_money_do_not_fill_the_log_of_the_ledger(place: Plac
 async def test_stream_stops_when_hold_renewal_fails(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HOLD_LIFE_S", 8.0)
-    market, loop = place.market, asyncio.get_running_loop()
+    monkeypatch.setattr(limits, "HOLD_LIFE_S", 40)
+    market = place.market
     spender = Signer(SigningKey(bytes(31) + b"s"), market.payer.principal, "bob")
     await market.client.keys.add(spender.key, Scope.SPEND)
     api_key = place.key_for(Payer(market.payer_account, spender.principal, spender), "bob")
     place.model.stops_at = 1
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
+    clock = Environment(market.cluster.clock)
+    async with (
+        Gateway(place.settings(), environment=clock) as gateway,
+        place.client(gateway) as client,
+    ):
         theirs = client.with_options(api_key=api_key)
         stream = await theirs.chat.completions.create(model="m-small", messages=HELLO, stream=True)
         await anext(stream)
         await market.client.keys.revoke(spender.key.public_key)
-        ends_at = loop.time() + limits.HOLD_LIFE_S
-        await until(lambda: loop.time() > ends_at)
+        await outlive_hold(place, monkeypatch)
         place.model.goes_on.set()
         with pytest.raises(openai.APIError, match="hold could not be renewed"):
             _ = [part async for part in stream]

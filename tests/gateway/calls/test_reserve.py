@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import time
 from base64 import b64decode
 
 import openai
@@ -100,21 +99,22 @@ async def test_daily_limit_error_includes_the_reset_time(place: Place) -> None:
 async def test_calls_fail_fast_during_a_ledger_outage_and_recover_afterwards(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 0.5)
     place.model.tokens, place.model.stops_at = 6, 3
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
         await until(lambda: place.model.sent == 3)
+        monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 0.5)
         (node,) = place.market.cluster.nodes
         await node.stop()
         with pytest.raises(openai.InternalServerError, match="not available"):
             await call(client)
-        began = time.monotonic()
+        loop = asyncio.get_running_loop()
+        began = loop.time()
         for _ in range(10):
             with pytest.raises(openai.InternalServerError) as caught:
                 await call(client)
             assert caught.value.status_code == 503
-        assert time.monotonic() - began < 10 * limits.RESERVE_DEADLINE_S
+        assert loop.time() - began < 10 * limits.RESERVE_DEADLINE_S
         place.model.goes_on.set()
         text = [chunk.choices[0].delta.content async for chunk in stream]
         assert "".join(filter(None, text)) == "w0 w1 w2 w3 w4 w5 "

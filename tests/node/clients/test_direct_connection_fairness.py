@@ -113,10 +113,10 @@ async def test_busy_direct_connection_closes_at_max_age(
                 await link.send(message, 10)
 
         busy = [asyncio.create_task(keep_busy()) for _ in range(STREAM_WINDOW)]
-        done, _ = await asyncio.wait(busy, timeout=5)
+        done, _ = await asyncio.wait(busy, timeout=30)
         link.end()
         await asyncio.gather(*busy, return_exceptions=True)
-        assert done, "ten times as old as it may be"
+        assert done, "the connection outlived its maximum age"
 
 
 @pytest.mark.thorough

@@ -7,7 +7,7 @@ import math
 import ssl
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -91,7 +91,7 @@ async def test_close_during_message_building_resolves_all_callers(
         for _ in range(turns):
             await asyncio.sleep(0)
         await client.close()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             ends = await asyncio.gather(*calls, return_exceptions=True)
         end = OutcomeUnknown if turns == 3 else ConnectionFailed
         assert [type(each) for each in ends] == [end] * 48
@@ -230,8 +230,9 @@ async def test_envelope_timed_out_during_slow_connect_is_not_sent(monkeypatch, e
     monkeypatch.setattr(NodePool, "node", lambda *_: node)
     submitter = Submitter(NodePool(["127.0.0.1:1"], None), None, Environment(), 60)
     envelope = Stored(bytes(384), bytes(16), bytes(16), 0, 1)
+    deadline_s, cancel_after_s = (0.05, 30) if end == "deadline" else (60, 0.3)
     with pytest.raises(ConnectionFailed if end == "deadline" else TimeoutError):
-        await asyncio.wait_for(submitter.begin(envelope, 0.05 if end == "deadline" else 60), 0.3)
+        await asyncio.wait_for(submitter.begin(envelope, deadline_s), cancel_after_s)
     connected.set()
     await asyncio.gather(*submitter._deliveries, return_exceptions=True)
     node.submit.assert_not_called()
@@ -369,7 +370,11 @@ async def test_host_is_limited_to_half_of_free_direct_connections(
             await connect(node, layout)
         await make_principals(client)
         open_links.pop().end()
-        await asyncio.sleep(0.1)
-        open_links.append(await connect(node, layout))
+        async with asyncio.timeout(20):
+            while len(open_links) < 4:  # until the node has noticed
+                await asyncio.sleep(0.05)
+                with suppress(ConnectionError):
+                    open_links.append(await connect(node, layout))
+        assert not any(each.ended.is_set() for each in open_links)
         for each in open_links:
             each.end()

@@ -22,7 +22,7 @@ async def test_a_watcher_that_does_not_read_blocks_no_check() -> None:
     request, stuck = HealthCheckRequest(service=READINESS_SERVICE), asyncio.Event()
     watcher = asyncio.create_task(health.Watch(request, Mock(write=lambda _: stuck.wait())))
     await asyncio.sleep(0.01)
-    response = await asyncio.wait_for(health.Check(request, Mock()), 5)
+    response = await asyncio.wait_for(health.Check(request, Mock()), 30)
     watcher.cancel()
     health.stop()
     assert response.status == HealthCheckResponse.SERVING

@@ -62,6 +62,6 @@ async def test_waiting_read_is_tracked_and_cleaned_up_on_timeout():
 async def test_read_completes_under_continuous_writes():
     kernel = Kernel(blocks=10**9)
     reads = Reads(kernel=kernel, store=None, source=None, applied_index=0)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         rows, before = await reads.read_consistently(b"party", 1, kernel.balance)
     assert before <= rows

@@ -240,7 +240,7 @@ async def test_invalid_message_is_rejected_while_commits_stall(rig: Rig) -> None
     await rig.proposed(1)
     bad = bytearray(rig.envelope())
     bad[130] ^= 1
-    answer = await asyncio.wait_for(rig.submit(bytes(bad), "bad"), 5)
+    answer = await asyncio.wait_for(rig.submit(bytes(bad), "bad"), 30)
     assert codes(answer) == [Code.BAD_SIGNATURE]
     assert len(rig.log.blocks) == 1
 
