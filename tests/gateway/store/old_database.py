@@ -4,10 +4,11 @@
 """
 
 import json
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
-from sqlalchemy import LargeBinary, inspect
+from sqlalchemy import LargeBinary, inspect, select
 
 from tallystick_gateway.store import encryption, migrations, schema
 from tallystick_gateway.store.engine import DatabaseEngine
@@ -44,6 +45,19 @@ def drop_tables(database: DatabaseEngine) -> None:
         database.lock_schema(connection)
         for name in inspect(connection).get_table_names():
             connection.exec_driver_sql(f"DROP TABLE {name}")
+
+
+def contents(engine):
+    """Returns the rows that a backup must have, including the schema's version."""
+    with engine.transaction() as connection:
+        tables = migrations.tables_of(schema.version_of(connection))
+        tables.pop("logins", None)
+        return {x: sorted(map(repr, connection.execute(select(tables[x])))) for x in tables}
+
+
+def contents_of_file(path):
+    with closing(DatabaseEngine(path.parent, file=path)) as engine:
+        return contents(engine)
 
 
 def _decode(column, value):

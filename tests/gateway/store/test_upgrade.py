@@ -2,11 +2,17 @@
 
 import json
 import os
-from contextlib import closing
+import subprocess
+import sys
 
 import pytest
-from sqlalchemy import select
-from tests.gateway.store.old_database import SECRETS, WRITTEN_AT_NS, install
+from tests.gateway.store.old_database import (
+    SECRETS,
+    WRITTEN_AT_NS,
+    contents,
+    contents_of_file,
+    install,
+)
 from tests.gateway.store.test_bound_rows import (
     FORGED_CREDIT,
     LAB,
@@ -41,7 +47,6 @@ from tallystick_gateway.store.admission import claim_payment
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import lock_directory, replica_id
-from tallystick_gateway.store.engine import DatabaseEngine
 from tallystick_gateway.store.float_cache import FloatCache
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Logins
@@ -78,19 +83,6 @@ def reopen(old):
 def run(old, *arguments):
     line = [*map(str, arguments), "--dir", str(old.directory), "--json"]
     return json.loads(CliRunner().invoke(commands.app, line, catch_exceptions=False).stdout)
-
-
-def contents(engine):
-    """Returns the rows that a backup must have, including the schema's version."""
-    with engine.transaction() as connection:
-        tables = migrations.tables_of(schema.version_of(connection))
-        tables.pop("logins", None)
-        return {x: sorted(map(repr, connection.execute(select(tables[x])))) for x in tables}
-
-
-def contents_of_file(path):
-    with closing(DatabaseEngine(path.parent, file=path)) as engine:
-        return contents(engine)
 
 
 def copies(old):
@@ -195,6 +187,15 @@ def test_a_failed_upgrade_changes_nothing(old, monkeypatch):
             reopen(old)
     assert (contents(old), copies(old)) == (before, [])
     assert_whole(SECRETS, reopen(old))
+
+
+@on_both
+@pytest.mark.thorough
+def test_a_killed_upgrade_changes_nothing(old, repository_root):
+    command = [sys.executable, "-m", "tests.gateway.store.killed_upgrade", old.directory, "40"]
+    assert int(subprocess.check_output(command, cwd=repository_root)) >= 4
+    assert_whole(SECRETS, reopen(old))
+    assert not any(old.directory.glob(".before-upgrade-*"))
 
 
 def test_no_command_upgrades_under_a_running_gateway(old, tmp_path):
