@@ -21,10 +21,10 @@ from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, hash_of
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.customers.managed import Customers
-from tallystick_gateway.errors import Rejected
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.api_keys import MAIN
-from tallystick_gateway.store.customers import Customer, find, key_names, names_of
+from tallystick_gateway.store.customers import find, names_of
+from tallystick_gateway.store.key_lookups import key_names
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
@@ -141,19 +141,10 @@ class ConsoleContext:
     def rotate(self, visit: PageRequest, key: ApiKey) -> str:
         """Replaces an API key's secret. Of its logins, only the visitor's stays."""
         with self.database.change():
-            secret = self.keys.rotate(key.name)
+            secret = self.customers.rotate_key(key, visit.who.actor)
             if visit.who.login.subject == key.hash:
                 visit.site.logins.move(visit.session, hash_of(secret))
         return secret
-
-    def require_other_key(self, customer: Customer, key: ApiKey) -> None:
-        """Refuses to revoke an unmanaged customer's last key, which the seller cannot replace."""
-        if not (key.parent or customer.is_managed):
-            found = self.keys.select(account=key.account, parent="", revoked_at=0)
-            if all(
-                x.name == key.name or (key.member and x.spend_key == key.spend_key) for x in found
-            ):
-                raise Rejected("This is the account's last key. Rotate it instead.")
 
     def names(self, ids: Iterable[bytes | None]) -> Callable[[bytes | None], str]:
         """Returns a function for the texts of these models, meters and regions."""

@@ -127,6 +127,8 @@ MAX_IMPORT_CHARACTERS: Final = 1_000_000
 MAX_IMPORT_LINE_CHARACTERS: Final = 8_000
 MAX_IMPORT_ROWS: Final = 3_000
 MAX_IMPORT_COLUMNS: Final = 200
+CUSTOMER_LEASE_S: Final = 20  # how long a crashed request delays changes to its customer's budgets
+CUSTOMER_LEASE_POLL_S: Final = 0.1
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120
 # Records that one page of calls searches, and how many are read at a time.

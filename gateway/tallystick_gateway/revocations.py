@@ -11,7 +11,7 @@ from tallystick import InvalidArgument
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.store import audit_log, customers, sign_ups
+from tallystick_gateway.store import audit_log, customers, key_changes, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.audit_log import Entry
 from tallystick_gateway.store.codes import RedemptionCodes
@@ -55,7 +55,7 @@ def _stop_customer(keys: ApiKeys, entry: Entry) -> None:
     )
     if customer.state in {state, CLOSED} or (customer.state, state) == (CLOSING, PAUSED):
         raise NotFound(entry.subject)
-    customers.set_state(keys, customer, state)
+    key_changes.set_customer_state(keys.database, customer, state)
 
 
 def _end_logins(keys: ApiKeys, entry: Entry) -> None:

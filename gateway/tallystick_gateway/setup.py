@@ -8,37 +8,33 @@ Each gateway gets its own account and keys. It never gets the OWNER keys that si
 
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from tallystick import (
-    AccessDenied,
     AccountId,
     Client,
-    LimitOf,
     MandateId,
     PrincipalId,
     Scope,
     Signer,
-    SigningKey,
     new_key_file,
     write_key_file,
 )
+from tallystick.base.blocking_calls import waits
 from tallystick.environment import MACHINE
 from tallystick.resources.cards import WITHDRAWAL_NAMES
 from tallystick.texts.address_book import AccountEntry
 from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
-from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import card_marker
-from tallystick_gateway.customers.administration import joined_signers, mandated_payer
+from tallystick_gateway.customers import enrolment
+from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.settings import FILE_NAME, Console, Route, Settings, as_toml
 from tallystick_gateway.store.directory import lock_directory
-from tallystick_gateway.store.key_scan import KnownMandates
 
 METER_KEY: Final = "meter.key"
 PRICE_KEY: Final = "price.key"
@@ -179,18 +175,10 @@ def issue_api_key(
         TallystickError: The ledger refused a step. It is safe to call this again.
     """
     keys = ApiKeys(Path(directory))
-    keys.require_free(name)
-    row = client.accounts.get(account, signer=owner)
-    if row is None or row.owner != owner.principal:
-        shown = account if isinstance(account, str) else account.hex()
-        raise LookupError(f"{owner.name or 'The signer'} does not own the account {shown}")
-    spender = SigningKey(MACHINE.random_bytes(_SEED_BYTES))
-    client.keys.add(spender, Scope.SPEND, signer=owner)
-    if daily_limit is not None:
-        of_key = LimitOf.key(spender.public_key)
-        client.limits.set(of_key, row.unit, daily_limit, zone=zone, signer=owner)
-    signer = Signer(spender, owner.principal, name)
-    return keys.make(name, Payer(row.account, owner.principal, signer), restrictions)
+    budget = {} if daily_limit is None else {"daily": daily_limit}
+    new = NewMember("", budget, name, restrictions=restrictions or Restrictions())
+    zone = "UTC" if daily_limit is None else zone
+    return waits(enrolment.add_to_account)(client, keys, account, owner, new, zone)
 
 
 def issue_mandated_key(
@@ -224,11 +212,7 @@ def issue_mandated_key(
         InvalidArgument: The mandates are from different accounts, or two are to one provider.
         ConfigurationError: The name is taken.
     """
-    keys, wanted = ApiKeys(Path(directory)), {mandate, *more_mandates}
-    joined, rows = joined_signers(keys), []
-    for signer in (provider, *joined):
-        with suppress(*(() if signer is provider else (AccessDenied,))):  # that provider has left
-            rows += [x for x in client.mandates(signer=signer) if x.payee == signer.principal]
-    payer = mandated_payer(rows, wanted, customer, joined)
-    KnownMandates(keys.database).assign([row for row in rows if row.mandate in wanted])
-    return keys.make(name, payer, restrictions)
+    keys = ApiKeys(Path(directory))
+    wanted = {mandate, *more_mandates}
+    add = waits(enrolment.add_mandated)
+    return add(client, keys, name, wanted, customer, provider, restrictions)

@@ -21,7 +21,7 @@ from tallystick.environment import MACHINE
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, Settings, open_gateway
 from tallystick_gateway.customers.logins import staff_login
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import URL_VARIABLE

@@ -114,7 +114,7 @@ class Hub:
         meters = {each.text: each.id for each in client.names(NameKind.METER, signer=self.lab)}
         used = {meters["input"]: 100, meters["output"]: 100}
         query = select(API_KEYS.c.account, API_KEYS.c.tag).order_by(API_KEYS.c.position)
-        query = query.where(API_KEYS.c.member == "")
+        query = query.where(API_KEYS.c.name.startswith("key-"))
         with self.keys.database.connect() as connection:
             tags = {bytes.fromhex(x): bytes.fromhex(y) for x, y in connection.execute(query)}
         spent_s = 0.0

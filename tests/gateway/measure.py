@@ -42,7 +42,7 @@ from tallystick_gateway import ApiKeys, Payer, Route, Settings, issue_api_key, o
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
 from tallystick_gateway.customers.budgets import WINDOWS
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.store.providers import ProviderStore

@@ -152,6 +152,14 @@ class Limits(Resource):
             if row.target is not LimitTarget.KEY or row.subject in above
         }
 
+    async def _delegation_chain(self, signer: Signer) -> tuple[bytes, ...]:
+        """Returns the first key of a key's rotation chain, and then those of its ancestors. Nodes
+        of earlier releases return nothing.
+        """
+        request = ledger_pb2.GetLimitsRequest(of_signing_key=True)
+        context = self._connection.read_context(signer, None)
+        return (await self._connection.reader.limits(request, *context)).chains
+
     async def set(
         self,
         of: LimitOf,

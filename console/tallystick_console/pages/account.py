@@ -63,7 +63,9 @@ def _read_funds(console: ConsoleContext, viewer: Viewer, payer: Payer) -> Accoun
     if signer and (account := console.ledger.accounts.get(payer.account, signer=signer)):
         payees = [each.payee for each in providers]
         funds.account = account
-        funds.limits = console.run(read_limits(console.async_ledger, signer, account, payees))
+        funds.limits = console.run(
+            read_limits(console.async_ledger, signer, account, payees, payer.budget_level)
+        )
         funds.grants = [
             each
             for each in console.ledger.grants(signer=signer)

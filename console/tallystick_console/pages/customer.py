@@ -67,9 +67,11 @@ def show_customer(
 
 @PAGES.post(f"{_PATH}/details", Role.SELLER, form_page=customer_page)
 def change_details(console: ConsoleContext, visit: PageRequest) -> Response:
-    names = visit.field("display_name"), visit.field("contact")
+    customer = _customer(console, visit)
+    display_name = visit.field("display_name")
+    contact = visit.field("contact")
     with rejections(visit):
-        console.run(console.customers.rename(_customer(console, visit), *names))
+        console.run(console.customers.edit(customer, display_name=display_name, contact=contact))
     return _done(visit)
 
 

@@ -9,13 +9,12 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import customer_of, rejections
+from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey
-from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.errors import NameTaken, NotFound
 from tallystick_gateway.store.logins import Role
 
@@ -62,12 +61,7 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
 def revoke(console: ConsoleContext, visit: PageRequest) -> Response:
     key = _chosen(console, visit)
     with rejections(visit):
-        console.require_other_key(customer_of(console, visit, key.account), key)
-    if key.member:  # its SPEND key keeps what it has spent
-        console.keys.revoke(key.name)
-    else:
-        administration = Administration(console.async_ledger, console.keys, console.settings)
-        console.run(administration.revoke(key.name))
+        console.run(console.customers.revoke(key.name, visit.who.actor))
     return visit.redirect("/keys", done="revoked")
 
 

@@ -19,8 +19,8 @@ from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.cli.shared import note_party
-from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.hub.acceptance import OfferReview, describe_models, pause_provider
+from tallystick_gateway.hub.providers import Providers
 from tallystick_gateway.hub.terms import Terms
 from tallystick_gateway.store import audit_log, status
 from tallystick_gateway.store.logins import Role
@@ -61,8 +61,12 @@ def invite(console: ConsoleContext, visit: PageRequest) -> Response:
         book = _address_book(console)
         if name in {*book.principals, *(each.name for each in console.providers().values())}:
             raise InvalidArgument(visit.gettext("This name is taken. Choose another one."))
-        ids = {"principal": ledger.principal.hex(), "unit": book.unit(settings.unit).hex()}
-        hub = HubTerms(name=settings.name, commission=settings.commission or "0", **ids)
+        hub = HubTerms(
+            name=settings.name,
+            principal=ledger.principal.hex(),
+            unit=book.unit(settings.unit).hex(),
+            commission=settings.commission or "0",
+        )
         blank = blank_invitation(ledger, settings.profile, book, name, visit.field("nodes"), hub)
         registrar = load_signer(settings.file(settings.register_key), ledger.genesis)
     key = SigningKey(MACHINE.random_bytes(32))
@@ -78,7 +82,7 @@ def invite(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.post("/providers/accept", Role.SELLER, form_page=providers, has_file=True)
 def accept(console: ConsoleContext, visit: PageRequest) -> Response:
     """Shows the offer in a file or of a provider, and accepts it if it is the one that was seen."""
-    admin = Administration(console.async_ledger, console.keys, console.settings)
+    admin = Providers(console.async_ledger, console.database, console.settings)
     name, hidden = visit.field("provider"), bool(visit.field("hidden_reasoning"))
     with _naming(visit.gettext("Provider file")):
         file, book = None if name else _provider_file(visit), _address_book(console)

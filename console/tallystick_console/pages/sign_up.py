@@ -15,8 +15,8 @@ from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.customers.managed import CustomerDetails
+from tallystick_gateway.customers.rules import clean
 from tallystick_gateway.customers.sign_up import invitation_url, look_up, open_kinds, sign_up
-from tallystick_gateway.customers.teams import clean
 from tallystick_gateway.errors import CodeExpired, CodeNotFound, CodeUsed
 from tallystick_gateway.limits import MAX_SIGN_UP_DAYS, SIGN_UP_DAYS
 from tallystick_gateway.store import sign_ups
@@ -44,7 +44,7 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
             found = look_up(console.database, console.settings, code)
             if visit.viewer and visit.viewer.key and visit.viewer.key.account == found.account:
                 return visit.redirect("/keys")  # a reload must not replace the key
-            customer, secret = console.run(
+            customer, secret, program_secret = console.run(
                 sign_up(console.customers, code, details, visit.field("nonce"))
             )
     except (CodeNotFound, CodeExpired):
@@ -57,7 +57,13 @@ def create(console: ConsoleContext, visit: PageRequest) -> Response:
             credit = console.run(console.top_ups.redeem(code, customer.id))
     login = Login(Role.CUSTOMER, hash_of(secret))
     visit.viewer = console.identify(login)
-    response = visit.render("sign_up", secret=secret, credit=credit, is_code=found.kind == CODES)
+    response = visit.render(
+        "sign_up",
+        secret=secret,
+        program_secret=program_secret,
+        credit=credit,
+        is_code=found.kind == CODES,
+    )
     return start_session(visit, response, login)
 
 

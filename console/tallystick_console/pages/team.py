@@ -24,7 +24,7 @@ from tallystick_console.pages.forms import customer_of, rejections
 from tallystick_console.pages.summaries import SummaryRow, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.api_keys import ApiKey, Restrictions
 from tallystick_gateway.customers import people
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
 from tallystick_gateway.customers.member_import import (
@@ -35,7 +35,7 @@ from tallystick_gateway.customers.member_import import (
 )
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.limits import MAX_TEAM_MEMBERS
-from tallystick_gateway.store import customers
+from tallystick_gateway.store import key_lookups
 from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.logins import Role
@@ -53,7 +53,8 @@ def team_page(
 ) -> Response:
     team, text = _team(console, visit), visit.query("search").casefold()
     state = visit.attempt(lambda: console.run(console.customers.state(team)))
-    keys = [x for x in (state.keys.values() if state else ()) if not x.revoked_at]
+    members = state.members if state else []
+    keys = [each.key for each in members if each.key.member]
     found = [x for x in keys if text in f"{x.label} {x.member}".casefold()]
     found.sort(key=lambda each: (each.member != MAIN, (each.label or each.member).casefold()))
     start, size = visit.number(visit.query("start")), limits.ROWS_PER_PAGE
@@ -62,6 +63,7 @@ def team_page(
         "team",
         team=team,
         state=state,
+        budgets={each.member.id: each.budget for each in members},
         of_team=_query(visit, team),
         keys=found[start : start + size],
         count=sum(each.member != MAIN for each in keys),
@@ -104,7 +106,7 @@ def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, fields = _team(console, visit), {name: visit.field(name) for name in visit.form}
     with rejections(visit):
         member = read_member(fields, console.customers.amounts, team.zone)
-        ((_, secret),) = console.run(console.customers.add(team, [member]))
+        ((_, secret),) = console.run(console.customers.add(team, [member], visit.who.actor))
     return team_page(console, visit, secret)
 
 
@@ -119,7 +121,7 @@ def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
         except (InvalidArgument, binascii.Error, ValueError):
             raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
         visit.form = {**visit.form, "table": text}  # to be corrected after an error
-        staff, added = console.run(import_staff(console.customers, team, text))
+        staff, added = console.run(import_staff(console.customers, team, text, visit.who.actor))
     if people.has_single_sign_on(console.customers, team):
         added = [key for key in added if not people.is_person(key["member"])]
     if len(added) == len(staff.members) == 1:
@@ -153,7 +155,7 @@ def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -
         team=team,
         key=key,
         of_team=_query(visit, team),
-        budget=state.budgets.get(key.member, {}),
+        budget=next((x.budget for x in state.members if x.member.id == key.member_id), {}),
         expires=_expiry_day(team, key),
         secret=secret,
         now_ns=console.database.now_ns(),
@@ -168,22 +170,23 @@ def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
         budget = budget_fields(console, visit) if team.is_managed else {}
         wanted = read_restrictions(fields, team.zone)
         if fields["expires"] == _expiry_day(team, key):  # the form has no time of day
-            wanted = wanted.model_copy(update={"expires_at": key.expires_at})
-        console.run(service.change(team, key.member, budget, wanted))
+            wanted = Restrictions(models=wanted.models)
+        console.run(service.change(team, key.member_id, budget, wanted, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
 @PAGES.post("/team/member/rotate", *_ROLES, form_page=member_page)
 def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
-    return member_page(console, visit, console.rotate(visit, _member(console, visit)[1]))
+    with rejections(visit):
+        secret = console.rotate(visit, _member(console, visit)[1])
+    return member_page(console, visit, secret)
 
 
 @PAGES.post("/team/member/remove", *_ROLES, form_page=member_page)
 def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
     with rejections(visit):
-        console.require_other_key(team, key)
-        console.run(console.customers.remove(team, key.member))
+        console.run(console.customers.remove(team, key.member_id, visit.who.actor))
     return visit.redirect("/team", done="removed", **_query(visit, team))
 
 
@@ -226,7 +229,7 @@ def _spending(
     console.follower.refresh()
     selection = replace(visible_charges(console, visit.who, visit.month()), customers=[team.id])
     sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
-    parents = customers.parents_of(console.database, team.account)
+    parents = key_lookups.parents_of(console.database, team.account)
     tags = {x.end_user: (x.end_user or b"").hex() for x in sums}
     return selection, summarize(console, sums).by(
         lambda group: parents.get(tags[group.end_user], tags[group.end_user])

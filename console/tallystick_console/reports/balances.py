@@ -19,7 +19,7 @@ from tallystick_console import limits
 from tallystick_console.reports.projection_sync import ProjectionSync
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.errors import log_bug
-from tallystick_gateway.store.customers import spenders
+from tallystick_gateway.store.key_lookups import spenders
 
 _WEEK_DAYS: Final = 7
 _WEEK_NS: Final = _WEEK_DAYS * 86_400 * 10**9

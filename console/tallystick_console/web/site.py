@@ -25,6 +25,7 @@ from tallystick_console.errors import PageError
 from tallystick_console.web import text
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.customers.rules import Actor
 from tallystick_gateway.store.logins import CONSOLE_PATH, Login, Logins, Role
 
 LEDGER_UNREACHABLE: Final = (ConnectionFailed, NoLeader, Overloaded)
@@ -46,6 +47,11 @@ class Viewer:
     @property
     def role(self) -> Role:
         return self.login.role
+
+    @property
+    def actor(self) -> Actor | None:
+        """Who asks for a change to a team: a customer's login, or None for the seller."""
+        return Actor(self.key, self.is_lead) if self.key else None
 
     @property
     def is_lead(self) -> bool:

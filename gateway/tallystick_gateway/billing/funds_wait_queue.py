@@ -121,25 +121,31 @@ class WaitQueue:
         spender: Hashable,
         amount: int,
         key: bytes | None = None,
+        budget_level: int = 0,
     ) -> _T:
         """Creates a hold, waiting first if the funds are tied up in this gateway's other holds.
 
         `reserve` sends the RESERVE, again after each wait. `spender` identifies whose limits apply.
         Call `hold_ended` with the paying `account` and SPEND `key` when the hold has ended.
+        See `Payer` for `budget_level`.
 
         Raises:
             FundsBusy: The money was not released in time.
             TallystickError: What `reserve` raises.
         """
         turn = next(self._positions), asyncio.get_running_loop().time() + timeout_s
-        shared = partial(self._reserve_in, account, reserve, turn, spender, amount, is_key=False)
+        shared = partial(
+            self._reserve_in, account, reserve, turn, spender, amount, budget_level, is_key=False
+        )
         names = [each for each in (account, key) if each]
         for name in names:
             self._accounts.setdefault(name, _AccountQueue()).calls += 1
         try:
             if key is None:
                 return await shared()
-            return await self._reserve_in(key, shared, turn, (spender, key), amount, is_key=True)
+            return await self._reserve_in(
+                key, shared, turn, (spender, key), amount, budget_level, is_key=True
+            )
         finally:
             for name in names:
                 self._accounts[name].calls -= 1
@@ -152,6 +158,7 @@ class WaitQueue:
         turn: tuple[int, float],
         spender: Hashable,
         amount: int,
+        budget_level: int,
         *,
         is_key: bool,
     ) -> _T:
@@ -174,7 +181,8 @@ class WaitQueue:
                 result = await reserve()
             except BaseException as error:
                 queue.active -= 1
-                is_ours = _is_about_key(error) == is_key and not isinstance(error, _ABOUT_PRICES)
+                is_about_key = _is_about_key(error, budget_level)
+                is_ours = is_about_key == is_key and not isinstance(error, _ABOUT_PRICES)
                 if isinstance(error, RecordRefused) and is_ours:
                     queue.refusal = error
                     self._cache(spender, _CachedRefusal(error, amount, queue, ended, loop.time()))
@@ -235,5 +243,9 @@ class WaitQueue:
         return isinstance(error, FundsHeld) or error.code == MANDATE_EXCEEDED
 
 
-def _is_about_key(error: BaseException) -> bool:
-    return isinstance(error, LimitExceeded) and (error.scope, error.above) == (LimitTarget.KEY, 0)
+def _is_about_key(error: BaseException, budget_level: int) -> bool:
+    return (
+        isinstance(error, LimitExceeded)
+        and error.scope is LimitTarget.KEY
+        and error.above <= budget_level
+    )

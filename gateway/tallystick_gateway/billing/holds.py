@@ -85,6 +85,7 @@ class Holds:
             ),
             amount=amount,
             key=payer.spend_key,
+            budget_level=payer.budget_level,
         )
         now = asyncio.get_running_loop().time()
         hold.renew_at = now + limits.HOLD_LIFE_S / 2

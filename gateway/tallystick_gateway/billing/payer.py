@@ -68,6 +68,7 @@ class Payer:
         discount: The discount on the prices of routes, in basis points.
         mandates: The mandates to a hub's other providers, each after that provider's principal.
         tag: The `end_user` of its holds, which identifies the API key.
+        budget_level: The number of delegations from `signer` up to the key that has its budget.
     """
 
     account: AccountId
@@ -77,6 +78,7 @@ class Payer:
     discount: int = 0
     mandates: tuple[tuple[PrincipalId, MandateId], ...] = ()
     tag: bytes = field(default=bytes(16), compare=False)
+    budget_level: int = field(default=0, compare=False)
 
     @property
     def spend_key(self) -> bytes | None:
@@ -108,6 +110,7 @@ class SpendableAmount:
     after_holds: int
     source: str
     rests: Mapping[str, int]
+    budget_level: int = 0
 
     def refused_by(self, error: TallystickError) -> tuple[str, int]:
         """Returns the name and the rest of the bound that caused an error. Another can be lower at
@@ -115,7 +118,8 @@ class SpendableAmount:
         """
         source = self.source
         if isinstance(error, LimitExceeded):
-            source = _rest_of("team" if error.above else error.scope.name.lower(), error.window)
+            is_teams = error.above > self.budget_level
+            source = _rest_of("team" if is_teams else error.scope.name.lower(), error.window)
         return (source, self.rests[source]) if source in self.rests else (self.source, self.amount)
 
 
@@ -142,7 +146,8 @@ async def read_allowance(
         ):
             total = account.available + account.debits_pending
             bounds.append((account.available, total, "The available balance"))
-            for limit, whose in (await read_limits(client, payer.signer, account, [payee])).items():
+            rows = await read_limits(client, payer.signer, account, [payee], payer.budget_level)
+            for limit, whose in rows.items():
                 rest = limit.amount - limit.used_at(client.now_ns())
                 later = min(limit.amount, rest + (held_by_key if whose == "key" else held))
                 bounds.append((rest, later, _rest_of(whose, limit.window)))
@@ -153,7 +158,7 @@ async def read_allowance(
     amount, _, source = min(bounds)
     after_holds = min(later for _, later, _ in bounds)
     rests = {name: max(0, rest) for rest, _, name in sorted(bounds, reverse=True)}
-    return SpendableAmount(max(0, amount), max(0, after_holds), source, rests)
+    return SpendableAmount(max(0, amount), max(0, after_holds), source, rests, payer.budget_level)
 
 
 async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> MandateRow | None:
@@ -166,7 +171,11 @@ async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> Manda
 
 
 async def read_limits(
-    client: AsyncClient, spender: Signer, account: AccountRow, payees: Iterable[Payee]
+    client: AsyncClient,
+    spender: Signer,
+    account: AccountRow,
+    payees: Iterable[Payee],
+    budget_level: int = 0,
 ) -> dict[LimitRow, str]:
     """Returns the limits that apply when a SPEND key pays these providers from an account. Each is
     that of the `key`, `team`, `account`, `principal` or `payee`.
@@ -178,7 +187,7 @@ async def read_limits(
     }
     rows = await client.limits.of_key(signer=spender, deadline_s=limits.PROBE_DEADLINE_S)
     return {
-        row: "team" if above else row.target.name.lower()
+        row: "team" if above > budget_level else row.target.name.lower()
         for row, above in rows.items()
         if row.unit == account.unit
         and row.amount < UNLIMITED

@@ -14,13 +14,11 @@ from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.texts.address_book import AccountEntry, require_name
 from tallystick_gateway.cli import shared
-from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile, administer
+from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile
 from tallystick_gateway.customers import custody
-from tallystick_gateway.customers.administration import add_any_customer, describe_new
-from tallystick_gateway.customers.managed import CustomerDetails, clean_contact, split_name
-from tallystick_gateway.errors import NameTaken
+from tallystick_gateway.customers.managed import CustomerDetails
+from tallystick_gateway.customers.rules import clean_contact, split_name
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store.customers import accounts_named
 
 app = typer.Typer()
 
@@ -86,12 +84,11 @@ def _register(
                 f"The address book already has {name}.",
                 advice="Choose another name, or give it an API key: `tallystick gateway new-key`.",
             )
-        steps = {x: opened.parse_in_unit([y], unit, "the gateway").steps for x, y in limit.items()}
-    details = replace(details, limit=steps)
+        details = replace(details, limit=shared.session_budget(opened, unit, limit))
     hand_over = partial(write_key_file, path) if path else None
     with registering():
         customer, secret = shared.serve_customers(
-            directory, lambda each: add_any_customer(each, details, registrar, hand_over)
+            directory, lambda each: each.create(details, registrar, hand_over)
         )
     book.principals[name] = PrincipalId(bytes.fromhex(customer.principal))
     book.accounts[account_name] = AccountEntry(customer.id, settings.unit)
@@ -111,16 +108,19 @@ def _add_invited(
     options: Options, details: CustomerDetails, file: SpendKeyFile, directory: Path
 ) -> None:
     name = details.name
-    api_keys, settings = shared.keys_in(directory), Settings.load(directory)
+    settings = Settings.load(directory)
+    account = require_name(f"{name}.{settings.unit}")
     with shared.as_gateway(options, settings).session(sends=True) as opened:
         payer = file.check(opened, settings)
-        if {*accounts_named(api_keys.database, name)} - {payer.account}:
-            raise NameTaken(f"Customer {name} already exists, with another account.")
-        account = f"{name}.{settings.unit}"
+
+    def note() -> None:
         shared.note_party(opened.book, name, payer.principal, account, payer.account, settings.unit)
-    with api_keys.database.change():
-        secret = api_keys.make(name, payer, details.restrictions)
-        describe_new(api_keys.database, payer.account, details)
+
+    secret = shared.serve_customers(
+        directory,
+        lambda each: each.create_invited(details, payer, file.team_key, note),
+        profile=options.profile,
+    )
     options.report(
         {"name": name, "principal": file.principal, "account": file.account, "api_key": secret},
         f"Added {name}. Give it the API key, which is not stored, and delete its file.",
@@ -131,7 +131,8 @@ def _add_invited(
 @app.command()
 def customers(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
     """List the customers, with the balances that the gateway may read."""
-    found = sorted(administer(directory, lambda each: each.customers()), key=lambda x: x["name"])
+    found = shared.serve_customers(directory, lambda each: each.page())
+    found.sort(key=lambda each: each["name"])
     rows = [
         (
             x["name"],

@@ -14,17 +14,21 @@ from tallystick import (
     AccountId,
     InvalidArgument,
     KeyFile,
+    KeyStatus,
     LimitOf,
     PrincipalId,
+    PublicKey,
     Scope,
+    Signer,
     SigningKey,
     new_key_file,
     read_key_file,
     write_key_file,
 )
+from tallystick.base.blocking_calls import waits
 from tallystick.cli.support import invitations
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.invitations import HubTerms, Invitation
+from tallystick.cli.support.invitations import HubTerms, Invitation, TeamKeys
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.session import Session
 from tallystick.environment import MACHINE
@@ -32,13 +36,15 @@ from tallystick.profile import KEYS_DIRECTORY, load_signer
 from tallystick.texts.address_book import AccountEntry, require_name
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.text_files import write_text
-from tallystick_gateway.billing.payer import UNLIMITED
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile
-from tallystick_gateway.customers.budgets import WINDOWS
+from tallystick_gateway.customers import budgets, spend_keys
+from tallystick_gateway.customers.budgets import Budget
+from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.hub import joining
 from tallystick_gateway.settings import Route, Settings, commission_rate
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, customers
+from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.providers import ProviderFile
 from tallystick_gateway.upstreams.server_check import check_server
 
@@ -106,12 +112,33 @@ def invite(
         )
         if taken := {hub.name, settings.name} & {*names}:
             raise InvalidArgument(f"{min(taken)} is the gateway's own name.")
+
+        def hub_for(party: str) -> HubTerms:
+            is_known = existing or (party in opened.book.principals and not replace)
+            account = customers.account_of(database, party) if is_known else None
+            team = account and customers.find(database, account.hex())
+            if not team:
+                return hub
+            keys = shared.serve_customers(directory, lambda each: _team_keys(each, team))
+            return hub.model_copy(update={"team": keys})
+
         invitations.invite(
-            options, opened, names, endpoints, replaces=replace, registers=not existing, hub=hub
+            options,
+            opened,
+            names,
+            endpoints,
+            replaces=replace,
+            registers=not existing,
+            hub_for=hub_for,
         )
         for each in names:
             principal = opened.book.principals.get(each, b"").hex()
             audit_log.notify(database, "party.invited", each, "", principal=principal)
+
+
+async def _team_keys(service: Customers, team: Customer) -> TeamKeys:
+    outside = {key.name: key.spend_key for key in await service.outside_limit(team)}
+    return TeamKeys(account=team.account, team_key=team.team_key, outside=outside)
 
 
 @app.command()
@@ -194,12 +221,9 @@ def _joining(
     if hub:
         name = require_name(argument)
         with options.session(sends=True) as opened:
-            ids = {"principal": opened.book.principal(hub), "unit": opened.book.unit(unit)}
-            yield (
-                opened,
-                name,
-                HubTerms(name="hub", commission="", **{x: ids[x].hex() for x in ids}),
-            )
+            principal = opened.book.principal(hub).hex()
+            unit = opened.book.unit(unit).hex()
+            yield opened, name, HubTerms(name="hub", commission="", principal=principal, unit=unit)
         return
     if not Path(argument).exists():
         raise InvalidArgument(
@@ -303,7 +327,7 @@ def authorize(
     options: Options,
     invitation: Annotated[Path, typer.Argument(help="The file from `gateway invite`.")],
     daily: shared.Daily = None,
-    zone: Annotated[str, typer.Option(help="The time zone of the limits.")] = "UTC",
+    zone: Annotated[str, typer.Option(help="The limits' time zone. At first: UTC.")] = "",
     account: Annotated[str, typer.Option(help="The account that pays, if you have several.")] = "",
     new_key: Annotated[bool, typer.Option("--new-key", help="Revoke and replace the key.")] = False,
     out: Annotated[
@@ -325,46 +349,104 @@ def authorize(
         )
     with _joining(options, str(invitation)) as (opened, name, terms):
         client, unit = opened.client, opened.book.save_unit(terms.unit)
-        budget = {
-            x: None
-            if y == "none"
-            else opened.parse_in_unit([y], opened.book.unit(unit), "It sells in").steps
-            for x, y in given.items()
-        }
+        budget = shared.session_budget(opened, opened.book.unit(unit), given)
         path = out or Path(f"{(member and require_name(member)) or name}.spend.json")
         if not path.is_file() or SpendKeyFile.load(path).principal != client.principal.hex():
             shared.new_file(path)
         payer = _chosen_account(opened, unit, account) or _only_account(opened, unit)
         own, teams = (_state(opened, name, terms, each) for each in ("key", "team.key"))
         state = _state(opened, name, terms, f"member.{member}.key") if member else own
-        parent = _spend_key(opened, teams, name) if team or member or teams.exists() else None
-        key = parent if parent and team else _spend_key(opened, state, name, renews=new_key)
-        for window, amount in budget.items():
-            of_key, most = LimitOf.key(key.public_key), UNLIMITED if amount is None else amount
-            where = "UTC" if window == "total" else zone
-            client.limits.set(of_key, unit, most, WINDOWS[window], zone=where)
+        parent = _team_key(opened, terms, teams, name, payer, creates=team or bool(member))
+        key = None if team else _spend_key(opened, state, name, renews=new_key)
+        limited = key.public_key.hex() if key else parent
+        _set_budget(opened, limited, unit, budget, zone, counts_all=team or bool(member))
         for other in {x.unit for x in opened.own_accounts()} - {opened.book.unit(unit)}:
-            client.limits.set(LimitOf.key((parent or key).public_key), other, 0)
-        for file in (each for each in {own, state} if each.exists()):
-            if parent:
-                client.keys.delegate(read_key_file(file).key.public_key, parent.public_key)
+            client.limits.set(LimitOf.key(PublicKey(bytes.fromhex(parent or limited))), other, 0)
+        files = {name: own, f"member {member}": state} if member else {name: own}
+        outside = _cover(opened, terms, parent, files) if parent else {}
         ids = {"principal": client.principal.hex(), "account": payer.hex()}
-        if not team:
-            team_key = parent.public_key.hex() if parent else ""
-            content = SpendKeyFile(**ids, spend_key=key.seed.hex(), team_key=team_key)
+        if key:
+            content = SpendKeyFile(**ids, spend_key=key.seed.hex(), team_key=parent)
             write_text(path, content.model_dump_json(exclude_defaults=True), mode=0o600)
         account = _name_account(opened, f"{name}.{unit}", payer, unit)
-        periods = {"daily": "a day", "monthly": "a month", "total": "in total"}
-        written = ", ".join(
-            f"{'any amount' if y is None else opened.format_for(y, payer)} {periods[x]}"
-            for x, y in budget.items()
-        )
+        written = _describe_budget(opened, budget, payer)
     sending = "" if team else f" If the key is new, send {path} in private."
     options.report(
-        {"name": name, "file": None if team else str(path), **ids}
+        {"name": name, "file": None if team else str(path), "uncovered": [*outside], **ids}
         | {x: y if y is None else str(y) for x, y in budget.items()},
         f"{member or ('The team' if team else 'The gateway')} may spend {written}.{sending}",
-        [("account", account), ("key", (teams if team else state).stem)],
+        [("account", account), ("key", state.stem if key else parent)]
+        + [("warning", _uncovered(label, each, parent)) for label, each in outside.items()],
+    )
+
+
+def _set_budget(
+    opened: Session, key: str, symbol: str, budget: Budget, zone: str, *, counts_all: bool
+) -> None:
+    """Sets a key's limits. `counts_all` also starts to count the periods that it does not have."""
+    client = opened.client
+    unit = opened.book.unit(symbol)
+    if counts_all:
+        known = budgets.by_key(client.limits(), unit).get(key, {})
+        budget = {period: None for period in budgets.WINDOWS if period not in known} | dict(budget)
+    waits(budgets.set_budgets)(client, client.signer, unit, {key: budget}, zone=zone)
+
+
+def _describe_budget(opened: Session, budget: Budget, payer: AccountId) -> str:
+    periods = {"daily": "a day", "monthly": "a month", "total": "in total"}
+    return ", ".join(
+        f"{'any amount' if amount is None else opened.format_for(amount, payer)} {periods[period]}"
+        for period, amount in budget.items()
+    )
+
+
+def _team_key(
+    opened: Session, hub: HubTerms, state: Path, name: str, payer: AccountId, *, creates: bool
+) -> str:
+    """Returns the public key that has the team's limit, or "" if there is none."""
+    client = opened.client
+    status = {row.key.hex(): row.status for row in client.keys(signer=client.signer)}
+    active = {key for key in status if status[key] is KeyStatus.ACTIVE}
+    if hub.team and hub.team.account == payer.hex() and hub.team.team_key in active:
+        return hub.team.team_key
+    if state.exists() and (saved := read_key_file(state).key.public_key.hex()) in active:
+        return saved
+    key = budgets.team_key(client.signer, payer, opened.book.principal(hub.principal), status)
+    if key.public_key.hex() not in active:
+        if not creates:
+            return ""
+        client.keys.add(key, Scope.SPEND)
+    write_key_file(state, KeyFile(key, client.principal, name), replace=True)
+    return key.public_key.hex()
+
+
+def _cover(opened: Session, hub: HubTerms, team_key: str, files: dict[str, Path]) -> dict[str, str]:
+    """Puts the parentless keys in these files under the team's key. Returns the SPEND keys that are
+    left outside, by name. Only the holder of a key can ask the ledger for its parent.
+    """
+    client = opened.client
+    parent = PublicKey(bytes.fromhex(team_key))
+    active = joining.active_keys(client, client.signer)
+    keys = {name: read_key_file(file).key for name, file in files.items() if file.exists()}
+    held = {key.public_key.hex() for key in keys.values()}
+    listed = hub.team.outside if hub.team else {}
+    outside = {name: key for name, key in listed.items() if key not in held}
+    for name, key in keys.items():
+        if key.public_key in active:
+            chain = waits(spend_keys.delegation_chain)(client, Signer(key, client.principal))
+            if len(chain) == 1:
+                client.keys.delegate(key.public_key, parent)
+            elif parent not in chain:
+                outside[name] = key.public_key.hex()
+    return outside
+
+
+def _uncovered(name: str, spend_key: str, team_key: str) -> str:
+    if not spend_key:
+        return f"The team's limit does not cover {name}, which pays under a mandate."
+    return (
+        f"The team's limit does not cover {name}. To cover that key in place of any other parent, "
+        f"run `tallystick key delegate {spend_key} --under {team_key}`."
     )
 
 

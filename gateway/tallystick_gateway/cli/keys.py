@@ -9,19 +9,21 @@ import typer
 
 from tallystick import (
     AccountId,
-    Client,
     ConfigurationError,
     InvalidArgument,
-    LimitOf,
-    LimitWindow,
     MandateId,
-    ZoneRow,
     read_key_file,
 )
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.ids import parse_id
-from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
+from tallystick.cli.support.options import (
+    AmountArgument,
+    AmountOptions,
+    JsonOption,
+    Options,
+    receipt_data,
+)
 from tallystick.cli.support.output import Report, Table
 from tallystick.keys.keyfile import is_key_file
 from tallystick.texts.address_book import load_book
@@ -38,12 +40,12 @@ from tallystick_gateway.cli.shared import (
     SpendKeyFile,
     keys_in,
 )
-from tallystick_gateway.customers import administration
 from tallystick_gateway.customers.budgets import read_budget
+from tallystick_gateway.customers.discounts import read_discount
 from tallystick_gateway.customers.managed import Customers
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.customers.teams import describe_key
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.customers import Customer, get
 
 app = typer.Typer()
@@ -101,7 +103,7 @@ def new_key(
     given = shared.restrictions_of(models, providers, regions, expires, rate_limit, max_price)
     api_keys = keys_in(directory)
     if like:
-        secret = administration.copy_key(api_keys, name, like, given)
+        secret = api_keys.make_copy(name, like, given)
     elif is_member:
         if zone != _UTC:
             raise InvalidArgument("A member's budget has its team's time zone. Omit --zone.")
@@ -109,18 +111,32 @@ def new_key(
         budget = shared.budget_of(daily, monthly, total)
         secret = _add_member(options, directory, customer, new, budget, spend_key)
     elif mandate:
-        first, *more = (MandateId(bytes.fromhex(digits_of(each))) for each in mandate)
-        with options.session(sends=True) as opened:
-            secret = setup.issue_mandated_key(
-                *(opened.client, directory, name, first),
-                customer=opened.book.principal(customer),
-                provider=opened.client.signer,
-                more_mandates=more,
-                restrictions=given,
-            )
+        secret = _issue_mandated(options, directory, name, mandate, customer, given)
     else:
         secret = _issue(options, directory, name, account, (daily or "", zone), given)
     options.report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)])
+
+
+def _issue_mandated(
+    options: Options,
+    directory: Path,
+    name: str,
+    mandates: list[str],
+    customer: str,
+    restrictions: Restrictions,
+) -> str:
+    first, *more = (MandateId(bytes.fromhex(digits_of(each))) for each in mandates)
+    with options.session(sends=True) as opened:
+        return setup.issue_mandated_key(
+            opened.client,
+            directory,
+            name,
+            first,
+            customer=opened.book.principal(customer),
+            provider=opened.client.signer,
+            more_mandates=more,
+            restrictions=restrictions,
+        )
 
 
 def _issue(
@@ -134,7 +150,7 @@ def _issue(
     daily, zone = limit
     with options.session(sends=True, owner=account) as opened:
         client, payer = opened.client, opened.book.account(account)
-        steps = opened.amount([daily], payer).steps if daily else None
+        budget = shared.session_budget(opened, opened.unit_of(payer), {"daily": daily})
         row = client.accounts.get(payer)
         if row is None or row.owner != client.principal:
             raise InvalidArgument(
@@ -142,9 +158,12 @@ def _issue(
                 advice="Sign with the customer's OWNER key (-k), or use `gateway invite`.",
             )
         return setup.issue_api_key(
-            *(client, directory, name, payer),
+            client,
+            directory,
+            name,
+            payer,
             owner=client.signer,
-            daily_limit=steps,
+            daily_limit=budget.get("daily"),
             zone=zone,
             restrictions=restrictions,
         )
@@ -167,9 +186,7 @@ def _add_member(
             file.check(opened, settings)
 
     async def work(service: Customers, team: Customer) -> str:
-        identity = new.identity or await service.identity_of(team, new.name)
-        wanted = replace(new, identity=identity, budget=read_budget(service.amounts, budget))
-        wanted = replace(wanted, is_lead=new.is_lead or (identity == MAIN and not new.identity))
+        wanted = replace(new, budget=read_budget(service.amounts, budget))
         if file:
             return await service.add_authorized(team, wanted, file.signer, file.team_key)
         return (await service.add(team, [wanted]))[0][1]
@@ -207,7 +224,7 @@ def attach(
         spender = (
             read_key_file(spend_key) if is_plain else SpendKeyFile.load(spend_key).signer
         ).key
-    shared.administer(directory, lambda each: each.attach(name, mandates, spender))
+    shared.serve_customers(directory, lambda each: each.attach(name, mandates, spender))
     Report({"name": name}, f"Changed what pays for {name}.").print(as_json=as_json)
 
 
@@ -229,7 +246,7 @@ def restrict(
     )
     key = keys_in(directory).restrict(name, restrictions)
     fields = [("restrictions", _restrictions(key))]
-    Report(administration.describe_key(key), f"Changed {name}.", fields).print(as_json=as_json)
+    Report(describe_key(key), f"Changed {name}.", fields).print(as_json=as_json)
 
 
 @app.command()
@@ -250,7 +267,7 @@ def keys(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
         for each in found
     ]
     Report(
-        {"api_keys": [*map(administration.describe_key, found)]},
+        {"api_keys": [*map(describe_key, found)]},
         f"{counted(len(found), 'API key')}.",
         table=Table(
             ("name", "account", "pays by", "discount>", "created", "revoked", "restrictions"), rows
@@ -271,32 +288,39 @@ def limit(
     """Set an API key's daily spending limit. Requires the customer's OWNER key."""
     api_keys = keys_in(directory)
     key = api_keys.get(name)
-    spender = api_keys.signer(key)
-    if key.member:
+    team = get(api_keys.database, key.account)
+    if team.is_managed:
         raise InvalidArgument(
-            f"{name} belongs to a team.", advice="Use `tallystick gateway customer budget`."
+            f"{name} belongs to a managed team.", advice="Use `tallystick gateway customer budget`."
         )
-    if spender is None:
+    if not key.spend_key:
         raise InvalidArgument(
             f"Cannot set a limit on API key {name}: it pays through a mandate, which has its own "
             "caps.",
             advice="Ask the customer for a new mandate.",
         )
     with options.session(sends=True, owner=key.account) as opened:
-        account = AccountId(bytes.fromhex(key.account))
-        unit = opened.unit_of(account)
-        if unit is None or opened.client.principal != spender.principal:
+        unit = opened.unit_of(team.id)
+        if unit is None or opened.client.principal.hex() != key.principal:
             raise InvalidArgument(
                 f"Only the customer can change the limit of {name}.",
                 advice="Pass its OWNER key with -k, or ask it to run `gateway authorize` "
                 "with a new --daily.",
             )
-        steps = opened.amount(amount, account).steps
-        of_key = LimitOf.key(spender.public_key)
-        zone = zone or _zone_of(opened.client, of_key)
-        receipt = opened.client.limits.set(of_key, unit, steps, zone=zone)
-        written = opened.format_amount(steps, unit)
-    options.signed(receipt, f"{name} may spend {written} a day.", amount=str(steps))
+        budget = shared.session_budget(opened, unit, {"daily": " ".join(amount)})
+        steps = budget.get("daily")
+        written = "any amount" if steps is None else opened.format_amount(steps, unit)
+        receipt = shared.serve_customers(
+            directory,
+            lambda each: each.set_budget(team, key.member_id, budget, zone),
+            opened.client.signer,
+            options.profile,
+        )
+    data = {
+        "amount": None if steps is None else str(steps),
+        "receipt": None if receipt is None else receipt_data(receipt),
+    }
+    options.report(data, f"{name} may spend {written} a day.")
 
 
 @app.command()
@@ -307,7 +331,9 @@ def discount(
     as_json: JsonOption = False,
 ) -> None:
     """Give an API key a discount in percent, from its next call on."""
-    steps = administration.set_discount(keys_in(directory), Settings.load(directory), name, percent)
+    api_keys = keys_in(directory)
+    steps = read_discount(api_keys.database, Settings.load(directory), api_keys.get(name), percent)
+    api_keys.set_discount(name, steps)
     Report(
         {"name": name, "discount": str(steps)},
         f"{name} has {format_amount(steps, '', 2)} % off."
@@ -321,13 +347,12 @@ def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> N
     """Revoke an API key, its child keys, and the SPEND key that pays for its calls. The API keys
     stop working within a second.
     """
-    key, spender = administration.revoke_key(keys_in(directory), name)
-    if spender is not None and get(keys_in(directory).database, key.account).is_managed:
-        shared.administer(directory, lambda each: each.revoke(name))
-    elif spender is not None:
-        with options.session(sends=True) as opened:
-            opened.client.keys.revoke(spender.public_key, signer=spender)
-    warning = administration.revocation_warning(keys_in(directory), key)
+    keys_in(directory).revoke(name)  # at once, even if the settings or the profile are unusable
+
+    async def work(service: Customers) -> str | None:
+        return await service.revocation_warning(await service.revoke(name))
+
+    warning = shared.serve_customers(directory, work, profile=options.profile)
     facts = [("warning", warning)] if warning else []
     options.report({"name": name, "warning": warning}, f"{name} is revoked.", facts)
 
@@ -355,12 +380,3 @@ def _account_names(directory: Path) -> Callable[[AccountId], str]:
     except ConfigurationError:
         pass
     return lambda account: account.hex()
-
-
-def _zone_of(client: Client, of_key: LimitOf) -> str:
-    """Returns the time zone of a key's daily limit."""
-    for row in client.limits():
-        if (row.subject, row.window) == (of_key.subject, LimitWindow.DAY) and any(row.zone):
-            (zone,) = client.rows.get(ZoneRow, [row.zone])
-            return _UTC if zone is None else zone.name
-    return _UTC

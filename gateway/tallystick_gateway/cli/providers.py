@@ -12,7 +12,7 @@ from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick_gateway.cli import shared
-from tallystick_gateway.cli.shared import DIRECTORY, Directory, administer
+from tallystick_gateway.cli.shared import DIRECTORY, Directory, serve_providers
 from tallystick_gateway.hub import acceptance
 from tallystick_gateway.hub.acceptance import OfferReview
 from tallystick_gateway.settings import Settings
@@ -45,7 +45,7 @@ def add_provider(
     shared.keys_in(directory)
     settings, principal = Settings.load(directory), joined.signer(joined.meter_key).principal
     book = Options(profile=settings.profile).book()
-    found = administer(
+    found = serve_providers(
         directory,
         lambda x: x.add_provider(joined, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),
     )
@@ -66,7 +66,7 @@ def accept_provider(
     as_json: JsonOption = False,
 ) -> None:
     """Accept a provider's new prices, and the networks in which its servers are now."""
-    found = administer(
+    found = serve_providers(
         directory,
         lambda x: x.accept_provider(name, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),
     )
@@ -125,7 +125,7 @@ def pause_provider(
 @app.command()
 def providers(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
     """List the providers that have joined, with their commission at its last collection."""
-    found = administer(directory, lambda each: each.providers())
+    found = serve_providers(directory, lambda each: each.providers())
     amounts = ("routed", "collected", "arrears")
     rows = [
         (

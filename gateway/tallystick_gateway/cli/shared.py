@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final, Self, TypeVar
@@ -22,17 +22,20 @@ from tallystick import (
     Scope,
     Signer,
     SigningKey,
+    UnitId,
 )
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.session import Session
 from tallystick.texts.address_book import AccountEntry, AddressBook, require_name
+from tallystick.texts.amounts import format_amount
 from tallystick.texts.settings_files import Section, validate_settings
 from tallystick.texts.text_files import read_json
 from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import UNLIMITED, Payer
-from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.budgets import Budget, parse_budget
 from tallystick_gateway.customers.managed import Customers
+from tallystick_gateway.hub import providers as hub_providers
 from tallystick_gateway.hub.acceptance import require_party
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
@@ -187,6 +190,33 @@ def budget_of(daily: str | None, monthly: str | None, total: str | None) -> dict
     return {name: with_unit(text) for name, text in given.items() if text}
 
 
+def session_budget(opened: Session, unit: UnitId | None, given: Mapping[str, str | None]) -> Budget:
+    """Reads a budget in which a bare number is in minor units, as in the ledger's commands."""
+
+    def read(text: str, period: str) -> int:
+        amount = opened.parse_in_unit(text.split(), unit, "The gateway sells in")
+        measure = unit and opened.unit_format(unit)
+        if measure and measure.exponent and amount.steps and not amount.symbol:
+            meant = format_amount(amount.steps, measure.symbol, measure.exponent)
+            typer.echo(
+                f"Warning: the {period} limit {amount.steps} is in minor units, so it is {meant}. "
+                f"For whole units, write '{amount.steps} {measure.symbol}'.",
+                err=True,
+            )
+        return amount.steps
+
+    return parse_budget({period: text for period, text in given.items() if text}, read)
+
+
+def uncovered_warning(names: Sequence[str]) -> list[tuple[str, str]]:
+    """Returns the line of a report that names the API keys outside a customer's limit."""
+    text = (
+        f"The limit does not cover these API keys: {', '.join(names)}. Setting the limit covers "
+        "all keys, except those that pay under a mandate or whose SPEND key has another parent."
+    )
+    return [("warning", text)] if names else []
+
+
 def routes_of(
     upstream: str, model: str, price: str, price_list: Path | None, unit: str, max_output: int
 ) -> dict[str, Route]:
@@ -217,19 +247,27 @@ def keys_in(directory: Path) -> ApiKeys:
     return ApiKeys(directory)
 
 
-def administer(directory: Path, work: Callable[[Administration], Awaitable[_T]]) -> _T:
-    """Does something with the profile and the key of the gateway in a directory."""
-    return serve_customers(directory, lambda x: work(Administration(x.client, x.keys, x.settings)))
+def serve_providers(
+    directory: Path, work: Callable[[hub_providers.Providers], Awaitable[_T]]
+) -> _T:
+    return serve_customers(
+        directory, lambda x: work(hub_providers.Providers(x.client, x.database, x.settings))
+    )
 
 
 def serve_customers(
-    directory: Path, work: Callable[[Customers], Awaitable[_T]], owner: Signer | None = None
+    directory: Path,
+    work: Callable[[Customers], Awaitable[_T]],
+    owner: Signer | None = None,
+    profile: Path | None = None,
 ) -> _T:
-    keys, settings = keys_in(directory), Settings.load(directory)
+    """Does something with the key of the gateway in a directory, by default with its profile."""
+    keys = keys_in(directory)
+    settings = Settings.load(directory)
 
     async def run() -> _T:
         key = settings.file(settings.key)
-        async with AsyncClient.from_profile(settings.profile, key=key) as client:
+        async with AsyncClient.from_profile(profile or settings.profile, key=key) as client:
             return await work(Customers(client, keys, settings, owner))
 
     return asyncio.run(run())

@@ -1,7 +1,7 @@
 """The commands for one customer, its members, and the custody seed."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -36,11 +36,12 @@ _Member = Annotated[str, typer.Option(help="The member's identity, or its API ke
 def _run(
     options: Options, directory: Path, name: str, work: shared.CustomerWork[object], done: str
 ) -> None:
-    async def run(service: Customers, customer: Customer) -> dict[str, object]:
+    async def run(service: Customers, customer: Customer) -> dict[str, Any]:
         await work(service, customer)
         return await service.describe(await service.customer(customer.account))
 
-    options.report(shared.serve_customer(options, directory, name, run), done)
+    found = shared.serve_customer(options, directory, name, run)
+    options.report(found, done, shared.uncovered_warning(found["uncovered"]))
 
 
 @customer_app.command()
@@ -59,6 +60,7 @@ def show(options: Options, name: _Name, directory: Directory = DIRECTORY) -> Non
     ]
     names = "account", "contact", "state", "available", "takeover"
     facts = [(each, str(found[each])) for each in names if found[each]]
+    facts += shared.uncovered_warning(found["uncovered"])
     title = (
         f"{found['display_name'] or found['name']}, {'' if found['is_managed'] else 'not '}managed."
     )
@@ -73,9 +75,14 @@ def edit(
     display_name: shared.DisplayName = None,
     contact: shared.Contact = None,
     directory: Directory = DIRECTORY,
+    new_name: Annotated[str | None, typer.Option("--name", help="Its name in commands.")] = None,
 ) -> None:
-    """Change a customer's display name or contact."""
-    _run(options, directory, name, lambda x, y: x.rename(y, display_name, contact), "Changed.")
+    """Change a customer's name, display name or contact."""
+
+    async def work(service: Customers, customer: Customer) -> None:
+        await service.edit(customer, name=new_name, display_name=display_name, contact=contact)
+
+    _run(options, directory, name, work, "Changed.")
 
 
 @customer_app.command()
@@ -101,7 +108,7 @@ def budget(
     async def work(service: Customers, team: Customer) -> None:
         amounts = read_budget(service.amounts, given)
         if member:
-            await service.set_budget(team, await service.identity_of(team, member), amounts)
+            await service.set_budget(team, member, amounts)
         else:
             await (service.set_default_budget if default else service.set_limit)(team, amounts)
 
@@ -138,7 +145,7 @@ def remove(
     """Remove a member, which ends its API keys and logins."""
 
     async def work(service: Customers, team: Customer) -> None:
-        await service.remove(team, await service.identity_of(team, member))
+        await service.remove(team, member)
 
     _run(options, directory, name, work, "Removed.")
 

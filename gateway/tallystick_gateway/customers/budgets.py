@@ -2,18 +2,28 @@
 
 A budget is a set of limits on a SPEND key. A member's key is delegated under its team's key, which
 has the team's limit and never signs. A limit is lifted by making it unreachably high, because
-ending it would reset what was spent.
+ending it would reset what was spent. For the same reason, a new member starts with lifted limits.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+import hashlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import count
 from typing import Final
 
 from tallystick import (
+    AccountId,
     AsyncClient,
+    CapExceeded,
     InvalidArgument,
+    KeyStatus,
+    LedgerId,
     LimitRow,
     LimitTarget,
     LimitWindow,
+    PrincipalId,
+    Receipt,
     Record,
     Scope,
     Signer,
@@ -36,6 +46,7 @@ WINDOWS: Final = {
 # Minor units by the names in `WINDOWS`. None lifts a limit, and a missing name leaves it alone.
 Budget = Mapping[str, int | None]
 Limits = dict[str, LimitRow]
+LIFTED: Final[Budget] = dict.fromkeys(WINDOWS)
 
 
 def read_amount(amounts: AmountFormat, text: str, field: str) -> int:
@@ -56,10 +67,17 @@ def read_amount(amounts: AmountFormat, text: str, field: str) -> int:
 
 
 def read_budget(amounts: AmountFormat, given: Mapping[str, str | None]) -> Budget:
-    """Reads the fields `daily`, `monthly` and `total`. `none` or an empty text lifts a limit."""
+    """Reads a budget from a form, a file or a request, where a bare number is in whole units."""
+    return parse_budget(given, partial(read_amount, amounts))
+
+
+def parse_budget(given: Mapping[str, str | None], read: Callable[[str, str], int]) -> Budget:
+    """Parses the fields `daily`, `monthly` and `total`. `none` or an empty text lifts a limit.
+    `read` gets any other text with the name of its field, and returns minor units.
+    """
     texts = {name: text.strip() for name in WINDOWS if (text := given.get(name)) is not None}
     return {
-        name: None if text.lower() in {"", "none"} else read_amount(amounts, text, name)
+        name: None if text.lower() in {"", "none"} else read(text, name)
         for name, text in texts.items()
     }
 
@@ -85,15 +103,58 @@ async def is_published(client: AsyncClient, zone: str) -> bool:
 
 
 def limit_records(
-    client: AsyncClient, key: str, unit: UnitId, zone: str, budget: Budget, known: Collection[str]
-) -> list[Record]:
-    """Returns the records that give a key a budget. `known` are the windows that it has."""
-    subject, where = bytes.fromhex(key), key_records.zone_of(client.ledger_id, zone)
-    return [
-        key_records.limit_key(subject, WINDOWS[name], unit, UNLIMITED if x is None else x, where)
-        for name, x in budget.items()
-        if x is not None or name in known
-    ]
+    ledger: LedgerId,
+    key: str,
+    unit: UnitId,
+    zone: str,
+    budget: Budget,
+    known: Limits,
+    *,
+    keeps_zones: bool,
+) -> tuple[list[Record], list[Record]]:
+    """Returns the records that give a key a budget, and those that only start to count a period
+    without an amount. `known` are the limits that it has.
+    """
+    zone_id = key_records.zone_of(ledger, zone)
+    needed: list[Record] = []
+    optional: list[Record] = []
+    for name, amount in budget.items():
+        where = known[name].zone if keeps_zones and name in known else zone_id
+        most = UNLIMITED if amount is None else amount
+        record = key_records.limit_key(bytes.fromhex(key), WINDOWS[name], unit, most, where)
+        if name not in known and amount is None:
+            optional.append(record)
+        else:
+            needed.append(record)
+    return needed, optional
+
+
+async def set_budgets(
+    client: AsyncClient,
+    owner: Signer,
+    unit: UnitId,
+    wanted: Mapping[str, Budget],
+    *,
+    before: Sequence[Record] = (),
+    zone: str = "",
+    default_zone: str = UTC,
+) -> Receipt | None:
+    """Commits some records and then budgets by key, atomically. A lifted period starts to be
+    counted, if the ledger allows that many limits. `zone` replaces that of existing limits.
+    """
+    known = by_key(await client.limits(signer=owner), unit)
+    records = [*before]
+    counters = []
+    for key, budget in wanted.items():
+        own = known.get(key, {})
+        needed, optional = limit_records(
+            client.ledger_id, key, unit, zone or default_zone, budget, own, keeps_zones=not zone
+        )
+        records += needed
+        counters += optional
+    with suppress(CapExceeded):
+        return await send(client, owner, records + counters)
+    return await send(client, owner, records)
 
 
 async def zone_name(client: AsyncClient, row: LimitRow) -> str:
@@ -106,10 +167,26 @@ def add_key(client: AsyncClient, owner: Signer, key: SigningKey) -> Record:
     return key_records.add_key(consent, owner.principal, Scope.SPEND)
 
 
-async def send(client: AsyncClient, owner: Signer, records: Collection[Record]) -> None:
+def team_key(
+    owner: Signer, account: AccountId, seller: PrincipalId, status: Mapping[str, KeyStatus]
+) -> SigningKey:
+    """Derives a team's key from a signature that is never published. So the gateway's commands and
+    the customer's own find the same key, even if the OWNER key is in a hardware token. It skips
+    the keys that are revoked according to `status`.
+    """
+    signature = owner.key.sign(b"tallystick/gateway/team-key" + account + seller)
+    seeds = (hashlib.sha256(signature + b"%d" % index).digest() for index in count())
+    keys = map(SigningKey, seeds)
+    return next(key for key in keys if status.get(key.public_key.hex()) is not KeyStatus.REVOKED)
+
+
+async def send(client: AsyncClient, owner: Signer, records: Collection[Record]) -> Receipt | None:
     """Commits all of the records or none."""
-    if records:
-        draft = client.draft(owner)
-        for record in records:
-            draft.add(record)
-        (await client.submit(draft.seal(atomic=True), signer=owner)).require_ok()
+    if not records:
+        return None
+    draft = client.draft(owner)
+    for record in records:
+        draft.add(record)
+    receipt = await client.submit(draft.seal(atomic=True), signer=owner)
+    receipt.require_ok()
+    return receipt

@@ -32,7 +32,7 @@ from tallystick import (
 from tallystick.building import _key_records as key_records
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_gateway.customers import budgets
+from tallystick_gateway.customers import budgets, spend_keys
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store import audit_log, custody_seed, customers, members
@@ -137,8 +137,8 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
             customer = known or await _recovered(teams, owner, account)
             if stored:  # the database is from before `replace_seed`, so its seed is the stolen one
                 await to_thread(adopt, is_newer=True)
-                for member in (await to_thread(members.of_team, database, account)).values():
-                    await teams.replace_spend_key(customer, owner, member)
+                for member in await to_thread(members.with_spend_keys, database, account):
+                    await spend_keys.rotate(client, database, owner, member)
             await to_thread(_save, database, customer, owner.key, "recovered")
             found.append((customer, row.available))
     if end:  # a seed without customers may be a replaced one
@@ -184,8 +184,8 @@ async def _replace_keys(teams: Teams, customer: Customer, derived: set[bytes]) -
         await client.keys.veto(recovery.key, signer=owner)
     await to_thread(_save, database, customer, new, "rekeyed")
     kept = {new.public_key, bytes.fromhex(customer.team_key)}
-    for member in (await to_thread(members.of_team, database, customer.account)).values():
-        kept.add(await teams.replace_spend_key(customer, owner, member))
+    for member in await to_thread(members.with_spend_keys, database, customer.account):
+        kept.add(await spend_keys.rotate(client, database, owner, member))
     await _revoke_others(client, owner, kept)
     for mandate in [each async for each in client.rows(MandateRow, signer=owner)]:
         if mandate.payer_account == customer.id and not mandate.is_over(client.now_ns()):

@@ -1,7 +1,7 @@
 """Where the console is, and which of its logins a seller can hand out."""
 
 from tallystick_gateway import limits
-from tallystick_gateway.customers.teams import normalize
+from tallystick_gateway.customers.rules import normalize
 from tallystick_gateway.errors import ConfigurationError, NotFound
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import customers

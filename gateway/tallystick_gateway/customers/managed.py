@@ -2,14 +2,13 @@
 key, which the gateway has if the customer is managed.
 """
 
-import hashlib
 import json
 import re
-import unicodedata
-from asyncio import to_thread
+from asyncio import Semaphore, gather, to_thread
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Final
 
 from tallystick import (
     AccessDenied,
@@ -29,21 +28,25 @@ from tallystick import (
     UnknownKey,
 )
 from tallystick.building import _key_records as key_records
-from tallystick.environment import MACHINE
 from tallystick.profile import load_signer
 from tallystick.texts.address_book import require_name
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
-from tallystick_gateway.customers import budgets, custody
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.customers import budgets, custody, enrolment
 from tallystick_gateway.customers.budgets import UTC, Budget, Limits
-from tallystick_gateway.customers.teams import NewMember, Teams, clean, new_key, new_member
-from tallystick_gateway.errors import Rejected
-from tallystick_gateway.store import customers, members
-from tallystick_gateway.store.api_keys import MAIN, Restrictions
+from tallystick_gateway.customers.rules import NewMember, clean, clean_contact, split_name
+from tallystick_gateway.customers.spend_keys import SpendKeys, new_key
+from tallystick_gateway.customers.teams import Teams
+from tallystick_gateway.errors import NameTaken, Rejected
+from tallystick_gateway.store import customers, key_changes, key_lookups, members
+from tallystick_gateway.store.api_keys import MAIN, ApiKey, Ends, Restrictions
 from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED, Customer
 from tallystick_gateway.store.debits import RETURN, Debit
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_gateway.top_up.service import open_debits
+
+_READS_AT_ONCE: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,7 @@ class CustomerDetails:
         contact: Such as an e-mail address.
         limit: For all of its keys together.
         zone: The time zone of its days and months. By default the console's, if the ledger has it.
-        restrictions: Those of its main API key, which its members inherit.
+        restrictions: For all of its keys.
     """
 
     name: str
@@ -66,6 +69,14 @@ class CustomerDetails:
     limit: Budget = field(default_factory=dict)
     zone: str = ""
     restrictions: Restrictions = field(default_factory=Restrictions)
+
+    def first_member(self, name: str, *, is_managed: bool) -> NewMember:
+        """Returns the member with the main key. But an unmanaged customer with only a daily limit
+        starts with a key for one program, which has that limit as its budget, and is no lead.
+        """
+        if not is_managed and self.limit.keys() == {"daily"}:
+            return NewMember("", self.limit, name, restrictions=self.restrictions)
+        return NewMember(MAIN, name=name, restrictions=self.restrictions, is_lead=True)
 
 
 class Customers(Teams):
@@ -80,53 +91,99 @@ class Customers(Teams):
         hand_over: Callable[[KeyFile], None] | None = None,
         on_create: Callable[[Customer], None] = lambda _: None,
     ) -> tuple[Customer, str]:
-        """Registers a customer with an account, and returns it with its main API key.
+        """Registers a customer with an account, and returns it with its first API key.
 
         It is managed, unless `hand_over` takes its OWNER key. `registrar` defaults to the setting
         `register_key`. After an error, call this again: nobody knows the account that is left.
         `on_create` runs in the transaction that stores the customer.
         """
-        client, registrar = self.client, registrar or self.registrar()
+        client = self.client
+        registrar = registrar or self.registrar()
         name, shown = split_name(details.name, details.display_name)
         contact = clean_contact(details.contact)
-        await to_thread(customers.require_free, self.keys, name)
-        unit, zone = await self.unit(), await self._zone(details.zone)
+        if hand_over and all(amount is None for amount in details.limit.values()):
+            raise InvalidArgument("A customer that keeps its OWNER key needs a limit.")
+        await to_thread(customers.require_free, self.database, name)
+        first = details.first_member(name, is_managed=not hand_over)
+        limit = {} if first.budget else details.limit
+        unit = await self.unit()
+        zone = await self._zone(details.zone or (UTC if first.budget else ""))
         if hand_over:
-            key = SigningKey(MACHINE.random_bytes(32))
+            key = new_key()
             owner = Signer(key, (await client.principals.register(key, signer=registrar)).id)
         else:
             owner = await custody.register(client, self.database, registrar)
-        draft, team_key = client.draft(owner), SigningKey(MACHINE.random_bytes(32))
-        account = draft.add_creating(key_records.open_account(unit))
-        customer = Customer(
-            *(account.hex(), owner.principal.hex(), name, shown, contact),
+        account = (await client.accounts.open(unit, signer=owner)).id.hex()
+        new = Customer(
+            account,
+            owner.principal.hex(),
+            name,
+            shown,
+            contact,
             is_managed=not hand_over,
-            team_key=team_key.public_key.hex(),
             zone=zone,
         )
-        member = new_member(customer, MAIN)
-        spender = SigningKey(member.seed)
-        for record in (
-            budgets.add_key(client, owner, team_key),
-            *budgets.limit_records(client, customer.team_key, unit, zone, details.limit, ()),
-            budgets.add_key(client, owner, spender),
-            key_records.delegate(spender.public_key, team_key.public_key),
-        ):
-            draft.add(record)
-        (await client.submit(draft.seal(atomic=True), signer=owner)).require_ok()
+        ledger = SpendKeys(client, self.database, new, owner, unit, status={})
+        applicants = [enrolment.new_applicant(new, first)]
+        await ledger.ensure_team_key(limit)
+        await enrolment.register(ledger, applicants)
         if hand_over:
             hand_over(KeyFile(owner.key, owner.principal, name))
-        main = NewMember(MAIN, name=name, restrictions=details.restrictions, is_lead=True)
-        row = member, new_key(customer, main, None), budgets.describe(self.amounts, details.limit)
-        kept = None if hand_over else owner.key
+
+        def store() -> tuple[Customer, str]:
+            with self.database.change(is_bulk=True) as change:
+                customers.require_free(self.database, name)
+                ((_, secret),) = self._issue(ledger.team, applicants)
+                customer = customers.get(self.database, account)
+                if customer.is_managed:
+                    members.save_owner(self.database, change, account, owner.key)
+                if limit:
+                    self._record("customer.limited", name, customer, limit)
+                on_create(customer)
+            return customer, secret
+
+        return await to_thread(store)
+
+    async def create_invited(
+        self, details: CustomerDetails, payer: Payer, team_key: str, on_create: Callable[[], None]
+    ) -> str:
+        """Adds a customer that has signed a SPEND key by itself, and returns its API key.
+        `on_create` runs in the transaction that stores the customer.
+        """
 
         def store() -> str:
-            with self.database.change(is_bulk=True):
-                made = members.issue(self.keys, customer, [row], is_new_customer=True, owner=kept)
-                on_create(customer)
-            return made[0]
+            with self.database.change() as change:
+                if {*customers.accounts_named(self.database, details.name)} - {payer.account}:
+                    raise NameTaken(
+                        f"Customer {details.name} already exists, with another account."
+                    )
+                secret = self.keys.make(details.name, payer, details.restrictions)
+                customer = customers.get(self.database, payer.account.hex())
+                given = {x: getattr(details, x) for x in ("display_name", "contact", "zone")}
+                given["team_key"] = customer.team_key or team_key
+                values = {name: value for name, value in given.items() if value}
+                customers.save(self.database, change, customer, "", **values)
+                on_create()
+            return secret
 
-        return customer, await to_thread(store)
+        return await to_thread(store)
+
+    async def page(self, after: str = "", size: int | None = None) -> list[Json]:
+        """Describes the customers whose accounts follow `after`, with their balances."""
+        found = await to_thread(customers.page, self.database, after, size)
+        payers = await to_thread(key_lookups.spenders, self.keys, [each.id for each in found])
+        readers = {each.account: each.signer for each in payers}
+        reads = Semaphore(_READS_AT_ONCE)
+
+        async def describe(customer: Customer) -> Json:
+            row = None
+            if reader := readers.get(customer.id):
+                async with reads:
+                    with suppress(AccessDenied):  # the customer has revoked that key
+                        row = await self.client.accounts.get(customer.id, signer=reader)
+            return self._with_balance(customer, row)
+
+        return await gather(*map(describe, found))
 
     async def account(self, customer: Customer) -> AccountRow | None:
         """Returns a customer's account, if the gateway has a key that can read it."""
@@ -137,12 +194,9 @@ class Customers(Teams):
 
     async def describe(self, customer: Customer) -> Json:
         """Returns a customer with its members, as the admin API and the commands show it."""
-        row, state, now_ns = (
-            await self.account(customer),
-            await self.state(customer),
-            self.client.now_ns(),
-        )
-        decimal, default = self.amounts.decimal, json.loads(customer.default_budget or "{}")
+        state = await self.state(customer)
+        now_ns = self.client.now_ns()
+        decimal = self.amounts.decimal
 
         def budget(rows: Limits) -> Json:
             return {
@@ -150,63 +204,100 @@ class Customers(Teams):
                 for name, x in rows.items()
             }
 
-        return customer.describe() | {
-            "available": decimal(row.available) if row else None,
-            "held": decimal(row.debits_pending) if row else None,
-            "unit": self.settings.unit,
+        default = json.loads(customer.default_budget or "{}")
+        return self._with_balance(customer, await self.account(customer)) | {
             "zone": customer.zone,
             "takeover": customer.takeover or None,
             "limit": budget(state.limit),
+            "uncovered": state.uncovered,
             "default_budget": budgets.describe(self.amounts, default),
             "members": [
                 {
-                    "member": x,
-                    "name": key.name,
-                    "label": key.label,
-                    "budget": budget(state.budgets[x]),
+                    "id": each.member.id,
+                    "member": each.member.identity or each.key.name,
+                    "name": each.key.name,
+                    "label": each.member.label,
+                    "budget": budget(each.budget),
                 }
-                for x, key in state.keys.items()
-                if not key.revoked_at
+                for each in state.members
             ],
         }
 
-    def checked_names(
-        self, customer: Customer, display_name: str | None, contact: str | None
-    ) -> dict[str, str]:
-        shown = customer.display_name if display_name is None else display_name
-        return {
-            "display_name": clean(shown, "display_name", limits.MAX_NAME_CHARACTERS),
-            "contact": clean_contact(customer.contact if contact is None else contact),
+    def _with_balance(self, customer: Customer, row: AccountRow | None) -> Json:
+        return customer.describe() | {
+            "available": self.amounts.decimal(row.available) if row else None,
+            "held": self.amounts.decimal(row.debits_pending) if row else None,
+            "unit": self.settings.unit,
         }
 
-    async def rename(
-        self, customer: Customer, display_name: str | None, contact: str | None
-    ) -> Customer:
-        """Changes a customer's display name and contact. None leaves one as it is."""
-        values = self.checked_names(customer, display_name, contact)
-        return await to_thread(customers.update, self.database, customer, "changed", **values)
+    async def edit(
+        self,
+        customer: Customer,
+        *,
+        name: str | None = None,
+        display_name: str | None = None,
+        contact: str | None = None,
+        limit: Budget | None = None,
+        default_budget: Budget | None = None,
+    ) -> None:
+        """Changes what is passed. A new name changes neither API keys nor past reports."""
+        values = {}
+        if name is not None and name != customer.name:
+            values["name"] = require_name(name)
+        if display_name is not None:
+            values["display_name"] = clean(display_name, "display_name", limits.MAX_NAME_CHARACTERS)
+        if contact is not None:
+            values["contact"] = clean_contact(contact)
+
+        def check() -> None:
+            if "name" in values and customers.accounts_named(self.database, values["name"]):
+                raise NameTaken(f"Customer {name} already exists.")
+
+        def store() -> None:
+            with self.database.change(is_quiet=True) as change:
+                check()
+                customers.save(self.database, change, customer, "changed", **values)
+
+        await to_thread(check)
+        if limit:
+            await self.set_limit(customer, limit)
+        if default_budget:
+            await self.set_default_budget(customer, default_budget)
+        if values:
+            await to_thread(store)
 
     async def pause(self, customer: Customer, *, is_paused: bool = True) -> Customer:
         """Refuses new calls with all of a customer's keys, or allows them again."""
-        return await to_thread(customers.set_state, self.keys, customer, PAUSED * is_paused)
+        state = PAUSED if is_paused else ""
+        return await to_thread(key_changes.set_customer_state, self.database, customer, state)
 
-    async def replace_key(self, customer: Customer) -> tuple[str, str]:
-        """Gives a customer a new main API key, also after a revocation. Returns its name and its
-        secret.
+    async def first_key(self, customer: Customer) -> ApiKey | None:
+        """Returns the key that `replace_key` replaces: the main key, or without one the oldest key
+        of a member without an identity. It is revoked only if no such key is left.
         """
-        key = await self.key_of(customer, MAIN)
-        if key is None and not customer.is_managed:
-            own = await to_thread(self.keys.select, account=customer.account, parent="", member="")
-            key = next((each for each in own if not each.revoked_at), None)
+        if (main := await self.key_of(customer, MAIN)) or customer.is_managed:
+            return main
+        keys = [key for key in await self.all_keys(customer) if not (key.identity or key.parent)]
+        return min(keys, key=lambda key: key.revoked_at > 0, default=None)
+
+    async def replace_key(self, customer: Customer, ends: Ends = Ends.CHILDREN) -> tuple[str, str]:
+        """Gives a customer a new main API key with the same budget and terms, also after a
+        revocation. Returns its name and its secret.
+        """
+        key = await self.first_key(customer)
         if key and not key.revoked_at:
             if not customer.is_managed or await self._is_active(customer, key.spend_key):
-                return key.name, await to_thread(self.keys.rotate, key.name)
-            await self.remove(customer, MAIN)  # a thief or a restore has left it unable to pay
-        is_taken = await to_thread(self.keys.select, name=customer.name, revoked_at=0)
-        rows = (await self.state(customer)).budgets.get(MAIN, {})
-        budget = {name: row.amount for name, row in rows.items()}
-        main = NewMember(MAIN, budget, "" if is_taken else customer.name, is_lead=True)
-        return (await self.add(customer, [main]))[0]
+                return key.name, await to_thread(self.rotate_key, key, None, ends)
+            await to_thread(self.keys.revoke, key.name)  # a thief or a restore has disabled it
+        if key and not key.identity:
+            new = NewMember("", name=key.name)
+        else:
+            is_taken = await to_thread(self.keys.select, name=customer.name, revoked_at=0)
+            new = NewMember(MAIN, name="" if is_taken else customer.name, is_lead=True)
+        (made,) = await self.add(customer, [new])
+        if key and ends is Ends.MADE_KEYS:
+            await to_thread(self._end, await to_thread(self.keys.made_with, key), None)
+        return made
 
     async def withdraw(
         self, customer: Customer, kind: str, debit_id: str, amount: int | None = None
@@ -222,7 +313,7 @@ class Customers(Teams):
         state = CLOSING if customer.is_managed else CLOSED
         if customer.is_managed and await self.account(customer) is None:
             raise Rejected("The gateway's OWNER key no longer controls this account.")
-        customer = await to_thread(customers.set_state, self.keys, customer, state)
+        customer = await to_thread(key_changes.set_customer_state, self.database, customer, state)
         if customer.state == CLOSED:
             return customer
         owner = await self.owner(customer)
@@ -237,7 +328,7 @@ class Customers(Teams):
             await self.withdraw(customer, RETURN, f"close-{row.credits_posted}-{row.debits_posted}")
         if row and AccountFlags.CLOSED not in row.flags:
             await self.client.accounts.close(customer.id, signer=owner)
-        return await to_thread(customers.set_state, self.keys, customer, CLOSED)
+        return await to_thread(key_changes.set_customer_state, self.database, customer, CLOSED)
 
     async def request_takeover(self, customer: Customer, code: str) -> None:
         """Stores the result of `takeover_code` for the seller's approval."""
@@ -262,7 +353,7 @@ class Customers(Teams):
                 [added, key_records.revoke_key(owner.public_key, owner.principal)],
             )
             return await to_thread(members.release, self.database, customer, key.hex())
-        for member in (await to_thread(members.of_team, self.database, customer.account)).values():
+        for member in await to_thread(members.with_spend_keys, self.database, customer.account):
             with suppress(AccessDenied):
                 reader = members.signer_of(customer, member.seed)
                 (row,) = await self.client.rows.get(KeyRow, [key], signer=reader)
@@ -306,25 +397,6 @@ class Customers(Teams):
                 zone=wanted[:64],
             )
         return UTC
-
-
-def split_name(text: str, display_name: str = "") -> tuple[str, str]:
-    """Returns a customer's name and display name, such as `acme-gmbh` and `Acme GmbH`."""
-    shown = clean(display_name, "display_name", limits.MAX_NAME_CHARACTERS)
-    text = clean(text, "name", limits.MAX_NAME_CHARACTERS)
-    if not text:
-        raise Rejected("A customer needs a name.", "name")
-    with suppress(InvalidArgument):
-        return require_name(text), shown
-    plain = "".join(x for x in unicodedata.normalize("NFKD", text) if not unicodedata.combining(x))
-    with suppress(InvalidArgument):
-        if plain.isascii():
-            return require_name("-".join(re.findall("[a-z0-9]+", plain.lower()))), shown or text
-    return f"customer-{hashlib.sha256(text.encode()).hexdigest()[:8]}", shown or text
-
-
-def clean_contact(text: str) -> str:
-    return clean(text, "contact", limits.MAX_IDENTITY_CHARACTERS)
 
 
 def takeover_code(key: SigningKey, ledger: LedgerId, principal: PrincipalId) -> str:

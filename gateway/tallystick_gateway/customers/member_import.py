@@ -15,8 +15,9 @@ from tallystick.texts.timestamps import parse_instant, parse_zone
 from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.budgets import WINDOWS, read_budget
+from tallystick_gateway.customers.rules import Actor, NewMember, clean, normalize
 from tallystick_gateway.customers.staff_table import REMARK, Column, StaffTable, read_table
-from tallystick_gateway.customers.teams import NewMember, Teams, clean, normalize
+from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.store.api_keys import Restrictions
 from tallystick_gateway.store.customers import Customer
@@ -63,7 +64,7 @@ class StaffList:
 
 
 async def import_staff(
-    teams: Teams, team: Customer, text: str
+    teams: Teams, team: Customer, text: str, by: Actor | None = None
 ) -> tuple[StaffList, list[dict[str, str]]]:
     """Adds all members in a file, or none.
 
@@ -74,7 +75,7 @@ async def import_staff(
     offers = await to_thread(read_offers, teams.database)
     sold = {*teams.settings.routes, *(offer.model for offer in offers)}
     wanted = {model for member in staff.members for model in member.restrictions.models}
-    keys = await teams.add(team, staff.members)
+    keys = await teams.add(team, staff.members, by)
     added = [
         {"member": member.identity, "name": name, "api_key": secret}
         for member, (name, secret) in zip(staff.members, keys, strict=True)
@@ -117,7 +118,8 @@ def read_member(given: Mapping[str, str], amounts: AmountFormat, zone: str) -> N
     budget = read_budget(amounts, {x: given[x] for x in WINDOWS if given.get(x)})
     member = NewMember(_identity(given.get("member", "")), budget)
     label = clean(given.get("name", ""), "name")
-    return replace(member, label=label, restrictions=read_restrictions(given, zone))
+    filled = read_restrictions(given, zone).model_dump(exclude_defaults=True)  # empty lifts nothing
+    return replace(member, label=label, restrictions=Restrictions(**filled))
 
 
 def read_restrictions(given: Mapping[str, str], zone: str) -> Restrictions:

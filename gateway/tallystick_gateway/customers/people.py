@@ -13,10 +13,11 @@ from typing import Any, Final, Self
 from urllib.parse import quote
 
 from tallystick import InvalidArgument
-from tallystick_gateway.customers.teams import NewMember, Teams, normalize
+from tallystick_gateway.customers.rules import NewMember, normalize
+from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
 from tallystick_gateway.settings.oidc import Oidc, OidcTeam
-from tallystick_gateway.store import audit_log, customers, members
+from tallystick_gateway.store import customers, members
 from tallystick_gateway.store.api_keys import hash_of
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database
@@ -117,8 +118,5 @@ async def member_login(teams: Teams, person: Person, team: Customer, rule: OidcT
 
 
 def _had_key(database: Database, team: Customer, identity: str) -> bool:
-    """A removed member's key is gone once another key takes its name. Its row in `members` proves
-    nothing, because an interrupted first login leaves one too.
-    """
-    known = members.of_team(database, team.account, identity=identity).values()
-    return any(audit_log.page(database, 1, search=each.tag) for each in known)
+    member = members.named(database, team.account, identity)
+    return bool(member and member.joined_at)

@@ -8,15 +8,15 @@ concurrent ones do not each register a principal, which a ledger never forgets.
 from asyncio import to_thread
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from tallystick import InvalidArgument, TallystickError
 from tallystick_gateway import limits
 from tallystick_gateway.customers.managed import (
     CustomerDetails,
     Customers,
-    clean_contact,
-    split_name,
 )
+from tallystick_gateway.customers.rules import clean_contact, split_name
 from tallystick_gateway.errors import AlreadyTaken, CodeExpired, CodeUsed, NotFound, Rejected
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import customers, sign_ups
@@ -28,6 +28,8 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import CONSOLE_PATH
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.sign_ups import CODES, INVITATIONS, SignUp
+
+_PROGRAMS_LABEL: Final = "programs"
 
 
 def open_kinds(database: Database, settings: Settings) -> list[str]:
@@ -61,15 +63,25 @@ def look_up(database: Database, settings: Settings, code: str) -> SignUp:
 
 async def sign_up(
     service: Customers, code: str, details: CustomerDetails, nonce: str
-) -> tuple[Customer, str]:
-    """Returns a new customer with its API key. The caller then redeems a redemption code for it.
+) -> tuple[Customer, str, str]:
+    """Returns a new customer, its main key, and a key for programs, which cannot manage the team.
+    The caller then redeems a redemption code for it.
 
-    A repetition with the same `nonce` means that the response was lost, and gets a new API key.
+    A repetition with the same `nonce` means that the response was lost, and gets new API keys.
 
     Raises:
         CodeNotFound, CodeExpired, CodeUsed: The code is of no use.
         Rejected: The code is not used up.
     """
+    customer, secret = await _create(service, code, details, nonce)
+    for main in await to_thread(service.keys.select, hash=hash_of(secret)):
+        return customer, secret, await to_thread(service.keys.make_child, main, _PROGRAMS_LABEL)
+    raise CodeUsed("This code has already been used.")  # a repetition has replaced the key
+
+
+async def _create(
+    service: Customers, code: str, details: CustomerDetails, nonce: str
+) -> tuple[Customer, str]:
     database = service.database
     found = await to_thread(look_up, database, service.settings, code)
     if nonce and found.attempt == hash_of(nonce) and database.now_s() < found.held_until:
@@ -98,11 +110,11 @@ def _hold(service: Customers, code: str, details: CustomerDetails) -> SignUp:
     _unused(service, code)  # first, so that only its owner learns which names are taken
     name, shown = split_name(details.name)
     clean_contact(details.contact)
-    customers.require_free(service.keys, name)
+    customers.require_free(database, name)
     is_taken = True
     with suppress(InvalidArgument):  # commands also find a customer by its display name
         is_taken = any(customers.account_of(database, each) for each in (name, shown))
-    is_taken |= bool(service.keys.select(name=name))  # it would replace another's revoked key
+    is_taken |= bool(service.keys.select(name=name))  # a revoked key may be created again
     if is_taken or (console and console.oidc and name in console.oidc.teams):
         raise AlreadyTaken("A customer or an API key is already named %(name)s.", "name", name=name)
     with database.change(is_quiet=True):

@@ -1,87 +1,82 @@
-"""A team's members, each with an API key and a budget. The commands, the admin API and the console
-all use this module.
+"""The operations on a team's members and API keys. The commands, the admin API and the console only
+translate their arguments for this module and for `managed.py`.
 
-Adding members takes three steps: their SPEND keys are stored, one atomic envelope registers them
-with their budgets, and one transaction creates their API keys. Nobody can use the result of the
-first two steps, and a repetition takes it over. So a crash adds all members or none.
+An operation checks its whole request before it changes anything, and changes only what the request
+mentions. `by` is the customer's login that asks, or None for the seller: see `rules.py`.
 """
 
-import hashlib
-import hmac
 import json
-import unicodedata
 from asyncio import to_thread
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field, replace
-from typing import Final
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import asdict, dataclass, replace
 
 from tallystick import (
     AccessDenied,
-    AlreadyExists,
     AsyncClient,
-    CapExceeded,
-    KeyRefused,
-    KeyRow,
-    KeyStatus,
-    PublicKey,
-    Record,
+    InvalidArgument,
+    MandateId,
+    PrincipalId,
+    Receipt,
+    Scope,
     Signer,
     SigningKey,
     UnitId,
-    UnknownKey,
 )
-from tallystick.building import _key_records as key_records
-from tallystick.environment import MACHINE
-from tallystick.texts.address_book import require_name
 from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import UNLIMITED
-from tallystick_gateway.customers import budgets
-from tallystick_gateway.customers.budgets import WINDOWS, Budget, Limits
+from tallystick_gateway.customers import budgets, enrolment, rules, spend_keys
+from tallystick_gateway.customers.budgets import Budget, Limits
+from tallystick_gateway.customers.discounts import read_discount
+from tallystick_gateway.customers.enrolment import Applicant
+from tallystick_gateway.customers.rules import Actor, NewMember
+from tallystick_gateway.customers.spend_keys import SpendKeys, open_spend_keys
 from tallystick_gateway.errors import NotFound, Rejected
+from tallystick_gateway.hub.providers import scope_of
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store import audit_log, customers, members
-from tallystick_gateway.store.api_keys import MAIN, ApiKey, ApiKeys, Restrictions, inherit
+from tallystick_gateway.store import (
+    audit_log,
+    customers,
+    key_changes,
+    key_lookups,
+    key_rows,
+    members,
+    terms,
+)
+from tallystick_gateway.store.api_keys import ApiKey, ApiKeys, Ends
 from tallystick_gateway.store.customers import Customer
-from tallystick_gateway.store.members import Member, signer_of
-
-_REMEMBERED_S: Final = 32 * 86_400  # longer than any monthly window
+from tallystick_gateway.store.key_rows import LoadedKey
+from tallystick_gateway.store.key_scan import KnownMandates
+from tallystick_gateway.store.members import MAIN, Member
+from tallystick_gateway.store.terms import Restrictions, Terms
 
 
 @dataclass(frozen=True, slots=True)
-class NewMember:
-    """A member to add.
+class MemberState:
+    """An active member with its own API key, or with its oldest copy if that key is revoked."""
 
-    Attributes:
-        identity: An e-mail address, an OpenID Connect subject, or another lasting name.
-        budget: Empty for the team's default.
-        name: Its API key's name; by default one that is derived from the identity.
-        label: What pages call it; by default its identity.
-        restrictions: They can only narrow those of the team's main key.
-        is_lead: Whether a login with its key may manage the team, and see all of its calls.
-    """
-
-    identity: str
-    budget: Budget = field(default_factory=dict)
-    name: str = ""
-    label: str = ""
-    restrictions: Restrictions = field(default_factory=Restrictions)
-    is_lead: bool = False
+    member: Member
+    key: ApiKey
+    budget: Limits
 
 
 @dataclass(frozen=True, slots=True)
 class TeamState:
-    """A team's limit, and its members' API keys and budgets by identity, without lifted limits."""
+    """A team's limit and budgets, without the lifted periods. `uncovered` has the names of the API
+    keys that the limit does not apply to.
+    """
 
     limit: Limits
-    keys: dict[str, ApiKey]
-    budgets: dict[str, Limits]
+    members: list[MemberState]
+    uncovered: list[str]
 
 
 class Teams:
     """`owner` is the OWNER key of an unmanaged customer, which adding a member or changing a budget
-    needs. Each method can raise `Rejected`, `NotFound` and the SDK's errors.
+    needs. A `member` is given by its ID, the name of one of its API keys, or its identity. Each
+    method can raise `Rejected`, `NotFound` and the SDK's errors.
     """
 
     def __init__(
@@ -97,146 +92,272 @@ class Teams:
     async def customer(self, name_or_account: str) -> Customer:
         return await to_thread(customers.get, self.database, name_or_account)
 
-    async def key_of(self, team: Customer, identity: str) -> ApiKey | None:
-        """Returns a member's API key. It is revoked if the member was removed."""
-        identity = identity if identity == MAIN else normalize(identity)
-        found = await to_thread(members.keys_of, self.keys, team.account, member=identity)
-        return found.get(identity)
+    async def member(self, team: Customer, member: str) -> Member:
+        """Returns an active member."""
+        return (await to_thread(self._keys_of, team, member))[0].member
 
-    async def identity_of(self, team: Customer, text: str) -> str:
-        """Returns the identity of the member whose API key has this name, or else the text."""
-        keys = (
-            await to_thread(self.keys.select, account=team.account, name=text)
-            if text.isprintable()
-            else []
-        )
-        return next((each.member for each in keys if each.member and not each.parent), text)
+    async def key_of(self, team: Customer, identity: str) -> ApiKey | None:
+        """Returns a member's own API key. It is revoked if the member was removed."""
+        identity = identity if identity == MAIN else rules.normalize(identity)
+        member = await to_thread(members.named, self.database, team.account, identity)
+        found = await to_thread(self.keys.select, tag=member.id) if member else []
+        return found[-1] if found else None
+
+    async def all_keys(self, team: Customer) -> list[ApiKey]:
+        """Returns a team's API keys, including revoked keys, in order of creation."""
+        return await to_thread(self.keys.select, account=team.account)
 
     async def state(self, team: Customer) -> TeamState:
-        known = await to_thread(members.first_keys, self.database, team.account)
-        keys = await to_thread(members.keys_of, self.keys, team.account)
         rows = await self._limits_in_force(team)
-        own = {identity: rows.get(key, {}) for identity, key in known.items()}
-        return TeamState(rows.get(team.team_key, {}), {x: keys[x] for x in keys if x in own}, own)
+        active = await to_thread(self._active_keys, team)
+        found: dict[str, MemberState] = {}
+        for each in active:
+            budget = rows.get(each.member.first_key, {})
+            found.setdefault(each.member.id, MemberState(each.member, each.key, budget))
+        limit = rows.get(team.team_key, {})
+        uncovered = await self.outside_limit(team) if limit else []
+        return TeamState(limit, [*found.values()], [key.name for key in uncovered])
 
     async def limit(self, team: Customer) -> Limits:
         return (await self._limits_in_force(team)).get(team.team_key, {})
 
-    async def _limits_in_force(self, team: Customer) -> dict[str, Limits]:
-        for reader in await self.readers(team):
-            with suppress(AccessDenied):  # the customer has revoked this key
-                rows = await self.client.limits(signer=reader)
-                return budgets.by_key((x for x in rows if x.amount < UNLIMITED), await self.unit())
-        return {}
+    async def outside_limit(self, team: Customer) -> list[ApiKey]:
+        """Returns the API keys that a limit of the team would not apply to, without child keys."""
+        active = await to_thread(self._active_keys, team)
+        outside = await spend_keys.outside_limit(self.client, team, _members_of(active))
+        ids = {member.id for member, _ in outside}
+        return [each.key for each in active if each.member.id in ids]
 
-    async def add(self, team: Customer, new: Sequence[NewMember]) -> list[tuple[str, str]]:
-        """Adds all of these members or none. Returns the name and the secret of each API key.
-
-        A member that was removed keeps its calls and what it has spent.
-        """
-        owner, keys = await self.owner(team), await self._new_keys(team, new)
+    async def add(
+        self, team: Customer, new: Sequence[NewMember], by: Actor | None = None
+    ) -> list[tuple[str, str]]:
+        """Adds all of these members or none. Returns the name and the secret of each API key."""
         if len(new) > limits.MAX_TEAM_MEMBERS:
-            raise members.team_full_error()
-        team = await self._with_team_key(team, owner)
-        default = json.loads(team.default_budget or "{}")
-        given = [x.budget or ({} if x.identity == MAIN else default) for x in new]
-        wanted = {
-            key.member: dict.fromkeys(WINDOWS) | dict(x) for key, x in zip(keys, given, strict=True)
-        }
-        try:
-            added = await self._register(team, owner, wanted)
-        except AlreadyExists:  # a concurrent request, or a key that the ledger has evicted
-            await to_thread(members.require_free, self.keys, team.account, keys)
-            added = await self._register(team, owner, wanted, is_retry=True)
-        details = [budgets.describe(self.amounts, each) for each in given]
-        rows = [*zip(added, keys, details, strict=True)]
-        secrets = await to_thread(members.issue, self.keys, team, rows)
-        return [(key.name, secret) for key, secret in zip(keys, secrets, strict=True)]
+            raise rules.team_full_error()
+        async with self._spend_keys(team) as ledger:
+            applicants = await to_thread(enrolment.identify, self.database, ledger.team, new, by)
+            for each in applicants:
+                if each.request.budget:
+                    _require_spend_key(each.member, each.request.name)
+            await ledger.make_room([each.member for each in applicants])
+            await ledger.ensure_team_key()
+            await enrolment.register(ledger, [x for x in applicants if not x.member.has_mandates])
+            return await to_thread(self._issue, ledger.team, applicants, by)
 
     async def add_authorized(
         self, team: Customer, new: NewMember, spender: Signer, team_key: str
     ) -> str:
-        """Adds a member whose SPEND key and budget an unmanaged team has signed by itself."""
-        (key,) = await self._new_keys(team, [new])
+        """Adds a member whose SPEND key and budget an unmanaged team has signed by itself. The
+        `team_key` above that key becomes the team's, unless the team already has a limit.
+        """
         if team.is_managed or spender.principal.hex() != team.principal:
             raise Rejected("This key does not belong to %(name)s.", name=team.name)
-        wanted = replace(
-            new_member(team, key.member), first_key=spender.public_key.hex(), seed=spender.key.seed
-        )
-        known = await to_thread(members.of_team, self.database, team.account)
-        old = {each.seed for each in known.values()}
-        (member,) = await to_thread(members.claim, self.database, [wanted], old)
-        if team_key and team_key != team.team_key:
-            await to_thread(customers.update, self.database, team, "", team_key=team_key)
-        return (await to_thread(members.issue, self.keys, team, [(member, key, {})]))[0]
+        is_adopted = team_key and team_key != team.team_key and not await self.limit(team)
 
-    async def rotate(self, team: Customer, identity: str) -> str:
-        """Replaces the secret of a member's API key, which ends its logins and child keys."""
-        return await to_thread(self.keys.rotate, (await self._active_key(team, identity)).name)
+        def store() -> str:
+            with self.database.change() as change:
+                (applicant,) = enrolment.identify(self.database, team, [new])
+                _require_spend_key(applicant.member, new.name)
+                member = applicant.member.with_spend_key(spender.key)
+                members.save_spend_keys(self.database, [member])
+                if is_adopted:
+                    customers.save(self.database, change, team, "", team_key=team_key)
+                ((_, secret),) = enrolment.issue(self.database, team, [applicant])
+            return secret
 
-    async def remove(self, team: Customer, identity: str) -> None:
-        """Revokes a member's API keys, which ends its logins."""
-        await to_thread(members.remove, self.keys, await self._active_key(team, identity))
+        return await to_thread(store)
 
-    async def set_budget(self, team: Customer, identity: str, budget: Budget) -> None:
-        key, owner = await self._active_key(team, identity), await self.owner(team)
-        known = await to_thread(members.of_team, self.database, team.account, identity=key.member)
-        await self._record("key.budget_requested", key.name, team, budget)  # in case of a crash
-        await self._set_limits(team, owner, known[key.member].first_key, budget)
-        await self._record("key.budget_set", key.name, team, budget)
+    async def add_mandated(
+        self, name: str, mandates: set[MandateId], customer: PrincipalId, restrictions: Restrictions
+    ) -> str:
+        client = self.client
+        with _invalid_mandates():
+            return await enrolment.add_mandated(
+                client, self.keys, name, mandates, customer, client.signer, restrictions
+            )
 
-    async def set_limit(self, team: Customer, budget: Budget) -> None:
-        """Changes the limit for all of a team's members together."""
-        owner = await self.owner(team)
-        team = await self._with_team_key(team, owner)
-        await self._record("customer.limit_requested", team.name, team, budget)
-        await self._set_limits(team, owner, team.team_key, budget)
-        await self._record("customer.limited", team.name, team, budget)
+    async def change(
+        self,
+        team: Customer,
+        member: str,
+        budget: Budget,
+        wanted: Restrictions,
+        by: Actor | None = None,
+    ) -> None:
+        """Changes a member's budget and restrictions."""
+        found = (await to_thread(self._keys_of, team, member, by))[0]
+        given = terms.given(wanted)
+        if by:
+            rules.with_leads_terms(found.customer, found.member, given)
+        elif found.member.identity != MAIN:
+            rules.require_models(given, found.customer, {})
+        if budget:
+            await self.set_budget(team, found.member.id, budget)
+        if given:
+            await to_thread(self._set_terms, team, found.member.id, given, by)
+
+    async def change_key(
+        self, name: str, restrictions: Restrictions, discount: str | None, budget: Budget
+    ) -> ApiKey:
+        """Changes the terms that `ApiKeys.set_terms` does, and the budget of a key's member.
+        `discount` is in percent.
+        """
+        key = await to_thread(self.keys.get, name)
+        key_changes.require_own_terms(key)
+        given = terms.given(restrictions)
+        if discount is not None:
+            given["discount"] = await to_thread(
+                read_discount, self.database, self.settings, replace(key, **given), discount
+            )
+        if budget:
+            if key.revoked_at or (key.identity and not key.member):
+                raise InvalidArgument(f"{name} is revoked or a copy, so it has no budget.")
+            await self.set_budget(await self.customer(key.account), key.member_id, budget)
+        return await to_thread(self.keys.set_terms, name, given)
+
+    async def set_budget(
+        self, team: Customer, member: str, budget: Budget, zone: str = ""
+    ) -> Receipt | None:
+        """Changes a member's budget, and with a `zone` the time zone of the given periods."""
+        found = (await to_thread(self._keys_of, team, member))[0]
+        name = found.key.name
+        _require_spend_key(found.member, name)
+        async with self._spend_keys(team) as ledger:
+            # The first entry is for a crash before the second.
+            await to_thread(self._record, "key.budget_requested", name, team, budget)
+            receipt = await ledger.set_budget(found.member, budget, zone)
+            await to_thread(self._record, "key.budget_set", name, team, budget)
+        return receipt
+
+    async def set_limit(self, team: Customer, budget: Budget) -> list[str]:
+        """Changes the limit for all of a team's members together. Returns the names of the API keys
+        that it cannot cover: those with mandates, or whose SPEND key has another parent.
+        """
+        async with self._spend_keys(team) as ledger:
+            active = await to_thread(self._active_keys, team)
+            await to_thread(self._record, "customer.limit_requested", team.name, team, budget)
+            await ledger.set_limit(budget, _members_of(active))
+            await to_thread(self._record, "customer.limited", team.name, team, budget)
+        return (await self.state(ledger.team)).uncovered
 
     async def set_default_budget(self, team: Customer, budget: Budget) -> None:
         """Changes the budget of the members that are added without one from now on."""
-        merged = json.loads(team.default_budget or "{}") | dict(budget)
-        text = json.dumps({name: amount for name, amount in merged.items() if amount is not None})
-        await to_thread(customers.update, self.database, team, "changed", default_budget=text)
 
-    async def change(
-        self, team: Customer, identity: str, budget: Budget, wanted: Restrictions
-    ) -> None:
-        """Changes a member's budget, and its models and expiry within those of the main key."""
-        key = await self._active_key(team, identity)
-        new = new_key(team, NewMember(identity, restrictions=wanted), await self.key_of(team, MAIN))
-        if budget:
-            await self.set_budget(team, identity, budget)
-        narrowed = Restrictions(models=new.models, expires_at=new.expires_at)
-        await to_thread(self.keys.restrict, key.name, narrowed)
+        def store() -> None:
+            with self.database.change(is_quiet=True) as change:
+                old = customers.get(self.database, team.account).default_budget
+                merged = json.loads(old or "{}") | dict(budget)
+                text = json.dumps({name: x for name, x in merged.items() if x is not None})
+                customers.save(self.database, change, team, "changed", default_budget=text)
 
-    async def retire_spend_key(self, key: ApiKey) -> bool:
-        """Replaces the SPEND key of a revoked API key, if it is a managed customer's."""
-        if not (team := await self.customer(key.account)).is_managed:
-            return False
-        only = {"identity": key.member} if key.member else {}  # a copy has only the SPEND key
-        for each in (
-            await to_thread(members.of_team, self.database, team.account, **only)
-        ).values():
-            if SigningKey(each.seed).public_key.hex() == key.spend_key:
-                await self.replace_spend_key(team, await self.owner(team), each)
-                return True
-        return bool(key.member)  # it was already replaced
+        await to_thread(store)
 
-    async def replace_spend_key(self, team: Customer, owner: Signer, member: Member) -> PublicKey:
-        """Revokes a managed member's SPEND key by rotating it, so that its spending still counts.
-        Returns the new key.
+    def rotate_key(self, key: ApiKey, by: Actor | None = None, ends: Ends = Ends.CHILDREN) -> str:
+        """Replaces an API key's secret, which ends its logins. It blocks."""
+        with self.database.change(is_bulk=True):
+            found = key_rows.select(self.database, id=key.id, revoked_at=0)
+            if not (found and rules.may_rotate(by, found[0].key)):
+                raise NotFound(f"API key {key.name} not found.")
+            actor = enrolment.load_actor(self.database, by)
+            if actor and actor.key.family != key.family:
+                rules.require_no_wider(found[0], actor)
+            return self.keys.rotate(key.name, ends=ends, by=by.key if by else None)
+
+    async def revoke(self, name: str, by: Actor | None = None) -> ApiKey:
+        """Revokes an API key with its children, and its SPEND key unless another API key has that
+        too. It is safe to repeat.
         """
-        new = _successor(owner, member.seed)
-        with suppress(KeyRefused, UnknownKey):  # an earlier attempt has done it
-            await self.client.keys.rotate(new, signer=signer_of(team, member.seed))
-        if await self.client.rows.get(KeyRow, [new.public_key], signer=owner) != [None]:
-            await to_thread(members.replace_seed, self.keys, team, member, new.seed)
-        return new.public_key
+
+        def store() -> ApiKey:
+            with self.database.change():
+                key = self.keys.get(name)
+                if not rules.may_revoke(by, key):
+                    raise NotFound(f"API key {name} not found.")
+                self._end([key], by)
+                return self.keys.get(name)
+
+        key = await to_thread(store)
+        if not (by and key.identity):  # a member must not force its team to sign a new key
+            await self._retire_spend_key(key)
+        return key
+
+    async def remove(self, team: Customer, member: str, by: Actor | None = None) -> None:
+        """Revokes all of a member's API keys, which ends its logins."""
+
+        def store() -> ApiKey:
+            with self.database.change():
+                keys = [each.key for each in self._keys_of(team, member, by)]
+                self._end(keys, by)
+            return keys[0]
+
+        key = await to_thread(store)
+        if not key.identity:
+            await self._retire_spend_key(key)
+
+    async def revocation_warning(self, key: ApiKey) -> str | None:
+        """Says what is left after the revocation of a key, if the seller may not expect that."""
+        team = await self.customer(key.account)
+        active = await to_thread(self._active_keys, team)
+        copies = [each.key.name for each in active if each.member.id == key.member_id]
+        if copies and key.member and not key.parent:
+            return f"Its copies keep working: {', '.join(copies)}."
+        if active:
+            return None
+        if team.is_managed:
+            return (
+                f"{team.name} has no API key left. Run `tallystick gateway customer replace-key`."
+            )
+        return (
+            f"{team.name} has no API key left, and the gateway can no longer spend or read its "
+            "money. A new key needs the customer's OWNER key. After a mere leak, rotate a key "
+            "instead."
+        )
+
+    async def attach(self, name: str, mandates: set[MandateId], spender: SigningKey | None) -> None:
+        """Gives an API key and its children a new SPEND key, or new mandates to some providers.
+
+        Raises:
+            InvalidArgument: They cannot pay from the key's account, or it pays in the other way.
+        """
+        key = await to_thread(self.keys.get, name)
+        old = await to_thread(self.keys.payer_of, name)
+        if key.revoked_at or key.parent:
+            raise InvalidArgument(f"The API key {name} is revoked, or is a child key.")
+        if key.member:
+            advice = "Remove the member, and add it again."
+            raise InvalidArgument(f"{name} pays with a member's budget.", advice=advice)
+        if bool(spender) != bool(old.signer) or bool(mandates) == bool(old.signer):
+            option = "--spend-key" if old.signer else "--mandate"
+            raise InvalidArgument(f"The API key {name} needs {option}, and no other option.")
+        if spender:
+            signer = Signer(spender, old.principal, name)
+            if await scope_of(self.client, signer, signer) is not Scope.SPEND:
+                raise InvalidArgument(f"That is not a valid SPEND key of the customer of {name}.")
+            rows = await self.client.limits(signer=signer)
+            limited = {row.subject.hex() for row in rows if row.amount < UNLIMITED}
+            if key.spend_key in limited and signer.public_key.hex() not in limited:
+                raise InvalidArgument(
+                    f"The SPEND key of {name} has a spending limit, but the new one has none.",
+                    advice="Its owner sets one with `tallystick limit set --of-key`.",
+                )
+            await self._require_same_cover(key, signer)
+            new = replace(old, signer=signer)
+        else:
+            with _invalid_mandates():
+                new = await enrolment.assign_mandates(
+                    self.client, self.database, mandates, old.principal, self.client.signer
+                )
+            if new.account != old.account:
+                raise InvalidArgument(f"That mandate is not from the account {key.account}.")
+            merged = tuple((dict(old.mandates) | dict(new.mandates)).items())
+            new = replace(new, mandate=new.mandate or old.mandate, mandates=merged)
+        for mandate in mandates:  # a restore can have lost its successor
+            await to_thread(KnownMandates(self.database).forget_successor, mandate)
+        await to_thread(self.keys.replace_payer, old, lambda _: new)
 
     async def owner(self, team: Customer) -> Signer:
         if seeds := await to_thread(members.owner_seeds, self.database, team.account):
-            return signer_of(team, seeds[0])
+            return members.signer_of(team, seeds[0])
         if self._owner is None or self._owner.principal.hex() != team.principal:
             raise Rejected(
                 "This needs the OWNER key of %(name)s, which the gateway does not hold. Its owner "
@@ -247,7 +368,7 @@ class Teams:
 
     async def readers(self, team: Customer) -> list[Signer]:
         """Returns the keys that may be able to read a customer's account."""
-        payers = await to_thread(customers.spenders, self.keys, [team.id])
+        payers = await to_thread(key_lookups.spenders, self.keys, [team.id])
         return [each.signer for each in payers if each.signer]
 
     async def unit(self) -> UnitId:
@@ -256,151 +377,117 @@ class Teams:
             raise NotFound("The gateway's own account was not found on the ledger.")
         return row.unit
 
-    async def _record(self, action: str, subject: str, team: Customer, budget: Budget) -> None:
-        details = budgets.describe(self.amounts, budget) | {"account": team.account}
-        await to_thread(audit_log.notify, self.database, action, subject, "", **details)
+    @asynccontextmanager
+    async def _spend_keys(self, team: Customer) -> AsyncIterator[SpendKeys]:
+        owner = await self.owner(team)
+        unit = await self.unit()
+        async with open_spend_keys(self.client, self.database, team, owner, unit) as ledger:
+            yield ledger
 
-    async def _active_key(self, team: Customer, identity: str) -> ApiKey:
-        key = await self.key_of(team, identity)
-        if key is None or key.revoked_at:
-            raise NotFound(f"{team.name} has no member {identity}.")
-        return key
+    async def _limits_in_force(self, team: Customer) -> dict[str, Limits]:
+        for reader in await self.readers(team):
+            with suppress(AccessDenied):  # the customer has revoked this key
+                rows = await self.client.limits(signer=reader)
+                return budgets.by_key((x for x in rows if x.amount < UNLIMITED), await self.unit())
+        return {}
 
-    async def _new_keys(self, team: Customer, new: Sequence[NewMember]) -> list[ApiKey]:
-        customers.require_open(team)
-        main = await self.key_of(team, MAIN)
-        keys = [new_key(team, each, main) for each in new]
-        await to_thread(members.require_free, self.keys, team.account, keys)
-        return keys
+    async def _require_same_cover(self, key: ApiKey, new: Signer) -> None:
+        """Refuses a SPEND key that would take an API key out of its team's limit."""
+        team = await self.customer(key.account)
+        state = await self.state(team)
+        if state.limit and key.name not in state.uncovered:
+            chain = await spend_keys.delegation_chain(self.client, new)
+            if bytes.fromhex(team.team_key) not in chain:
+                raise InvalidArgument(
+                    f"The new SPEND key is not under the limit of {team.name}.",
+                    advice=f"Its owner must delegate it under the key {team.team_key}.",
+                )
 
-    async def _with_team_key(self, team: Customer, owner: Signer) -> Customer:
-        if team.team_key:
-            return team
-        key = SigningKey(MACHINE.random_bytes(32))
-        await budgets.send(self.client, owner, [budgets.add_key(self.client, owner, key)])
-        return await to_thread(customers.adopt_team_key, self.database, team, key.public_key.hex())
-
-    async def _set_limits(self, team: Customer, owner: Signer, key: str, budget: Budget) -> None:
-        client, unit = self.client, await self.unit()
-        known = budgets.by_key(await client.limits(signer=owner), unit).get(key, {})
-        await budgets.send(
-            client, owner, budgets.limit_records(client, key, unit, team.zone, budget, known)
-        )
-
-    async def _register(
-        self, team: Customer, owner: Signer, wanted: Mapping[str, Budget], *, is_retry: bool = False
-    ) -> list[Member]:
-        """Makes sure that each member has an active SPEND key with its budget."""
-        client, unit = self.client, await self.unit()
-        status = {row.key: row.status for row in await client.keys(signer=owner)}
-        rows = budgets.by_key(await client.limits(signer=owner), unit)
-        known = await to_thread(members.of_team, self.database, team.account)
-        await self._make_room(team, owner, known, wanted, (status, rows))
-
-        def newest(member: Member) -> SigningKey:
-            key = SigningKey(member.seed)  # a crash or a restore can have lost its rotations
-            while team.is_managed and _successor(owner, key.seed).public_key in status:
-                key = _successor(owner, key.seed)
-            return key
-
-        missing = KeyStatus.REVOKED if is_retry else KeyStatus.ACTIVE
-        dead = {
-            known[each].seed
-            for each in wanted.keys() & known.keys()
-            if status.get(newest(known[each]).public_key, missing) is not KeyStatus.ACTIVE
-        }
-        fresh = await to_thread(lambda: [new_member(team, each) for each in wanted])
-        added, records = [], list[Record]()
-        for member in await to_thread(members.claim, self.database, fresh, dead):
-            key, first = newest(member), member.first_key
-            if key.public_key not in status:
-                records.append(budgets.add_key(client, owner, key))
-            records.append(key_records.delegate(key.public_key, bytes.fromhex(team.team_key)))
-            budget, windows = wanted[member.identity], rows.get(first, {})
-            records += budgets.limit_records(client, first, unit, team.zone, budget, windows)
-            added.append(replace(member, seed=key.seed))
-        try:
-            await budgets.send(client, owner, records)
-        except CapExceeded:
-            raise Rejected(
-                "The ledger allows %(name)s no more keys or limits. Split it into several.",
-                name=team.name,
-            ) from None
-        return added
-
-    async def _make_room(
-        self,
-        team: Customer,
-        owner: Signer,
-        known: Mapping[str, Member],
-        wanted: Mapping[str, Budget],
-        ledger: tuple[Mapping[PublicKey, KeyStatus], Mapping[str, Limits]],
-    ) -> None:
-        """If a team is full, forgets the removed members whose spending no longer counts."""
-        if len({*known, *wanted} - {MAIN}) <= limits.MAX_TEAM_MEMBERS:
+    async def _retire_spend_key(self, key: ApiKey) -> None:
+        """Makes a revoked API key's SPEND key useless, unless another API key needs it."""
+        member = await to_thread(members.find, self.database, key.member_id)
+        if key.parent or member is None or (spender := member.payer().signer) is None:
             return
-        (status, rows), now_ns = ledger, self.client.now_ns()
-        keys = await to_thread(members.keys_of, self.keys, team.account)
-        gone, records = [], list[Record]()
-        for identity in known.keys() - {*wanted, MAIN}:
-            member, removed_at = (
-                known[identity],
-                keys[identity].revoked_at if identity in keys else 1,
-            )
-            own = rows.get(member.first_key, {}).values()
-            is_old = removed_at + _REMEMBERED_S < now_ns // 10**9
-            if removed_at and (is_old or not any(each.used_at(now_ns) for each in own)):
-                gone.append(identity)
-                records += map(key_records.end_limit, own)
-                if status.get(key := SigningKey(member.seed).public_key) is KeyStatus.ACTIVE:
-                    records.append(key_records.revoke_key(key, owner.principal))
-        await budgets.send(self.client, owner, records)
-        await to_thread(members.forget, self.database, team.account, gone)
+        if await to_thread(self.keys.is_spend_key_used, key):
+            return
+        if (team := await self.customer(key.account)).is_managed:
+            await spend_keys.rotate(self.client, self.database, await self.owner(team), member)
+        else:
+            await spend_keys.retire(self.client, self.database, member, spender)
+
+    def _active_keys(self, team: Customer) -> list[LoadedKey]:
+        """Returns the members' own keys, and then their copies."""
+        found = key_rows.select(self.database, account=team.account, revoked_at=0)
+        heads = [each for each in found if not each.key.parent]
+        return sorted(heads, key=lambda each: each.key.tag != each.member.id)
+
+    def _keys_of(self, team: Customer, member: str, by: Actor | None = None) -> list[LoadedKey]:
+        """Returns an active member's own key and copies, if `by` may manage that member."""
+        active = self._active_keys(team)
+        identity = member if member == MAIN else rules.normalize(member)
+        ids = (
+            [each.member.id for each in active if each.member.id == member]
+            or [each.member.id for each in active if each.key.name == member]
+            or [each.member.id for each in active if each.member.identity == identity]
+            or [each.member_id for each in self.keys.select(account=team.account, name=identity)]
+        )
+        found = [each for each in active if each.member.id in ids[-1:]]
+        if not (found and rules.may_manage(by, found[0].member)):
+            raise NotFound(f"{team.name} has no member {member}.")
+        return found
+
+    def _issue(
+        self, team: Customer, applicants: Sequence[Applicant], by: Actor | None = None
+    ) -> list[tuple[str, str]]:
+        with self.database.change(is_bulk=True) as change:
+            made = enrolment.issue(self.database, team, applicants, by)
+            for applicant, (name, _) in zip(applicants, made, strict=True):
+                if budget := budgets.describe(self.amounts, applicant.budget(team)):
+                    audit_log.record(change, "key.budget_set", name, account=team.account, **budget)
+        return made
+
+    def _set_terms(self, team: Customer, member: str, given: Terms, by: Actor | None) -> None:
+        with self.database.change() as change:
+            old = self._keys_of(team, member, by)[0]
+            if by:
+                new = rules.with_leads_terms(old.customer, old.member, given)
+                members.update(change, old.member, lead_terms=new.lead_terms)
+            elif old.member.identity not in {"", MAIN}:
+                key_changes.set_member_terms(change, old.member, given)
+            else:
+                self.keys.set_terms(old.key.name, given)
+                return
+            key_changes.record_terms(change, old.key, given)
+
+    def _end(self, keys: Sequence[ApiKey], by: Actor | None) -> None:
+        with self.database.change() as change:
+            if actor := enrolment.load_actor(self.database, by):
+                active = self.keys.select(account=actor.key.account, revoked_at=0)
+                rules.require_other_key(actor.customer, keys, active)
+            key_changes.revoke_all(change, keys)
+
+    def _record(self, action: str, subject: str, team: Customer, budget: Budget) -> None:
+        details = budgets.describe(self.amounts, budget)
+        audit_log.notify(self.database, action, subject, "", **details, account=team.account)
 
 
-def normalize(identity: str) -> str:
-    """Returns a member's identity as it is stored. E-mail addresses ignore case."""
-    identity = clean(identity, "member", limits.MAX_IDENTITY_CHARACTERS)
-    if identity in {"", MAIN}:
-        raise Rejected("A member needs an e-mail address or another name.", "member")
-    return identity.lower() if "@" in identity else identity
+def describe_key(key: ApiKey) -> Json:
+    """Returns an API key as the admin API and the commands show it."""
+    return asdict(key) | {"hash": None}
 
 
-def clean(text: str, name: str, most: int = limits.MAX_LABEL_CHARACTERS) -> str:
-    """Returns a name in any script without surplus spaces, or rejects the field `name`."""
-    text = unicodedata.normalize("NFC", " ".join(text.split()))
-    joiners = dict.fromkeys([0x200C, 0x200D])  # Persian and Indic scripts need them
-    if len(text) > most or not text.translate(joiners).isprintable():
-        raise Rejected("Expected at most %(most)s printable characters.", name, most=most)
-    return text
+def _members_of(keys: Sequence[LoadedKey]) -> list[Member]:
+    return [*{each.member.id: each.member for each in keys}.values()]
 
 
-def new_member(team: Customer, identity: str) -> Member:
-    key, tag = SigningKey(MACHINE.random_bytes(32)), MACHINE.random_bytes(16).hex()
-    return Member(team.account, identity, tag, key.public_key.hex(), key.seed)
+def _require_spend_key(member: Member, name: str) -> None:
+    if member.has_mandates:
+        raise Rejected("%(name)s pays under a mandate, which has its own caps.", name=name)
 
 
-def new_key(team: Customer, new: NewMember, main: ApiKey | None) -> ApiKey:
-    """Returns a member's API key, without its secret and its SPEND key."""
-    is_main = new.identity == MAIN and new.is_lead
-    identity = MAIN if is_main else normalize(new.identity)
-    derived = hashlib.sha256(f"{team.account} {identity}".encode()).hexdigest()[:12]
-    key = ApiKey(
-        require_name(new.name or f"{team.name[:50]}.{derived}"),
-        "",
-        team.account,
-        team.principal,
-        label=clean(new.label, "name"),
-        member=identity,
-        is_lead=new.is_lead,
-        **dict(new.restrictions),
-    )
-    if main is None:
-        return key
-    if main.models and (others := {*key.models} - {*main.models}):
-        raise Rejected("The team may not call the model %(model)s.", "models", model=min(others))
-    return replace(key, **inherit(key, main))
-
-
-def _successor(owner: Signer, seed: bytes) -> SigningKey:
-    return SigningKey(hmac.digest(owner.key.seed, b"tallystick/gateway/next" + seed, "sha256"))
+@contextmanager
+def _invalid_mandates() -> Iterator[None]:
+    try:
+        yield
+    except LookupError as error:
+        raise InvalidArgument(f"Invalid mandates: {error}.") from error

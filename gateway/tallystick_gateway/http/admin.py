@@ -179,13 +179,13 @@ class AdminApi:
 @ROUTES.add("GET /providers", AdminScope.PROVIDERS_READ, ListOf[Provider])
 async def list_providers(call: AdminCall) -> Json:
     """Lists the providers that have joined."""
-    return {"object": "list", "data": await call.administration.providers()}
+    return {"object": "list", "data": await call.providers.providers()}
 
 
 @ROUTES.add("POST /providers", AdminScope.PROVIDERS_WRITE, AddedProvider)
 async def add_provider(call: AdminCall, given: ProviderFile) -> Json:
     """Adds a provider from the file that `tallystick gateway join` wrote."""
-    return asdict(await call.administration.add_provider(given))
+    return asdict(await call.providers.add_provider(given))
 
 
 @ROUTES.add("PATCH /providers/{name}", AdminScope.PROVIDERS_WRITE, Named)
@@ -194,7 +194,7 @@ async def change_provider(call: AdminCall, name: str, given: ProviderChanges) ->
     if given.hidden_reasoning is not None and not given.accept:
         raise InvalidArgument("hidden_reasoning is part of the offer, so it needs `accept: true`.")
     if given.accept:
-        await call.administration.accept_provider(name, hidden_reasoning=given.hidden_reasoning)
+        await call.providers.accept_provider(name, hidden_reasoning=given.hidden_reasoning)
     if given.paused is not None:
         await asyncio.to_thread(pause_provider, call.database, name, is_paused=given.paused)
     return {"name": name}

@@ -10,17 +10,11 @@ from tallystick import KeyFile, MandateId, PrincipalId
 from tallystick.texts.settings_files import Section
 from tallystick_gateway.api_keys import Restrictions
 from tallystick_gateway.apis.json_codec import Json
-from tallystick_gateway.customers.administration import (
-    add_any_customer,
-    copy_key,
-    describe_key,
-    read_discount,
-    revocation_warning,
-)
-from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_amount
+from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_amount, read_budget
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.member_import import import_staff
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.customers.teams import describe_key
 from tallystick_gateway.errors import Rejected, invalid_request
 from tallystick_gateway.http.admin_routes import (
     PAGED,
@@ -33,7 +27,6 @@ from tallystick_gateway.http.admin_routes import (
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.admin_tokens import AdminScope
-from tallystick_gateway.store.api_keys import MAIN
 from tallystick_gateway.store.providers import Id
 
 ROUTES: Final = AdminRoutes()
@@ -58,6 +51,7 @@ class NewCustomer(Restrictions, Amounts):
 
 
 class CustomerChange(Amounts):
+    name: Name | None = None
     display_name: str | None = None
     contact: str | None = None
     default_budget: Amounts | None = None
@@ -109,6 +103,7 @@ class BudgetUse(Reply):
 
 
 class Member(Reply):
+    id: str
     member: str
     name: str
     label: str
@@ -119,6 +114,7 @@ class Team(Customer):
     zone: str
     takeover: str | None
     limit: dict[str, BudgetUse]
+    uncovered: list[str]
     default_budget: dict[str, str]
     members: list[Member]
 
@@ -176,6 +172,11 @@ class Key(Reply):
     member: str
     is_lead: bool
     is_paused: bool
+    id: str
+    member_id: str
+    identity: str
+    made_by: str
+    acts_for: str
 
 
 class RevokedKey(Key):
@@ -185,22 +186,22 @@ class RevokedKey(Key):
 @ROUTES.add("GET /customers", _READ, PageOf[Customer], PAGED)
 async def list_customers(call: AdminCall) -> Json:
     """Lists the customers with their balances."""
-    found = await call.administration.customers(call.text("cursor"), call.limit)
+    found = await call.customers.page(call.text("cursor"), call.limit)
     return call.page(found, "account")
 
 
 @ROUTES.add("POST /customers", _WRITE, AddedCustomer)
 async def add_customer(call: AdminCall, given: NewCustomer) -> Json:
     """Registers a customer with an account and an API key. An unmanaged one needs a limit."""
-    service, limit = Customers(call.client, call.keys, call.settings), _budget(call, given)
+    limit = _budget(call, given)
     if not (given.managed or any(each is not None for each in limit.values())):
         raise invalid_request("daily_limit", "Missing daily_limit, monthly_limit or managed.")
     details = CustomerDetails(
-        given.name, given.display_name, given.contact, limit, given.zone, _restrictions(given)
+        given.name, given.display_name, given.contact, limit, given.zone, given
     )
     files: list[KeyFile] = []
     hand_over = None if given.managed else files.append
-    customer, secret = await add_any_customer(service, details, service.registrar(), hand_over)
+    customer, secret = await call.customers.create(details, hand_over=hand_over)
     ids = {"name": customer.name, "principal": customer.principal, "account": customer.account}
     return ids | {"api_key": secret, "owner_key_file": files[0].encode() if files else None}
 
@@ -214,16 +215,16 @@ async def get_customer(call: AdminCall, name: str) -> Json:
 
 @ROUTES.add("PATCH /customers/{name}", _WRITE, Team)
 async def change_customer(call: AdminCall, name: str, given: CustomerChange) -> Json:
-    """Changes a customer's display name, contact, limit or default budget."""
-    (service, customer), limit = await _find(call, name), _budget(call, given)
-    default = _budget(call, given.default_budget or Amounts())
-    values = service.checked_names(customer, given.display_name, given.contact)
-    if limit:
-        await service.set_limit(customer, limit)
-    if default:
-        await service.set_default_budget(customer, default)
-    if given.display_name is not None or given.contact is not None:
-        await service.rename(customer, **values)
+    """Changes a customer's names, contact, limit or default budget."""
+    service, customer = await _find(call, name)
+    await service.edit(
+        customer,
+        name=given.name,
+        display_name=given.display_name,
+        contact=given.contact,
+        limit=_budget(call, given),
+        default_budget=_budget(call, given.default_budget or Amounts()),
+    )
     return await get_customer(call, customer.account)
 
 
@@ -289,23 +290,22 @@ async def list_keys(call: AdminCall) -> Json:
 @ROUTES.add("POST /keys", _WRITE, KeySecret)
 async def add_key(call: AdminCall, given: NewKey) -> Json:
     """Creates a team member's API key, or one that pays like another, or under mandates."""
-    name, restrictions, budget = given.name, _restrictions(given), _budget(call, given)
+    name = given.name
+    budget = _budget(call, given)
     if given.customer and not (given.like or given.mandates):
         service, team = await _find(call, given.customer)
-        identity = given.member or await service.identity_of(team, name)
-        is_lead = given.is_lead or (identity == MAIN and not given.member)
-        new = NewMember(identity, budget, name, restrictions=restrictions, is_lead=is_lead)
+        new = NewMember(given.member, budget, name, restrictions=given, is_lead=given.is_lead)
         ((_, secret),) = await service.add(team, [new])
     elif budget or given.member or given.is_lead:
         raise invalid_request(
             "customer", "A member needs `customer`, without `like` or `mandates`."
         )
     elif given.like and not (given.mandates or given.customer):
-        secret = await asyncio.to_thread(copy_key, call.keys, name, given.like, restrictions)
+        secret = await asyncio.to_thread(call.keys.make_copy, name, given.like, given)
     elif given.mandates and not given.like and re.fullmatch("[0-9a-f]{32}", given.customer or ""):
         mandates = {MandateId(bytes.fromhex(each)) for each in given.mandates}
         customer = PrincipalId(bytes.fromhex(given.customer or ""))
-        secret = await call.administration.add_mandated_key(name, mandates, customer, restrictions)
+        secret = await call.customers.add_mandated(name, mandates, customer, given)
     else:
         raise invalid_request(
             "like", "Pass `customer`, or `like`, or `mandates` with the `customer`'s principal."
@@ -322,28 +322,15 @@ async def get_key(call: AdminCall, name: str) -> Json:
 @ROUTES.add("PATCH /keys/{name}", _WRITE, Key)
 async def change_key(call: AdminCall, name: str, given: KeyChange) -> Json:
     """Changes an API key's restrictions, discount or budget."""
-    budget, discount = _budget(call, given), None
-    if given.discount is not None:
-        arguments = call.keys, call.settings, name, given.discount, _restrictions(given)
-        discount = await asyncio.to_thread(read_discount, *arguments)
-    if budget:
-        key = await asyncio.to_thread(call.keys.get, name)
-        if not key.member or key.parent or key.revoked_at:
-            raise invalid_request(
-                "name", f"{name} is not a team member's key, so it has no budget."
-            )
-        service, team = await _find(call, key.account)
-        await service.set_budget(team, key.member, budget)
-    if discount is not None:
-        await asyncio.to_thread(call.keys.set_discount, name, discount)
-    return describe_key(await asyncio.to_thread(call.keys.restrict, name, _restrictions(given)))
+    budget = _budget(call, given)
+    return describe_key(await call.customers.change_key(name, given, given.discount, budget))
 
 
 @ROUTES.add("DELETE /keys/{name}", _WRITE, RevokedKey)
 async def revoke_key(call: AdminCall, name: str) -> Json:
     """Revokes an API key, and its SPEND key unless another API key has that too."""
-    key = await call.administration.revoke(name)
-    warning = await asyncio.to_thread(revocation_warning, call.keys, key)
+    key = await call.customers.revoke(name)
+    warning = await call.customers.revocation_warning(key)
     return describe_key(key) | {"warning": warning}
 
 
@@ -353,22 +340,18 @@ async def rotate_key(call: AdminCall, name: str) -> Json:
     return {"name": name, "api_key": await asyncio.to_thread(call.keys.rotate, name)}
 
 
-def _restrictions(given: Restrictions) -> Restrictions:
-    names = {*Restrictions.model_fields}
-    return Restrictions(**given.model_dump(include=names, exclude_unset=True))
-
-
 async def _find(call: AdminCall, name: str) -> tuple[Customers, customers.Customer]:
-    service = Customers(call.client, call.keys, call.settings)
+    service = call.customers
     return service, await service.customer(name)
 
 
 def _budget(call: AdminCall, given: Amounts) -> Budget:
-    texts = {x: text for x in WINDOWS if (text := getattr(given, f"{x}_limit")) is not None}
+    texts = {period: getattr(given, f"{period}_limit") for period in WINDOWS}
     try:
-        return {
-            x: None if text == "none" else read_amount(call.amounts, text, f"{x}_limit")
-            for x, text in texts.items()
-        }
+        for period, text in texts.items():
+            if text is not None and not text.strip():  # unlike in a form, it lifts no limit
+                read_amount(call.amounts, text, period)
+        return read_budget(call.amounts, texts)
     except Rejected as error:
-        raise invalid_request(error.field, f"Invalid {error.field}. {error.message}") from None
+        field = f"{error.field}_limit"
+        raise invalid_request(field, f"Invalid {field}. {error.message}") from None

@@ -9,8 +9,8 @@ from tallystick.texts.settings_files import Section
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.customers.logins import customer_login, origin_of
+from tallystick_gateway.customers.rules import clean
 from tallystick_gateway.customers.sign_up import invitation_url
-from tallystick_gateway.customers.teams import clean
 from tallystick_gateway.http.admin_routes import PAGED, AdminCall, AdminRoutes, PageOf, Reply
 from tallystick_gateway.store import sign_ups
 from tallystick_gateway.store.admin_tokens import AdminScope

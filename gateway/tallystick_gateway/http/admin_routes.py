@@ -13,8 +13,9 @@ from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.customers.administration import Administration
+from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.errors import ApiError, NotFound, invalid_request
+from tallystick_gateway.hub.providers import Providers
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.admin_tokens import AdminScope
 from tallystick_gateway.store.customers import account_of
@@ -89,8 +90,12 @@ class AdminCall:
         return self.keys.database
 
     @property
-    def administration(self) -> Administration:
-        return Administration(self.client, self.keys, self.settings)
+    def customers(self) -> Customers:
+        return Customers(self.client, self.keys, self.settings)
+
+    @property
+    def providers(self) -> Providers:
+        return Providers(self.client, self.database, self.settings)
 
     @property
     def top_ups(self) -> TopUps:

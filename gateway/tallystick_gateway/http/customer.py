@@ -97,7 +97,9 @@ class CustomerApi:
         ):
             body["available"] = self._amounts.decimal(account.available)
             body["held"] = self._amounts.decimal(account.debits_pending)
-            rows = await read_limits(client, payer.signer, account, self._providers.payees)
+            rows = await read_limits(
+                client, payer.signer, account, self._providers.payees, payer.budget_level
+            )
             body["limits"] = [self._limit(row, whose) for row, whose in rows.items()]
             rests = [row.amount - row.used_at(client.now_ns()) for row in rows]
             if rests and min(rests) <= account.available:

@@ -144,6 +144,7 @@ def describe() -> Json:
             del schema["additionalProperties"]  # a later release can add keys
         for field in schema.get("properties", {}).values():
             field.pop("title", None)
+            field.pop("default", None)  # a generated client would send it, and so change the field
     paths: Json = {}
     for each in operations():
         content = {x: {"application/json": {"schema": y}} for (x, _), y in found.items()}

@@ -1,164 +1,66 @@
 """The gateway's API keys, which authenticate callers and determine who pays for their calls.
 
 An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with that much entropy it
-needs no salt. Each key also says what authorizes its holds: an encrypted SPEND key of the customer,
-or mandates, for which the providers' own keys are enough.
+needs no salt. Each key is one secret of a member: the member's own key, a copy that the seller
+made, or a child key, which has its parent's terms and ends with its parent.
 
-A customer can create child keys. A child pays like its parent, and has a copy of its restrictions
-and discount. Each change to the parent reaches its children in the same transaction. Likewise, the
-restrictions and the discount of a team's main key reach the keys of its members.
+This module has the operations that need only the database. See `customers/teams.py` for the others.
 
 Earlier releases kept them in `api-keys.json` and `spend-keys/`. Those files are moved into the
 database when it is opened.
 """
 
-import hashlib
 import logging
 import re
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass, fields, replace
-from decimal import Decimal
+from dataclasses import replace
+from enum import Enum, auto
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
-from pydantic import Field, field_validator
 from sqlalchemy import ColumnElement
 
-from tallystick import (
-    AccountId,
-    InvalidArgument,
-    MandateId,
-    PrincipalId,
-    Signer,
-    SigningKey,
-)
-from tallystick.environment import MACHINE
+from tallystick import InvalidArgument, Signer
 from tallystick.texts.address_book import require_name
-from tallystick.texts.settings_files import Section
 from tallystick.texts.text_files import locked, read_text
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound, Rejected
-from tallystick_gateway.settings import FILE_NAME, Name
-from tallystick_gateway.store import audit_log, old_key_files
-from tallystick_gateway.store.database import (
-    URL_VARIABLE,
-    Database,
-    Row,
-    WriteTransaction,
+from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.settings import FILE_NAME
+from tallystick_gateway.store import (
+    customers,
+    key_changes,
+    key_rows,
+    members,
+    old_key_files,
+    terms,
 )
+from tallystick_gateway.store.changes import reload_keys
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.database import URL_VARIABLE, Database, WriteTransaction
 from tallystick_gateway.store.directory import is_in_use
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
+from tallystick_gateway.store.key_changes import PREFIX, hash_of, new_secret
+from tallystick_gateway.store.key_rows import ApiKey, LoadedKey, StoredKey
+from tallystick_gateway.store.members import MAIN, Member, new_id
+from tallystick_gateway.store.schema import API_KEYS
+from tallystick_gateway.store.terms import Restrictions, Terms
+
+__all__ = ["MAIN", "PREFIX", "ApiKey", "ApiKeys", "Ends", "Restrictions", "hash_of", "new_secret"]
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-PREFIX: Final = "sk-tally-"
-MAIN: Final = "*"  # the identity of the member that has a team's main key
 _OLD_FILE: Final = "api-keys.json"
 _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
-_PRICE: Final = re.compile(r" *(input|output) *= *([0-9]{1,39}(?:\.[0-9]{1,39})?) *")
-_SECRET_BYTES: Final = 32
-_TAG_BYTES: Final = 16
 FINGERPRINT_DIGITS: Final = 12  # of a hash, by which the audit log tells a key's secrets apart
+# The fields of `ApiKey` that are no column of its row.
+_DERIVED: Final = {*ApiKey.__dataclass_fields__} - {*API_KEYS.columns.keys()} | {"label"}
 
 
-class Restrictions(Section):
-    """What an API key may do. 0 or an empty list means no restriction. See `ApiKey`."""
+class Ends(Enum):
+    """Which other keys are revoked when a key's secret is replaced."""
 
-    expires_at: int = Field(default=0, ge=0, lt=1 << 33, strict=True)
-    models: tuple[Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,256}$")], ...] = ()
-    providers: tuple[Name, ...] = ()
-    regions: tuple[Name, ...] = ()
-    rate_limit: int = Field(default=0, ge=0, le=1_000_000_000, strict=True)
-    max_price: str = ""
-
-    @field_validator("max_price", mode="before")
-    @classmethod
-    def _normalize_max_price(cls, given: object) -> str:
-        if isinstance(given, dict):
-            parts = [f"{name}={_plain(price)}" for name, price in given.items()]
-        else:
-            parts = [] if given == "" else str(given).split(",")
-        prices = {found[1]: found[2] for x in parts if (found := _PRICE.fullmatch(x))}
-        if len(prices) != len(parts):
-            raise ValueError("must be prices per million tokens, such as input=2,output=8")
-        return ",".join(f"{name}={price}" for name, price in sorted(prices.items()))
-
-
-_RECORDED: Final = (
-    "spend_key",
-    "parent",
-    "label",
-    "member",
-    "is_lead",
-    "discount",
-    *Restrictions.model_fields,
-)
-
-
-@dataclass(frozen=True, slots=True)
-class ApiKey:
-    """An API key as it is stored. Ids are in hexadecimal, and times in seconds since 1970.
-
-    Attributes:
-        name: Its name; unique.
-        hash: SHA-256 of the whole key.
-        account: The account that pays.
-        principal: That account's owner.
-        spend_key: The public SPEND key that signs holds; empty under mandates.
-        mandate: The mandate to the gateway's own provider, if there is one.
-        made_at: When it was created.
-        revoked_at: When it was revoked; 0 until then.
-        discount: Its discount on the prices of routes, in basis points.
-        tag: The random `end_user` of its holds. It stays the same when the key is rotated.
-        mandates: Its mandates to other providers, as pairs of principal and mandate.
-        expires_at: When it stops working; 0 for never.
-        models: The models that it may call; empty for all.
-        providers: The providers that may serve it; empty for all.
-        regions: The regions in which it may be served; empty for all.
-        rate_limit: Its calls per minute, over all workers; 0 for no limit.
-        parent: The tag of its parent; empty unless it is a child key.
-        label: What the customer calls a child key.
-        max_price: Its price ceiling per million tokens, as in `input=2,output=8`; empty for none.
-        member: The identity of the team member that it belongs to, if any.
-        is_lead: Whether its logins may manage its team.
-        is_paused: Whether the seller has paused its customer.
-    """
-
-    name: str
-    hash: str
-    account: str
-    principal: str
-    spend_key: str = ""
-    mandate: str = ""
-    made_at: int = 0
-    revoked_at: int = 0
-    discount: int = 0
-    tag: str = ""
-    mandates: tuple[tuple[str, str], ...] = ()
-    expires_at: int = 0
-    models: tuple[str, ...] = ()
-    providers: tuple[str, ...] = ()
-    regions: tuple[str, ...] = ()
-    rate_limit: int = 0
-    parent: str = ""
-    label: str = ""
-    max_price: str = ""
-    member: str = ""
-    is_lead: bool = False
-    is_paused: bool = False
-
-    @property
-    def family(self) -> str:
-        """The tag under which a key and its children share their rate limits."""
-        return self.parent or self.tag
-
-    @property
-    def is_valid(self) -> bool:
-        """Whether the key is neither revoked nor expired."""
-        return self.is_valid_at(MACHINE.now_ns())
-
-    def is_valid_at(self, now_ns: int) -> bool:
-        return not self.revoked_at and not 0 < self.expires_at * 10**9 <= now_ns
+    NOTHING = auto()
+    CHILDREN = auto()
+    MADE_KEYS = auto()  # see `ApiKeys.made_with`
 
 
 class ApiKeys:
@@ -198,20 +100,44 @@ class ApiKeys:
             ConfigurationError: It is taken.
         """
         secret = new_secret()
+        member = Member("", payer.account.hex(), payer.principal.hex()).with_payer(payer)
         key = ApiKey(
             require_name(name),
             hash_of(secret),
-            payer.account.hex(),
-            payer.principal.hex(),
+            member.account,
+            member.principal,
+            mandate=member.mandate,
+            mandates=member.mandates,
             made_at=self.database.now_s(),
             discount=discount,
-            **_mandates_of(payer),
-            **dict(restrictions or Restrictions()),
+            **terms.given(restrictions),
         )
         with self.database.change() as change:
-            self.require_free(name)
             self.insert(change, [(key, payer.signer)])
         return secret
+
+    def make_copy(self, name: str, original: str, restrictions: Restrictions | None = None) -> str:
+        """Creates another API key for a key's member, and returns its secret. The copy starts with
+        the terms that were set for the original alone, except for those that are passed.
+
+        Raises:
+            ConfigurationError: The name is taken, or the original is revoked or a child key.
+        """
+        given = terms.given(restrictions)
+        with self.database.change() as change:
+            old = self._load(original).stored
+            if old.revoked_at:
+                raise ConfigurationError(f"The API key {original} is revoked.")
+            if old.parent:  # the copy would outlive the parent
+                raise ConfigurationError(f"{original} is a child key.", advice="Use its parent.")
+            copy = StoredKey(
+                name,
+                old.account,
+                old.member_id,
+                terms={**old.terms, **given},
+                kept_terms=terms.without(old.kept_terms, given),
+            )
+            return key_changes.issue(change, [copy])[0]
 
     def make_child(self, parent: ApiKey, label: str) -> str:
         """Creates a child key with a random name, and returns its secret.
@@ -221,7 +147,7 @@ class ApiKeys:
             NameTaken: A child that is not revoked has this label.
             NotFound: The parent has expired, or was revoked or rotated.
         """
-        label, secret = " ".join(label.split()), new_secret()
+        label = " ".join(label.split())
         if not (label.isprintable() and 0 < len(label) <= limits.MAX_LABEL_CHARACTERS):
             raise InvalidArgument(
                 f"Invalid label. Expected 1 to {limits.MAX_LABEL_CHARACTERS} printable characters."
@@ -230,19 +156,30 @@ class ApiKeys:
             found = self.find_by_hash(parent.hash)
             if found is None or not found[0].is_valid_at(self.database.now_ns()):
                 raise NotFound(f"The API key {parent.name} is no longer valid.")
-            parent, payer = found
+            parent = found[0]
             if parent.parent:
                 raise InvalidArgument("A child key cannot create keys.", advice="Use its parent.")
             _check_new_child(self.children(parent), label)
-            name = f"key-{MACHINE.random_bytes(_TAG_BYTES).hex()}"
-            child = replace(parent, name=name, hash=hash_of(secret), made_at=self.database.now_s())
-            child = replace(child, parent=parent.tag, label=label, tag="", is_lead=False)
-            self.insert(change, [(child, payer.signer)])
-        return secret
+            child = StoredKey(
+                f"key-{new_id()}", parent.account, parent.member_id, parent=parent.tag, label=label
+            )
+            return key_changes.issue(change, [child])[0]
 
     def children(self, parent: ApiKey) -> list[ApiKey]:
         """Returns a key's children, including revoked ones, in order of creation."""
         return self.select(parent=parent.tag)
+
+    def made_with(self, key: ApiKey) -> list[ApiKey]:
+        """Returns the unrevoked keys that whoever had a key's secret may know: its children, the
+        keys that it added or rotated as a lead, and those that were made with any of them.
+        """
+        others = [each for each in self.select(account=key.account) if each.tag != key.tag]
+        makers = {key.tag}
+        while True:
+            made = [each for each in others if each.parent in makers or each.made_by in makers]
+            if makers.issuperset(each.tag for each in made):
+                return [each for each in made if not each.revoked_at]
+            makers.update(each.tag for each in made)
 
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.
@@ -251,49 +188,60 @@ class ApiKeys:
             InvalidArgument: It is invalid.
             ConfigurationError: A key has it. The name of a revoked key can be used again.
         """
-        if self.select(name=require_name(name), revoked_at=0):
-            raise _name_taken_error(name)
+        key_changes.require_free(self.database, [name])
 
-    def rotate(self, name: str) -> str:
-        """Replaces an API key's secret and returns the new secret. Its children are revoked,
-        because a thief of the old secret could have created them. All else stays the same.
+    def rotate(self, name: str, *, ends: Ends = Ends.CHILDREN, by: ApiKey | None = None) -> str:
+        """Replaces an API key's secret and returns the new secret. By default its children are
+        revoked, because a thief of the old secret could have created them. All else stays the same.
+        `by` is the key of the customer's login that gets the new secret.
 
         Raises:
             ConfigurationError: There is no such key, or it is revoked.
         """
         secret = new_secret()
-        with self.database.change() as change:
-            key, seed = self._load_key_and_seed(name)
+        with self.database.change(is_bulk=ends is Ends.MADE_KEYS) as change:
+            key = self.get(name)
             if key.revoked_at:
                 raise ConfigurationError(
                     f"The API key {name} is revoked.",
                     advice="Create it again with `tallystick gateway new-key --customer`.",
                 )
-            old, key = key, replace(key, hash=hash_of(secret))
-            sealed = self.database.cipher(change).encrypt(seed, asdict(key))
-            self._update(change, name, hash=key.hash, sealed=sealed)
-            self._update_children(change, key, revoked_at=self.database.now_s())
-            _record(change, "key.rotated", old, fingerprint=old.hash[:FINGERPRINT_DIGITS])
+            self.update(change, key, hash=hash_of(secret))
+            if by is None or by.tag != key.tag:
+                self.update(change, key, made_by=by.tag if by else "")
+            if ends is Ends.MADE_KEYS:
+                key_changes.revoke_all(change, self.made_with(key))
+            elif ends is Ends.CHILDREN:
+                key_changes.revoke_children(change, key)
+            key_changes.record(
+                change, "key.rotated", key, fingerprint=key.hash[:FINGERPRINT_DIGITS]
+            )
         return secret
 
     def replace_payer(self, payer: Payer, renew: Callable[[Payer], Payer]) -> None:
         """Changes the mandates or the SPEND key of a payer's API key, and of its parent and that
         key's children. Their secrets, logins and calls stay.
         """
-        account = payer.account.hex()
         with self.database.change() as change:
-            families = {x.family for x in self.select(account=account, tag=payer.tag.hex())}
-            for key, old in self.find(account=account):
-                if key.family in families:
-                    self.set_payer(change, key, renew(old))
+            for key, old in self.find(account=payer.account.hex(), tag=payer.tag.hex()):
+                self.set_payer(change, key, renew(old))
 
     def set_payer(self, change: WriteTransaction, key: ApiKey, new: Payer) -> None:
-        seed, public = (new.signer.key.seed, new.signer.public_key) if new.signer else (b"", b"")
-        values = _mandates_of(new) | {"spend_key": public.hex()}
-        sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
-        self._update(change, key.name, sealed=sealed, **values)
-        if not key.parent:
-            _record(change, "key.payer_changed", key, **values)
+        """Changes what pays for a key's family. If its member has other keys, those pay as before,
+        and the family moves to the member that pays in the new way.
+        """
+        old = self._load(key.name).member
+        keys = self.select(member_id=old.id, revoked_at=0)
+        family = [each for each in keys if each.family == key.family]
+        member = old.with_payer(new)
+        if not key.member and (old.identity or family != keys):
+            member = replace(member, id=new_id(), identity="", label="")
+        member = _paying_alike(self.database, member) or member
+        members.save(change, [member])
+        for each in keys:
+            self.update(change, each, member_id=member.id if each in family else old.id)
+        details = {name: getattr(member, name) for name in ("mandate", "mandates", "spend_key")}
+        key_changes.record(change, "key.payer_changed", family[0] if family else key, **details)
 
     def revoke(self, name: str) -> ApiKey:
         """Revokes an API key and its children. Running calls are allowed to finish.
@@ -301,7 +249,9 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        return self._update_row(name, revoked_at=self.get(name).revoked_at or self.database.now_s())
+        with self.database.change() as change:
+            key_changes.revoke_all(change, [self.get(name)])
+            return self.get(name)
 
     def set_discount(self, name: str, discount: int) -> None:
         """Sets an API key's discount in basis points (below 10,000), from its next call on.
@@ -309,7 +259,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        self._update_row(name, discount=discount)
+        self.set_terms(name, {"discount": discount})
 
     def restrict(self, name: str, restrictions: Restrictions) -> ApiKey:
         """Changes those restrictions of an API key that were passed to `Restrictions`.
@@ -317,31 +267,64 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        return self._update_row(name, **restrictions.model_dump(exclude_unset=True))
+        return self.set_terms(name, terms.given(restrictions))
+
+    def set_terms(self, name: str, given: Terms) -> ApiKey:
+        """Changes some terms as the seller. The main key stands for its customer, and the own key
+        of a member with an identity stands for that member.
+
+        Raises:
+            ConfigurationError: There is no such key, or it is a child key.
+        """
+        with self.database.change(is_bulk=True) as change:
+            old = self._load(name)
+            key_changes.require_own_terms(old.key)
+            if old.key.member == MAIN:
+                key_changes.set_customer_terms(change, old.customer, given)
+            elif old.key.member:
+                key_changes.set_member_terms(change, old.member, given)
+            else:
+                self.update(change, old.key, terms={**old.stored.terms, **given})
+                key_changes.end_kept_terms(change, given, id=old.key.id)
+                reload_keys(change, parent=old.key.tag)
+            key_changes.record_terms(change, old.key, given)
+            return self.get(name)
+
+    def update(self, change: WriteTransaction, key: ApiKey, /, **values: object) -> None:
+        """Changes columns of a key's row."""
+        key_changes.update(change, key, **values)
 
     def get(self, name: str) -> ApiKey:
-        """Returns a key by its name.
+        """Returns the newest key with a name.
 
         Raises:
             ConfigurationError: There is no such key.
         """
-        found = self.select(name=name) if name.isprintable() else []
-        if not found:
-            raise NotFound(f"API key {name} not found.")
-        return found[0]
+        return self._load(name).key
 
     def all(self) -> list[ApiKey]:
         """Returns all API keys, in order of creation."""
         return self.select()
 
     def page(self, after: str, size: int) -> list[ApiKey]:
-        """Returns the API keys whose names follow `after`."""
+        """Returns the newest API key of each name that follows `after`."""
         name = API_KEYS.c.name
-        return [*map(_key_of, self.database.rows(API_KEYS, name > after, order=[name], limit=size))]
+        found: dict[str, ApiKey] = {}
+        while len(found) < size:
+            rows = self.database.rows(API_KEYS, name > after, order=[name], limit=size - len(found))
+            if not rows:
+                break
+            after = rows[-1]["name"]
+            newest = {row["name"]: row for row in rows}
+            rows += self.database.rows(API_KEYS, name=after)  # the limit may have cut them off
+            newest |= {row["name"]: row for row in key_rows.by_age(rows)}
+            found |= {x.key.name: x.key for x in key_rows.load(self.database, newest.values())}
+        return [*found.values()]
 
     def is_spend_key_used(self, key: ApiKey) -> bool:
         """Whether an API key that is not revoked has the same SPEND key."""
-        return bool(self.select(spend_key=key.spend_key, revoked_at=0))
+        holders = members.select(self.database, spend_key=key.spend_key)
+        return any(self.select(member_id=each.id, revoked_at=0) for each in holders)
 
     def signer(self, key: ApiKey) -> Signer | None:
         """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
@@ -351,7 +334,7 @@ class ApiKeys:
 
     def payer_of(self, name: str) -> Payer:
         """Returns who pays for the API key with this name."""
-        return _payer(*self._load_key_and_seed(name))
+        return self._load(name).payer()
 
     def payer(self, secret: str) -> tuple[str, Payer] | None:
         """Returns the name and the payer of the API key with this secret, or None if the secret is
@@ -370,88 +353,73 @@ class ApiKeys:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
         return next(iter(self.find(hash=hashed)), None)
 
+    def find_of_member(self, account: str, identity: str) -> tuple[ApiKey, Payer] | None:
+        """Returns a member's own API key and its payer, unless that key is revoked."""
+        member = members.named(self.database, account, identity)
+        return next(iter(self.find(tag=member.id)), None) if member else None
+
     def find(
         self,
         *conditions: ColumnElement[bool],
         **equal: Any,  # noqa: ANN401 - values of columns
     ) -> list[tuple[ApiKey, Payer]]:
         """Returns the matching keys that are not revoked, each with its payer."""
-        rows = self.database.rows(API_KEYS, *conditions, revoked_at=0, **equal)
-        return [*map(_with_payer, self.database.decrypted(API_KEYS, rows))]
+        return [(x.key, x.payer()) for x in self._select(*conditions, revoked_at=0, **equal)]
 
-    def select(self, **equal: Any) -> list[ApiKey]:  # noqa: ANN401
-        rows = self.database.rows(API_KEYS, **equal)
-        return [_key_of(row) for row in sorted(rows, key=lambda each: each["position"])]
-
-    def _load_key_and_seed(self, name: str) -> tuple[ApiKey, bytes]:
-        rows = self.database.rows(API_KEYS, name=name) if name.isprintable() else []
-        for row, seed in self.database.decrypted(API_KEYS, rows):
-            return _key_of(row), seed
-        raise NotFound(f"API key {name} not found.")
-
-    def _update(self, change: WriteTransaction, name: str, /, **values: object) -> None:
-        rows = self.database.rows(API_KEYS, name=name)
-        self.database.put(change, API_KEYS, rows, revision=change.revision, **values)
-
-    def _update_children(self, change: WriteTransaction, key: ApiKey, /, **values: object) -> None:
-        rows = self.database.rows(API_KEYS, parent=key.tag, revoked_at=0)
-        self.database.put(change, API_KEYS, rows, revision=change.revision, **values)
-
-    def _update_row(self, name: str, **values: object) -> ApiKey:
-        with self.database.change() as change:
-            key = self.get(name)
-            if key.parent and "revoked_at" not in values:
-                raise ConfigurationError(
-                    f"{name} is a child key, which has its parent's restrictions and discount.",
-                    advice="Change the parent.",
-                )
-            self._update(change, name, **values)
-            self._update_children(change, key, **values)
-            if key.member == MAIN and "revoked_at" not in values:
-                self._update_members(change, key, self.get(name))
-            if new := {x: value for x, value in values.items() if value != getattr(key, x)}:
-                action = "key.revoked" if "revoked_at" in new else "key.changed"
-                _record(change, action, key, before={x: getattr(key, x) for x in new}, after=new)
-        return self.get(name)
-
-    def _update_members(self, change: WriteTransaction, old: ApiKey, new: ApiKey) -> None:
-        """What a member has inherited from the main key follows that. The rest only narrows."""
-        rows, lifted = (
-            self.database.rows(API_KEYS, account=old.account, revoked_at=0),
-            Restrictions(),
-        )
-        for row in (each for each in rows if each["member"] and each["name"] != old.name):
-            own = _key_of(row)
-            same = {x: none for x, none in lifted if getattr(own, x) == getattr(old, x)}
-            values = inherit(replace(own, **same), new)
-            self.database.put(change, API_KEYS, [row], revision=change.revision, **values)
+    def select(self, **equal: Any) -> list[ApiKey]:  # noqa: ANN401 - fields of `ApiKey`
+        return [each.key for each in self._select(**equal)]
 
     def insert(
         self, change: WriteTransaction, keys: Iterable[tuple[ApiKey, Signer | None]]
     ) -> None:
-        cipher, rows, keys = self.database.cipher(change), [], [*keys]
-        accounts = {key.account for key, _ in keys}
-        known = {x: row for x in accounts for row in self.database.rows(CUSTOMERS, account=x)}
-        for index, (key, signer) in enumerate(keys):
-            state = known[key.account]["state"] if key.account in known else ""
-            if state not in {"", "paused"}:
-                raise closed_error(known[key.account]["name"])
-            row = asdict(key) | {
-                "is_paused": bool(state),
-                "spend_key": signer.public_key.hex() if signer else "",
-                "tag": (key.member and key.tag) or MACHINE.random_bytes(_TAG_BYTES).hex(),
-                "position": change.revision << 24 | index,
-                "revision": change.revision,
-            }
-            rows.append(row | {"sealed": cipher.encrypt(signer.key.seed if signer else b"", row)})
-            given = {x: row[x] for x in _RECORDED if row[x]}
-            _record(change, "key.created", _key_of(row), **given)
-        self.database.put(change, API_KEYS, rows)
-        first = {row["account"]: row for row in reversed(rows)}  # its name becomes the customer's
-        new = [x for id_, x in first.items() if id_ not in known]
-        self.database.put(change, CUSTOMERS, new)
-        for row in new:
-            audit_log.record(change, "customer.created", row["name"], account=row["account"])
+        """Stores keys whose SPEND keys or mandates are already on the ledger. Keys that pay alike
+        share a member. An unknown account becomes a customer with the name of its first key.
+        """
+        rows = []
+        for key, signer in keys:
+            if customers.find(self.database, key.account) is None:
+                customer = Customer(key.account, key.principal, key.name)
+                customers.save(self.database, change, customer, "created")
+            new = Member(new_id(), key.account, key.principal, joined_at=self.database.now_s())
+            new = replace(new, mandate=key.mandate, mandates=key.mandates)
+            new = new.with_spend_key(signer.key if signer else None)
+            known = _paying_alike(self.database, new)
+            if known is None:
+                members.save(change, [new])
+            row = StoredKey(
+                key.name,
+                key.account,
+                (known or new).id,
+                key.hash,
+                tag=new.id,
+                parent=key.parent,
+                label=key.label,
+                is_lead=key.is_lead,
+                terms=terms.without_defaults(terms.terms_of(key)),
+                made_at=key.made_at,
+                revoked_at=key.revoked_at,
+            )
+            rows.append(row)
+        key_changes.insert(change, rows)
+
+    def _select(
+        self,
+        *conditions: ColumnElement[bool],
+        **equal: Any,  # noqa: ANN401 - fields of `ApiKey`
+    ) -> list[LoadedKey]:
+        derived = {name: equal.pop(name) for name in _DERIVED & equal.keys()}
+        rows = key_rows.by_age(self.database.rows(API_KEYS, *conditions, **equal))
+        return [
+            each
+            for each in key_rows.load(self.database, rows)
+            if all(getattr(each.key, name) == value for name, value in derived.items())
+        ]
+
+    def _load(self, name: str) -> LoadedKey:
+        found = self._select(name=name) if name.isprintable() else []
+        if not found:
+            raise NotFound(f"API key {name} not found.")
+        return found[-1]
 
     def _check_directory(self, directory: Path) -> None:
         """Prevents moving or adding keys to another gateway's database, and taking the key files
@@ -486,7 +454,7 @@ class ApiKeys:
                     continue
                 try:
                     if key.name in known:
-                        raise _name_taken_error(key.name)
+                        raise key_changes.name_taken_error(key.name)
                     moved.append((key, old_key_files.signer(path, entry)))
                 except (ConfigurationError, ValueError) as error:
                     _LOG.error("The API key %s stays in %s, unused: %s", key.name, path, error)
@@ -495,51 +463,13 @@ class ApiKeys:
         old_key_files.keep_only(path, [entry for entry, _ in entries], left)
 
 
-def hash_of(secret: str) -> str:
-    return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
-
-
-def _record(change: WriteTransaction, action: str, key: ApiKey, /, **details: object) -> None:
-    audit_log.record(change, action, key.name, account=key.account, tag=key.tag, **details)
-
-
-def inherit(own: ApiKey, main: ApiKey) -> dict[str, Any]:
-    """Returns a member's restrictions within those of its team's main key, and its discount."""
-    values: dict[str, Any] = {"discount": main.discount}
-    for name in ("models", "providers", "regions"):
-        mine, teams = getattr(own, name), getattr(main, name)
-        common = tuple(x for x in mine if x in teams) or ("none",)  # an empty list allows all
-        values[name] = common if mine and teams else mine or teams
-    for name in ("expires_at", "rate_limit"):
-        values[name] = min(filter(None, (getattr(own, name), getattr(main, name))), default=0)
-    return values | {"max_price": main.max_price or own.max_price}
-
-
-def closed_error(customer: str) -> Rejected:
-    return Rejected("The customer %(name)s is closed.", name=customer)
-
-
-def _plain(price: object) -> object:
-    """Writes a float without an exponent."""
-    return f"{Decimal(str(price)):f}" if isinstance(price, float) else price
-
-
-def _mandates_of(payer: Payer) -> dict[str, Any]:
-    return {
-        "mandate": "" if payer.mandate is None else payer.mandate.hex(),
-        "mandates": tuple((to.hex(), mandate.hex()) for to, mandate in payer.mandates),
-    }
-
-
-def new_secret() -> str:
-    return PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
-
-
-def _name_taken_error(name: str) -> NameTaken:
-    return NameTaken(
-        f"API key {name} already exists.",
-        advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
-    )
+def _paying_alike(database: Database, wanted: Member) -> Member | None:
+    """Returns the member with the same account, and the same SPEND key or mandates."""
+    for member in members.select(database, spend_key=wanted.spend_key, account=wanted.account):
+        has_same = member.mandate == wanted.mandate and {*member.mandates} == {*wanted.mandates}
+        if has_same and member.principal == wanted.principal:
+            return member
+    return None
 
 
 def _check_new_child(children: list[ApiKey], label: str) -> None:
@@ -556,31 +486,3 @@ def _check_new_child(children: list[ApiKey], label: str) -> None:
             "including revoked ones.",
             advice="Ask the seller for a new API key.",
         )
-
-
-def _key_of(row: Row) -> ApiKey:
-    values = {each.name: row[each.name] for each in fields(ApiKey)}
-    values["mandates"] = [*map(tuple, values["mandates"])]
-    lists = {name: tuple(value) for name, value in values.items() if type(value) is list}
-    return ApiKey(**values | lists | {x: bool(values[x]) for x in ("is_lead", "is_paused")})
-
-
-def _with_payer(decrypted: tuple[Any, bytes]) -> tuple[ApiKey, Payer]:
-    row, seed = decrypted
-    key = _key_of(row)
-    return key, _payer(key, seed)
-
-
-def _payer(key: ApiKey, seed: bytes) -> Payer:
-    principal = PrincipalId(bytes.fromhex(key.principal))
-    return Payer(
-        AccountId(bytes.fromhex(key.account)),
-        principal,
-        Signer(SigningKey(seed), principal, key.name) if seed else None,
-        MandateId(bytes.fromhex(key.mandate)) if key.mandate else None,
-        key.discount,
-        tuple(
-            (PrincipalId(bytes.fromhex(a)), MandateId(bytes.fromhex(b))) for a, b in key.mandates
-        ),
-        bytes.fromhex(key.tag),
-    )

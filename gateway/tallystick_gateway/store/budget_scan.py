@@ -1,6 +1,6 @@
 """The queries with which the gateway watches balances and budgets. All of them block."""
 
-from tallystick_gateway.store import members
+from tallystick_gateway.store import key_rows
 from tallystick_gateway.store.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.store.schema import CUSTOMERS
 
@@ -22,12 +22,9 @@ def limited(keys: ApiKeys, account: str) -> dict[str, list[str]]:
     """Returns the names of an account's API keys by the subject of their limits. The team's key
     has no names.
     """
-    rows, team = (
-        keys.database.rows(CUSTOMERS, account=account),
-        members.of_team(keys.database, account),
-    )
+    rows = keys.database.rows(CUSTOMERS, account=account)
     found: dict[str, list[str]] = {row["team_key"]: [] for row in rows}
-    for key in spenders(keys, account):
-        subject = team[key.member].first_key if key.member in team else key.spend_key
-        found.setdefault(subject, []).append(key.name)
+    for each in key_rows.select(keys.database, account=account, revoked_at=0):
+        if not each.key.parent:
+            found.setdefault(each.member.first_key, []).append(each.key.name)
     return found

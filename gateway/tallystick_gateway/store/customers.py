@@ -2,23 +2,18 @@
 
 import re
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, fields, replace
-from itertools import islice
+from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final
 
 from sqlalchemy import or_
 
-from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
-from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import AlreadyTaken, NotFound
+from tallystick import AccountId, InvalidArgument
+from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
 from tallystick_gateway.store import audit_log
-from tallystick_gateway.store.api_keys import MAIN, ApiKeys, closed_error
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, OWNER_KEYS
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
+from tallystick_gateway.store.terms import Terms
 
-_IDS_PER_QUERY: Final = 500
-_FEW: Final = 3
-_HAS_SPEND_KEY: Final = API_KEYS.c.spend_key != ""
 PAUSED: Final = "paused"
 CLOSING: Final = "closing"
 CLOSED: Final = "closed"
@@ -29,7 +24,7 @@ class Customer:
     """A customer, which is also a team. Ids and keys are in hexadecimal.
 
     Attributes:
-        account: The account that pays.
+        account: The account that pays, which is also the customer's permanent ID.
         principal: That account's owner.
         name: Its name in commands and URLs.
         display_name: Its name on pages, in any script; empty for `name`.
@@ -40,6 +35,7 @@ class Customer:
         zone: The time zone of its budgets.
         default_budget: That of new members, as JSON.
         takeover: The code of a takeover that awaits the seller's approval.
+        terms: Those for all of its API keys.
     """
 
     account: str
@@ -53,6 +49,7 @@ class Customer:
     zone: str = "UTC"
     default_budget: str = ""
     takeover: str = ""
+    terms: Terms = field(default_factory=dict, compare=False)
 
     @property
     def id(self) -> AccountId:
@@ -75,6 +72,11 @@ def find(database: Database, account: str) -> Customer | None:
     return next(map(_customer_of, database.rows(CUSTOMERS, account=account)), None)
 
 
+def find_all(database: Database, accounts: Iterable[str]) -> dict[str, Customer]:
+    rows = database.rows_in(CUSTOMERS, "account", accounts)
+    return {row["account"]: _customer_of(row) for row in rows}
+
+
 def get(database: Database, customer: str) -> Customer:
     """Returns a customer by its name, its display name or its account's id."""
     account = account_of(database, customer)
@@ -87,14 +89,14 @@ def managed(database: Database) -> list[Customer]:
     return [*map(_customer_of, database.rows(CUSTOMERS, is_managed=1))]
 
 
-def require_free(keys: ApiKeys, name: str) -> None:
-    if keys.database.rows(CUSTOMERS, name=name) or keys.select(name=name, revoked_at=0):
+def require_free(database: Database, name: str) -> None:
+    if database.rows(CUSTOMERS, name=name) or database.rows(API_KEYS, name=name, revoked_at=0):
         raise AlreadyTaken("A customer or an API key is already named %(name)s.", "name", name=name)
 
 
 def require_open(customer: Customer) -> None:
     if not customer.is_open:
-        raise closed_error(customer.name)
+        raise Rejected("The customer %(name)s is closed.", name=customer.name)
 
 
 def save(
@@ -117,31 +119,6 @@ def update(database: Database, customer: Customer, action: str, **values: object
         return save(database, change, customer, action, **values)
 
 
-def adopt_team_key(database: Database, customer: Customer, key: str) -> Customer:
-    """Stores a team's key, unless a concurrent request was faster."""
-    with database.change(is_quiet=True) as change:
-        known = find(database, customer.account) or customer
-        return save(database, change, customer, "", team_key=known.team_key or key)
-
-
-def set_state(keys: ApiKeys, customer: Customer, state: str) -> Customer:
-    """Changes a customer's state, and pauses, resumes or revokes its API keys to match."""
-    database, account = keys.database, customer.account
-    with database.change(is_bulk=True) as change:
-        known = find(database, account) or customer
-        if known.state == state or (known.state, state) == (CLOSED, CLOSING):
-            return known
-        if state in {CLOSING, CLOSED}:
-            for key in keys.select(account=account, parent="", revoked_at=0):
-                keys.revoke(key.name)
-        elif known.is_managed and not known.is_open:
-            raise closed_error(known.name)
-        rows = database.rows(API_KEYS, account=account, revoked_at=0)
-        database.put(change, API_KEYS, rows, revision=change.revision, is_paused=bool(state))
-        action = {"": "resumed"}.get(state, state)
-        return save(database, change, known, action, state=state)
-
-
 def page(database: Database, after: str, size: int | None) -> list[Customer]:
     """Returns the customers whose accounts follow `after`."""
     account = CUSTOMERS.c.account
@@ -159,11 +136,8 @@ def search(database: Database, text: str, start: int, size: int) -> list[Custome
 
 
 def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
-    ids, found = (each.hex() for each in accounts), dict[bytes, str]()
-    while part := [*islice(ids, _IDS_PER_QUERY)]:
-        rows = database.rows(CUSTOMERS, CUSTOMERS.c.account.in_(part))
-        found |= {bytes.fromhex(row["account"]): _customer_of(row).title for row in rows}
-    return found
+    found = find_all(database, (each.hex() for each in accounts))
+    return {customer.id: customer.title for customer in found.values()}
 
 
 def accounts_named(database: Database, name: str) -> list[AccountId]:
@@ -184,50 +158,6 @@ def account_of(database: Database, customer: str) -> AccountId | None:
     if len(found) > 1:
         raise InvalidArgument(f"Several customers are named {customer}. Pass the account's id.")
     return found[0] if found else None
-
-
-def spenders(keys: ApiKeys, accounts: Iterable[bytes]) -> list[Payer]:
-    """Returns keys that can read these accounts: the OWNER key of a managed customer, or the SPEND
-    keys of unrevoked API keys. Of a team's members, a few are enough.
-    """
-    ids, database, found = (each.hex() for each in accounts), keys.database, list[Payer]()
-    while part := {*islice(ids, _IDS_PER_QUERY)}:
-        known = {x["account"]: x for x in database.rows(CUSTOMERS, CUSTOMERS.c.account.in_(part))}
-        owners = database.rows(OWNER_KEYS, OWNER_KEYS.c.account.in_(part))
-        for row, seeds in database.decrypted(OWNER_KEYS, owners):
-            if customer := known.get(row["account"]):
-                principal = PrincipalId(bytes.fromhex(customer["principal"]))
-                signer = Signer(SigningKey(seeds[:32]), principal)
-                found.append(Payer(_customer_of(customer).id, principal, signer))
-                part.discard(row["account"])
-        usable = _HAS_SPEND_KEY, API_KEYS.c.parent == ""
-        own = keys.find(API_KEYS.c.account.in_(part), API_KEYS.c.member.in_(["", MAIN]), *usable)
-        for account in part - {key.account for key, _ in own}:
-            own += keys.find(*usable, account=account, limit=_FEW)
-        found += [payer for _, payer in own]
-    return found
-
-
-def key_names(
-    database: Database, accounts: Iterable[bytes], tags: Iterable[bytes]
-) -> dict[bytes, str]:
-    """Returns the titles of these accounts' API keys with these tags. Each names its member,
-    because labels are not unique, and a member chooses those of its child keys.
-    """
-    ids, found = (each.hex() for each in tags), dict[bytes, str]()
-    of_accounts = API_KEYS.c.account.in_([each.hex() for each in accounts])
-    while part := [*islice(ids, _IDS_PER_QUERY)]:
-        for row in database.rows(API_KEYS, of_accounts, API_KEYS.c.tag.in_(part)):
-            member = "" if row["member"] == MAIN else row["member"]
-            title = f"{row['label']} ({member})" if row["label"] and member else row["label"]
-            found[bytes.fromhex(row["tag"])] = title or member or row["name"]
-    return found
-
-
-def parents_of(database: Database, account: str) -> dict[str, str]:
-    """Returns the tags of an account's child keys, each with its parent's."""
-    rows = database.rows(API_KEYS, API_KEYS.c.parent != "", account=account)
-    return {row["tag"]: row["parent"] for row in rows}
 
 
 def _customer_of(row: Row) -> Customer:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -36,6 +37,7 @@ from tallystick_gateway.store.upgrade import upgrade
 if TYPE_CHECKING:
     from sqlalchemy.dialects import postgresql, sqlite
 
+_VALUES_PER_QUERY: Final = 500  # SQLite 3.24 allows 999 parameters
 _SELECT_VERSION: Final = "SELECT schema_version FROM gateway_state"
 
 
@@ -175,6 +177,18 @@ class Database(DatabaseEngine):
         """Like `put`, in the running change or else in a new one."""
         with self.change() as change:
             self.put(change, table, rows)
+
+    def rows_in(self, table: Table, column: str, values: Iterable[str]) -> list[Row]:
+        """Returns a bound table's genuine rows that have any of these values in a column."""
+        wanted = set(values)
+        if len(wanted) == 1:  # a prepared query
+            equal: dict[str, Any] = {column: wanted.pop()}
+            return self.rows(table, **equal)
+        remaining = iter(wanted)
+        found: list[Row] = []
+        while part := [*islice(remaining, _VALUES_PER_QUERY)]:
+            found += self.rows(table, table.c[column].in_(part))
+        return [row for row in found if row[column] in wanted]
 
     def put(
         self, change: WriteTransaction, table: Table, rows: Iterable[Row], /, **values: object

@@ -2,6 +2,7 @@
 
 from tallystick import InvalidArgument, MandateId, MandateRow
 from tallystick_gateway.billing.payer import Payee, Payer
+from tallystick_gateway.store import key_rows
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import API_KEYS, KNOWN_MANDATES
 
@@ -21,11 +22,11 @@ def mandate_uses(database: Database, payer: Payer, payee: Payee) -> dict[Mandate
     unrevoked key has each.
     """
     found: dict[MandateId, bool] = {}
-    rows = database.rows(API_KEYS, account=payer.account.hex())
-    for row in sorted(rows, key=lambda each: -each["revoked_at"]):
-        own, other = row["mandate"], dict(row["mandates"]).get(payee.signer.principal.hex())
-        if mandate := own if payee.is_own and own else other:
-            found[MandateId(bytes.fromhex(mandate))] = not row["revoked_at"]
+    keys = [each.key for each in key_rows.select(database, account=payer.account.hex())]
+    for key in sorted(keys, key=lambda each: -each.revoked_at):
+        other = dict(key.mandates).get(payee.signer.principal.hex())
+        if mandate := key.mandate if payee.is_own and key.mandate else other:
+            found[MandateId(bytes.fromhex(mandate))] = not key.revoked_at
     return found
 
 

@@ -1,124 +1,172 @@
 """The members of teams, and the OWNER keys of managed customers. All of it blocks.
 
-A member's row outlives its API key. It keeps the SPEND key on which the ledger counts the member's
-spending, so that removing and adding a member resets nothing. Budgets are only on the ledger.
+A member is active while it has an unrevoked API key. Its row is never deleted, and keeps its terms
+and the SPEND key on which the ledger counts its spending. So removing and adding a member resets
+nothing. Budgets are only on the ledger.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, fields, replace
-from typing import Any
+from typing import Any, Final, Self
 
-from tallystick import AccountId, PrincipalId, Signer, SigningKey
-from tallystick_gateway import limits
-from tallystick_gateway.errors import AlreadyTaken, Rejected
+from tallystick import AccountId, MandateId, PrincipalId, Signer, SigningKey
+from tallystick.environment import MACHINE
+from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.store import audit_log, customers
-from tallystick_gateway.store.api_keys import ApiKey, ApiKeys, hash_of, new_secret
+from tallystick_gateway.store.changes import reload_keys
 from tallystick_gateway.store.customers import Customer
-from tallystick_gateway.store.database import Database, WriteTransaction
+from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import MEMBERS, OWNER_KEYS
+from tallystick_gateway.store.terms import Terms, without
+
+MAIN: Final = "*"  # the identity of the member that has a team's main key
+_ID_BYTES: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A current or former member of a team.
+    """A current or former member of a team. It pays with a SPEND key, or under mandates.
 
     Attributes:
+        id: Its permanent ID, which is also the tag of its own API key.
         account: The team's account.
-        identity: An e-mail address, an OpenID Connect subject, or another lasting name.
-        tag: The tag of all API keys that it has had.
-        first_key: The first SPEND key of its chain, which the ledger's limits name.
-        seed: The private SPEND key.
+        principal: That account's owner.
+        identity: An e-mail address or another lasting name. Empty if it is known only by the name
+            of its API key: it then has no single sign-on, and leads cannot change it.
+        label: What pages call it.
+        terms: Those that the seller has set.
+        lead_terms: Those that its team's leads have set.
+        seed: Its private SPEND key.
+        spend_key: Its public SPEND key.
+        first_key: The SPEND key that has its budget. Later keys descend from that key.
+        anchor_key: The key that `first_key` was rotated to when it was retired. Nobody has its
+            secret. It keeps the budget in force for the SPEND keys that are delegated under it.
+        mandate: Its mandate to the gateway's own provider.
+        mandates: Its mandates to other providers, as pairs of principal and mandate.
+        joined_at: When it got its first API key; 0 if adding it was interrupted.
     """
 
+    id: str
     account: str
-    identity: str
-    tag: str
-    first_key: str
-    seed: bytes = field(repr=False)
+    principal: str
+    identity: str = ""
+    label: str = ""
+    terms: Terms = field(default_factory=dict)
+    lead_terms: Terms = field(default_factory=dict)
+    seed: bytes = field(default=b"", repr=False)
+    spend_key: str = ""
+    first_key: str = ""
+    anchor_key: str = ""
+    mandate: str = ""
+    mandates: tuple[tuple[str, str], ...] = ()
+    joined_at: int = 0
+
+    @property
+    def has_mandates(self) -> bool:
+        return bool(self.mandate or self.mandates)
+
+    @property
+    def budget_level(self) -> int:
+        """The number of delegations from its SPEND key up to the key that has its budget."""
+        return 1 if self.anchor_key else 0
+
+    def payer(self, name: str = "") -> Payer:
+        principal = PrincipalId(bytes.fromhex(self.principal))
+        return Payer(
+            AccountId(bytes.fromhex(self.account)),
+            principal,
+            Signer(SigningKey(self.seed), principal, name) if self.seed else None,
+            MandateId(bytes.fromhex(self.mandate)) if self.mandate else None,
+            mandates=tuple(
+                (PrincipalId(bytes.fromhex(payee)), MandateId(bytes.fromhex(mandate)))
+                for payee, mandate in self.mandates
+            ),
+            budget_level=self.budget_level,
+        )
+
+    def with_sellers_terms(self, given: Terms) -> Self:
+        """The seller's values replace those of the team's leads."""
+        lead_terms = without(self.lead_terms, given)
+        return replace(self, terms={**self.terms, **given}, lead_terms=lead_terms)
+
+    def with_spend_key(self, key: SigningKey | None) -> Self:
+        """Returns the member with a SPEND key that has a budget of its own."""
+        public = key.public_key.hex() if key else ""
+        seed = key.seed if key else b""
+        return replace(self, seed=seed, spend_key=public, first_key=public, anchor_key="")
+
+    def with_next_key(self, key: SigningKey) -> Self:
+        """Returns the member with a SPEND key that continues its budget."""
+        return replace(self, seed=key.seed, spend_key=key.public_key.hex())
+
+    def with_payer(self, payer: Payer) -> Self:
+        new = replace(
+            self,
+            mandate=payer.mandate.hex() if payer.mandate else "",
+            mandates=tuple((payee.hex(), mandate.hex()) for payee, mandate in payer.mandates),
+        )
+        key = payer.signer.key if payer.signer else None
+        return new if key and key.seed == self.seed else new.with_spend_key(key)
 
 
-def of_team(database: Database, account: str, **equal: Any) -> dict[str, Member]:  # noqa: ANN401
-    """Returns a team's current and former members by identity."""
-    names = [each.name for each in fields(Member) if each.name != "seed"]
-    rows = database.decrypted(MEMBERS, database.rows(MEMBERS, account=account, **equal))
-    return {row["identity"]: Member(**{x: row[x] for x in names}, seed=seed) for row, seed in rows}
+def new_id() -> str:
+    return MACHINE.random_bytes(_ID_BYTES).hex()
 
 
-def first_keys(database: Database, account: str) -> dict[str, str]:
-    return {x["identity"]: x["first_key"] for x in database.rows(MEMBERS, account=account)}
+def select(database: Database, **equal: Any) -> list[Member]:  # noqa: ANN401 - columns
+    return _members_of(database, database.rows(MEMBERS, **equal))
 
 
-def keys_of(keys: ApiKeys, account: str, **equal: str) -> dict[str, ApiKey]:
-    """Returns the newest API key of each of a team's members, by identity."""
-    found = sorted(keys.select(account=account, parent="", **equal), key=lambda x: not x.revoked_at)
-    return {each.member: each for each in found if each.member}
+def find(database: Database, member_id: str) -> Member | None:
+    return next(iter(select(database, id=member_id)), None)
 
 
-def claim(database: Database, wanted: Sequence[Member], dead: Collection[bytes]) -> list[Member]:
-    """Stores members before the ledger learns their keys, and returns what is stored. An existing
-    member stays as it is, unless its seed is among the `dead`.
-    """
-    with database.change(is_quiet=True, is_bulk=True) as change:
-        known = of_team(database, wanted[0].account)
-        new = [
-            replace(each, tag=known.get(each.identity, each).tag)
-            for each in wanted
-            if each.identity not in known or known[each.identity].seed in dead
-        ]
-        known |= {each.identity: each for each in new}
-        if len(known) > limits.MAX_TEAM_MEMBERS + 1:  # and the team's main key
-            raise team_full_error()
-        _save(database, change, new)
-    return [known[each.identity] for each in wanted]
+def find_all(database: Database, ids: Iterable[str]) -> dict[str, Member]:
+    return {each.id: each for each in _members_of(database, database.rows_in(MEMBERS, "id", ids))}
 
 
-def issue(
-    keys: ApiKeys,
-    customer: Customer,
-    new: Sequence[tuple[Member, ApiKey, dict[str, str]]],
-    *,
-    is_new_customer: bool = False,
-    owner: SigningKey | None = None,
-) -> list[str]:
-    """Creates all of these members' API keys or none, and returns their secrets. Each comes with
-    its budget for the audit log. `owner` is the key of a new managed customer.
-    """
-    database, secrets = keys.database, [new_secret() for _ in new]
+def named(database: Database, account: str, identity: str) -> Member | None:
+    found = select(database, account=account, identity=identity) if identity else []
+    return next(iter(found), None)
+
+
+def of_team(database: Database, account: str) -> list[Member]:
+    """Returns a team's current and former members."""
+    return select(database, account=account)
+
+
+def with_spend_keys(database: Database, account: str) -> list[Member]:
+    return [each for each in of_team(database, account) if each.seed]
+
+
+def save(change: WriteTransaction, members: Iterable[Member]) -> None:
+    """Stores members that are new, or that were read in the same change."""
+    cipher = change.database.cipher(change)
+    rows = [row | {"sealed": cipher.encrypt(row["seed"], row)} for row in map(asdict, members)]
+    change.database.put(change, MEMBERS, rows)
+
+
+def update(change: WriteTransaction, member: Member, **values: Any) -> None:  # noqa: ANN401
+    """Changes some fields of a member, also for the API keys that running gateways have loaded."""
+    save(change, [replace(find(change.database, member.id) or member, **values)])
+    reload_keys(change, member_id=member.id)
+
+
+def save_spend_keys(database: Database, members: Iterable[Member]) -> None:
+    """Stores new members, and only the SPEND keys of the others."""
+    wanted = {each.id: each for each in members}
     with database.change(is_bulk=True) as change:
-        if is_new_customer:
-            customers.require_free(keys, customer.name)
-            customers.save(database, change, customer, "created")
-        if owner:
-            save_owner(database, change, customer.account, owner)
-        require_free(keys, customer.account, [key for _, key, _ in new])
-        _save(database, change, [member for member, _, _ in new])
-        rows = []
-        for (member, key, _), secret in zip(new, secrets, strict=True):
-            made = replace(key, hash=hash_of(secret), tag=member.tag, made_at=database.now_s())
-            rows.append((made, signer_of(customer, member.seed)))
-        keys.insert(change, rows)
-        for _, key, budget in (each for each in new if each[2]):
-            action = "customer.limited" if is_new_customer else "key.budget_set"
-            audit_log.record(change, action, key.name, account=key.account, **budget)
-    return secrets
+        known = find_all(database, wanted)
+        save(change, [each for each in wanted.values() if each.id not in known])
+        for old in known.values():
+            new = wanted[old.id]
+            if spend_key_of(new) != spend_key_of(old):
+                update(change, old, **spend_key_of(new))
 
 
-def require_free(keys: ApiKeys, account: str, new: Iterable[ApiKey]) -> None:
-    active = {x for x, key in keys_of(keys, account).items() if not key.revoked_at}
-    for key in new:
-        if key.member in active:
-            raise AlreadyTaken("%(member)s is already a member.", "member", member=key.member)
-        keys.require_free(key.name)
-        active.add(key.member)
-
-
-def replace_seed(keys: ApiKeys, customer: Customer, member: Member, seed: bytes) -> None:
-    """Records that a member's SPEND key was rotated on the ledger."""
-    old, new = (signer_of(customer, each) for each in (member.seed, seed))
-    with keys.database.change() as change:
-        _save(keys.database, change, [replace(member, seed=seed)])
-        for key, payer in keys.find(spend_key=old.public_key.hex()):
-            keys.set_payer(change, key, replace(payer, signer=new))
+def spend_key_of(member: Member) -> dict[str, Any]:
+    """Returns the fields that describe a member's SPEND key."""
+    return {x: getattr(member, x) for x in ("seed", "spend_key", "first_key", "anchor_key")}
 
 
 def release(database: Database, customer: Customer, owner_key: str) -> Customer:
@@ -133,19 +181,6 @@ def release(database: Database, customer: Customer, owner_key: str) -> Customer:
             owner_key=owner_key,
         )
         return customers.save(database, change, customer, "", is_managed=False, takeover="")
-
-
-def remove(keys: ApiKeys, key: ApiKey) -> None:
-    """Revokes a member's API key, its children and its copies."""
-    with keys.database.change():
-        for each in keys.select(spend_key=key.spend_key, parent="", revoked_at=0):
-            keys.revoke(each.name)
-
-
-def forget(database: Database, account: str, identities: Collection[str]) -> None:
-    with database.change(is_quiet=True) as change:
-        where = MEMBERS.c.account == account, MEMBERS.c.identity.in_(identities)
-        change.connection.execute(MEMBERS.delete().where(*where))
 
 
 def owner_seeds(database: Database, account: AccountId | str) -> list[bytes]:
@@ -170,14 +205,13 @@ def signer_of(customer: Customer, seed: bytes) -> Signer:
     return Signer(SigningKey(seed), PrincipalId(bytes.fromhex(customer.principal)), customer.name)
 
 
-def team_full_error() -> Rejected:
-    return Rejected(
-        "A team can have at most %(most)s members, including those that were removed in the last "
-        "32 days after spending. Split it into several customers.",
-        most=limits.MAX_TEAM_MEMBERS,
-    )
-
-
-def _save(database: Database, change: WriteTransaction, members: Iterable[Member]) -> None:
-    cipher, rows = database.cipher(change), [*map(asdict, members)]
-    database.put(change, MEMBERS, [x | {"sealed": cipher.encrypt(x["seed"], x)} for x in rows])
+def _members_of(database: Database, rows: Iterable[Row]) -> list[Member]:
+    names = {each.name for each in fields(Member)} - {"seed", "mandates"}
+    return [
+        Member(
+            **{name: row[name] for name in names},
+            seed=seed,
+            mandates=tuple((payee, mandate) for payee, mandate in row["mandates"]),
+        )
+        for row, seed in database.decrypted(MEMBERS, rows)
+    ]

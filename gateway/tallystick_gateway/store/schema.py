@@ -51,32 +51,20 @@ STATE: Final = Table(
     Column("account", Text),
     Column("secret_check", LargeBinary),
 )
+# See `key_rows.StoredKey`. `position` gives the order of creation.
 API_KEYS: Final = _define_bound_table(
     "api_keys",
-    Column("name", Text, primary_key=True),
+    Column("id", Text, primary_key=True),
     Column("hash", Text, nullable=False, unique=True),
-    Column("account", Text, nullable=False, index=True),
-    Column("principal", Text, nullable=False),
-    Column("spend_key", Text, nullable=False, index=True),
-    Column("mandate", Text, nullable=False),
-    Column("made_at", BigInteger, nullable=False),
-    Column("revoked_at", BigInteger, nullable=False),
-    Column("discount", Integer, nullable=False),
-    Column("tag", Text, nullable=False),
-    Column("mandates", JSON, nullable=False),
-    Column("expires_at", BigInteger, nullable=False),
-    Column("models", JSON, nullable=False),
-    Column("providers", JSON, nullable=False),
-    Column("regions", JSON, nullable=False),
-    Column("rate_limit", Integer, nullable=False),
-    Column("sealed", LargeBinary, nullable=False),
-    Column("position", BigInteger, nullable=False),
+    *(
+        Column(each, Text, nullable=False, index=True)
+        for each in ("name", "account", "member_id", "tag", "parent")
+    ),
+    *(Column(each, Text, nullable=False) for each in ("label", "made_by", "acts_for")),
+    Column("is_lead", Boolean, nullable=False),
+    *(Column(each, JSON, nullable=False) for each in ("terms", "kept_terms")),
+    *(Column(each, BigInteger, nullable=False) for each in ("made_at", "revoked_at", "position")),
     Column("revision", BigInteger, nullable=False, index=True),
-    Column("parent", Text, nullable=False, server_default="", index=True),
-    Column("label", Text, nullable=False, server_default=""),
-    Column("max_price", Text, nullable=False, server_default=""),
-    Column("member", Text, nullable=False, server_default=""),
-    *(Column(x, Integer, nullable=False, server_default="0") for x in ("is_lead", "is_paused")),
 )
 CUSTOMERS: Final = _define_bound_table(
     "customers",
@@ -89,18 +77,26 @@ CUSTOMERS: Final = _define_bound_table(
     ),
     Column("is_managed", Integer, nullable=False, server_default="0"),
     Column("zone", Text, nullable=False, server_default="UTC"),
+    Column("terms", JSON, nullable=False),
 )
 OWNER_KEYS: Final = _define_bound_table(
     "owner_keys",
     Column("account", Text, primary_key=True),
     Column("sealed", LargeBinary, nullable=False),
 )
+# See `members.Member`. `sealed` is the private SPEND key, and `spend_key` the public key.
 MEMBERS: Final = _define_bound_table(
     "members",
-    *(Column(each, Text, primary_key=True) for each in ("account", "identity")),
-    *(Column(each, Text, nullable=False) for each in ("tag", "first_key")),
+    Column("id", Text, primary_key=True),
+    *(Column(each, Text, nullable=False) for each in ("account", "principal", "identity", "label")),
+    *(Column(each, Text, nullable=False) for each in ("spend_key", "first_key", "mandate")),
+    *(Column(each, JSON, nullable=False) for each in ("mandates", "terms", "lead_terms")),
+    Column("anchor_key", Text, nullable=False),
+    Column("joined_at", BigInteger, nullable=False),
     Column("sealed", LargeBinary, nullable=False),
 )
+Index("ix_members_account", MEMBERS.c.account, MEMBERS.c.identity)
+Index("ix_members_spend_key", MEMBERS.c.spend_key, MEMBERS.c.account)
 # See `debits.py`.
 WITHDRAWALS: Final = _define_bound_table(
     "withdrawals",
@@ -328,6 +324,7 @@ X402_CLAIMS: Final = _define_expiring_table(
 RATE_COUNTERS: Final = _define_expiring_table(
     "rate_counters", is_large=True, family=Text, count=BigInteger
 )
+CUSTOMER_LEASES: Final = _define_expiring_table("customer_leases", account=Text, holder=Text)
 CONVERSATIONS: Final = _define_expiring_table(
     "conversation_upstreams", is_large=True, conversation=Text, upstream=Text
 )

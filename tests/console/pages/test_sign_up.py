@@ -82,7 +82,7 @@ def test_it_is_off_until_the_seller_allows_each_kind(shop):
 @pytest.mark.usefixtures("seller")
 def test_a_code_makes_a_funded_customer_and_a_bad_form_does_not_use_it(shop):
     code, stranger = new_code(shop), shop.visit()
-    shop.run(shop.service.rename(shop.team("taken").customer, "known", None))
+    shop.run(shop.service.edit(shop.team("taken").customer, display_name="known"))
     before = registered(shop)
     for name, contact in (("", "a"), ("taken", "a"), ("known", "a"), ("fine", "a" * 300)):
         response = stranger.post("/sign-up", code=code, name=name, contact=contact, nonce="one")
@@ -123,13 +123,16 @@ def test_a_crash_neither_loses_nor_repeats_a_code(shop, monkeypatch):
         with pytest.raises(DatabaseUnavailable):
             sign_up(shop, code, "crashed")
     assert customers.account_of(shop.keys.database, "crashed") is None
-    customer, lost = sign_up(shop, code, "crashed", "form")  # and nothing after the commit
+    customer, lost, lost_child = sign_up(
+        shop, code, "crashed", "form"
+    )  # and nothing after the commit
     shop.run(TopUps(shop.service.client, shop.keys.database, shop.settings).retry_pending())
     assert balance(shop, "crashed") == VALUE
     with pytest.raises(CodeUsed):
         sign_up(shop, code, "crashed", "another form")
     key = key_in(shop.visit().post("/sign-up", code=code, name="crashed", nonce="form"))
     assert (shop.keys.payer(key)[1].account, shop.keys.payer(lost)) == (customer.id, None)
+    assert shop.keys.payer(lost_child) is None
     assert balance(shop, "crashed") == VALUE
 
 

@@ -70,7 +70,7 @@ def provider():
 def origins(shop, provider, tmp_path_factory):
     team = shop.team("research")
     shop.run(shop.service.set_default_budget(team.customer, {"monthly": 50_000}))
-    shop.run(shop.service.rename(shop.team("listed").customer, "Shown Name", None))
+    shop.run(shop.service.edit(shop.team("listed").customer, display_name="Shown Name"))
     oidc = {"issuer": provider.issuer, "client_id": "shop", "secret_variable": "", "teams": TEAMS}
     oidc |= {"sellers": ["admins"], "operators": ["sre"], "label": "Example"}
     with replicas(shop, tmp_path_factory.mktemp("replicas"), 2, oidc) as found:
@@ -114,7 +114,8 @@ def is_logged_in(visitor) -> bool:
 
 
 def members(shop, team="research"):
-    return shop.run(shop.service.state(shop.team(team).customer))
+    state = shop.run(shop.service.state(shop.team(team).customer))
+    return {each.member.identity: each for each in state.members}
 
 
 def test_groups_give_staff_their_roles_and_the_audit_log_their_names(shop, origins, log_in):
@@ -138,7 +139,7 @@ def test_a_person_with_several_roles_chooses_one(shop, log_in):
     account = shop.team("research").customer.account
     page = log_in("max", "admins", "research", status=200).last.text
     assert all(f"/ai/console/oidc?as={each}" in page for each in ("seller", account))
-    assert "max@example.com" not in members(shop).keys
+    assert "max@example.com" not in members(shop)
     assert log_in("max", "admins", "research", choice=account).get("/keys").status_code == 200
     assert log_in("max", "admins", "research", choice="seller").get("/codes").status_code == 200
 
@@ -147,20 +148,20 @@ def test_a_member_keeps_its_spending_and_stays_removed_with_another_address(shop
     team, identity = shop.team("research").customer, "ann@example.com"
     with ThreadPoolExecutor() as threads:
         [*threads.map(lambda _: log_in("ann", "research"), range(3))]
-    secret = shop.run(shop.service.rotate(team, identity))
+    secret = shop.service.rotate_key(shop.run(shop.service.key_of(team, identity)))
     eventually(lambda: shop.chat(secret).status_code == 200)
-    eventually(lambda: members(shop).budgets[identity]["monthly"].used_at(time.time_ns()))
+    eventually(lambda: members(shop)[identity].budget["monthly"].used_at(time.time_ns()))
     before = members(shop)
-    assert before.budgets[identity]["monthly"].amount == 50_000
+    assert before[identity].budget["monthly"].amount == 50_000
     ann = log_in("ann", "research", email="new@example.com")
-    assert members(shop).keys == before.keys
-    assert members(shop).budgets[identity]["monthly"].used_at(time.time_ns())
+    assert members(shop)[identity].key == before[identity].key
+    assert members(shop)[identity].budget["monthly"].used_at(time.time_ns())
     assert ann.get("/team").status_code == 404
     shop.run(shop.service.remove(team, identity))
     assert not is_logged_in(ann)
     for changes in ({}, {"email": "third@example.com"}, {"email_verified": False}):
         log_in("ann", "research", "leads", status=400, **changes)
-    assert members(shop).keys.keys() == before.keys.keys()
+    assert members(shop).keys() == before.keys()
 
 
 def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_in):
@@ -168,7 +169,7 @@ def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_i
     log_in("bea", "research")
     team.add("cy@example.com")  # it never logs in before its removal
     for name in ("bea", "cy"):
-        key = members(shop).keys[f"{name}@example.com"]
+        key = members(shop)[f"{name}@example.com"].key
         shop.run(shop.service.remove(team.customer, key.member))
         shop.keys.make(key.name, payer)
         shop.keys.revoke(key.name)
@@ -179,7 +180,7 @@ def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_i
 
 def test_a_display_name_is_a_team_unless_two_customers_share_it(shop, log_in):
     assert "Shown Name" in log_in("sue", "admins", "shown", status=200).last.text
-    shop.run(shop.service.rename(shop.team("twin").customer, "Shown Name", None))
+    shop.run(shop.service.edit(shop.team("twin").customer, display_name="Shown Name"))
     log_in("sue", "admins", "shown")
 
 
@@ -187,9 +188,9 @@ def test_a_lead_has_its_power_only_from_its_group_and_until_it_is_removed(shop, 
     team, lead = shop.team("research").customer, log_in("lee", "leads")
     assert lead.get("/team").status_code == 200
     assert log_in("lee", "research").get("/team").status_code == 404
-    assert lead.post("/keys/rotate", key=members(shop).keys["lee@example.com"].tag).is_success
+    assert lead.post("/keys/rotate", key=members(shop)["lee@example.com"].key.tag).is_success
     assert lead.get("/team").status_code == 200
-    assert not members(shop).keys["lee@example.com"].is_lead
+    assert not members(shop)["lee@example.com"].key.is_lead
     shop.run(shop.service.remove(team, "lee@example.com"))
     assert not is_logged_in(lead)
 

@@ -25,7 +25,7 @@ from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_console.pages.prices import _other_prices
 from tallystick_console.web import signed_links
 from tallystick_gateway import ApiKeys, Route, Settings
-from tallystick_gateway.cli.shared import SpendKeyFile, administer
+from tallystick_gateway.cli.shared import SpendKeyFile, serve_providers
 from tallystick_gateway.hub.joining import register_prices
 from tallystick_gateway.store.providers import ProviderFile
 from tallystick_ledger.records import Account, AccountOperation
@@ -385,4 +385,4 @@ def test_the_admin_api_too_refuses_another_invitees_name(at):
     at("hub", "gateway invite rival")
     file = at.file.model_copy(update={"name": "rival"})
     with pytest.raises(InvalidArgument, match="known as rival"):
-        administer(Path("gateway"), lambda each: each.add_provider(file))
+        serve_providers(Path("gateway"), lambda each: each.add_provider(file))

@@ -58,8 +58,12 @@ def test_unmanaged_team_signs_on_its_own_machine(at):
     at("hub", "gateway new-key ann --customer lab --lead --spend-key ../lab/ann.spend.json")
     at("lab", f"{AUTHORIZE} --member ann --monthly 3USD")
     team = at("hub", "gateway customer show lab")
-    assert budgets(team) == {"": {"monthly": "20.00"}, "ann": {"monthly": "3.00"}}
+    assert budgets(team) == {
+        "": {"monthly": "20.00"},
+        "lab": {"daily": "5.00"},
+        "ann": {"monthly": "3.00"},
+    }
     with at.client("hub") as client:
         for name in ("lab", "ann"):
             levels = client.limits.of_key(signer=ApiKeys("gateway").payer_of(name).signer)
-            assert sorted(levels.values()) == [0, 1]
+            assert {*levels.values()} == {0, 1}

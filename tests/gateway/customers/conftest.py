@@ -8,6 +8,7 @@ from tests.gateway.conftest import Place
 from tallystick import AsyncClient
 from tallystick_gateway import ApiKeys, Settings
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.teams import MemberState
 from tallystick_gateway.store.customers import Customer
 
 
@@ -32,7 +33,14 @@ class Seller:
 
     async def used(self, team: Customer, member: str = "", window: str = "monthly") -> int:
         state = await self.service.state(team)
-        return (state.budgets[member] if member else state.limit)[window].used
+        return ((await self.members(team))[member].budget if member else state.limit)[window].used
+
+    async def members(self, team: Customer) -> dict[str, MemberState]:
+        state = await self.service.state(team)
+        return {each.member.identity or each.key.name: each for each in state.members}
+
+    async def rotate(self, team: Customer, identity: str) -> str:
+        return self.service.rotate_key(await self.service.key_of(team, identity))
 
 
 @pytest_asyncio.fixture

@@ -19,9 +19,8 @@ from tests.gateway.replica_processes import SECRET, replica, until, until_settle
 from tallystick import AsyncClient, Capture, Reserve, Signer
 from tallystick.texts import zone_tables
 from tallystick_gateway import ApiKeys, Settings
-from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
@@ -55,17 +54,15 @@ class Load:
 
     async def renew_keys(self) -> None:
         service, team = self.service, self.team
-        administration = Administration(service.client, service.keys, service.settings)
         while not self.is_over:
             async with self.renewing:
                 member, kind = self.rng.choice([*BUDGETS]), self.outcomes["renewals"] % 3
                 if kind == 0:
-                    self.secrets[member] = await service.rotate(team, member)
+                    key = await service.key_of(team, member)
+                    self.secrets[member] = await asyncio.to_thread(service.rotate_key, key)
                 else:
                     name = (await service.key_of(team, member)).name
-                    await (
-                        service.remove(team, member) if kind == 1 else administration.revoke(name)
-                    )
+                    await (service.remove(team, member) if kind == 1 else service.revoke(name))
                     new = NewMember(member, {"monthly": BUDGETS[member]})
                     self.secrets[member] = (await service.add(team, [new]))[0][1]
             self.outcomes["renewals"] += 1
@@ -81,7 +78,7 @@ class Load:
 
 async def charges(service, team, boundary_ns: int) -> Counter:
     """Returns what the ledger's history charged, by the month of the hold and by member."""
-    members = {bytes.fromhex(x.tag): x.member for x in (await service.state(team)).keys.values()}
+    members = {bytes.fromhex(x.tag): x.member for x in await service.all_keys(team)}
     holds, charged, found, owner = {}, {}, Counter(), await service.owner(team)
     async for each in service.client.history(
         team.id, oldest_first=True, with_conts=True, signer=owner
@@ -144,6 +141,7 @@ async def test_no_key_or_team_overspends(tmp_path, monkeypatch):
     assert all(amount <= BUDGETS[member] for (_, member), amount in found.items())
     assert all(0.8 * LIMIT < each <= LIMIT for each in months)
     assert sum(months) == account.debits_posted
-    used = {member: state.budgets[member]["monthly"].used_at(boundary_ns) for member in BUDGETS}
+    budgets = {each.member.identity: each.budget for each in state.members}
+    used = {member: budgets[member]["monthly"].used_at(boundary_ns) for member in BUDGETS}
     assert used == {member: found[True, member] for member in BUDGETS}
     assert sum(used.values()) == state.limit["monthly"].used == months[1]

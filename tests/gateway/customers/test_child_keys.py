@@ -10,7 +10,6 @@ from tests.gateway.hub.test_hub import eventually
 
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
-from tallystick_gateway.customers.administration import copy_key, revoke_key
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 
 _OWNER = PrincipalId(b"p" * 16)
@@ -40,7 +39,9 @@ def test_child_pays_like_its_parent_and_follows_its_changes(keys):
 
     keys.restrict("ann", Restrictions(models=("n",), providers=("x",), expires_at=2**32))
     keys.set_discount("ann", 0)
-    own = {x: getattr(child, x) for x in ("name", "hash", "tag", "made_at", "parent", "label")}
+    own = {
+        x: getattr(child, x) for x in ("id", "name", "hash", "tag", "made_at", "parent", "label")
+    }
     assert keys.children(stale) == [replace(keys.get("ann"), **own)]
 
 
@@ -49,7 +50,7 @@ def test_child_cannot_be_widened_or_copied_or_have_children(keys):
     for change in (
         lambda: keys.restrict(child.name, Restrictions(models=())),
         lambda: keys.set_discount(child.name, 5_000),
-        lambda: copy_key(keys, "copy", child.name, Restrictions()),
+        lambda: keys.make_copy("copy", child.name, Restrictions()),
         lambda: keys.make_child(replace(child, parent=""), "grandchild"),
     ):
         with pytest.raises((ConfigurationError, InvalidArgument), match="child key"):
@@ -78,11 +79,10 @@ def test_child_key_labels_and_counts_are_limited(keys, monkeypatch):
 
 def test_spend_key_is_revoked_only_with_the_parent_key(keys):
     first, second = _child(keys, "a"), _child(keys, "b")
-    assert revoke_key(keys, first.name)[1] is None
+    assert keys.is_spend_key_used(keys.revoke(first.name))
     assert [x.is_valid for x in keys.all()] == [True, False, True]
-    old, spender = revoke_key(keys, "ann")
-    assert spender.public_key == _PAYER.signer.public_key
-    assert revoke_key(keys, second.name)[1] is None
+    old = keys.revoke("ann")
+    assert not keys.is_spend_key_used(second)
 
     keys.make("ann", _PAYER)
     assert keys.children(keys.get("ann")) == []
@@ -120,7 +120,7 @@ async def test_parent_and_child_keys_share_rate_limits(place, monkeypatch):
         assert (await place.post(gateway, "calls", None)).status == 429
 
         keys.revoke("ann")
-        keys.make("ann", keys.payer_of("ann"))  # deletes the parent's row before the next poll
+        keys.make("ann", keys.payer_of("ann"))  # reuses the parent's name before the next poll
 
         async def is_refused():
             return (await place.post(gateway, "models", None, **child)).status == 401

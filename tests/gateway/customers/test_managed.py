@@ -5,13 +5,8 @@ import pytest
 from tallystick import CorrectionReason, KeyStatus, Scope, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.customers import custody
-from tallystick_gateway.customers.administration import Administration
-from tallystick_gateway.customers.managed import (
-    Customers,
-    split_name,
-    takeover_code,
-)
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway.customers.managed import Customers, takeover_code
+from tallystick_gateway.customers.rules import NewMember, split_name
 from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
 from tallystick_gateway.store import maintenance, members
 from tallystick_gateway.store.database import Database
@@ -52,7 +47,7 @@ async def test_names_in_any_script(seller):
 
 async def test_seller_replaces_a_revoked_key_and_pauses(seller):
     service, (team, _) = seller.service, await seller.team()
-    await Administration(service.client, service.keys, seller.settings).revoke("acme")
+    await service.revoke("acme")
     name, key = await service.replace_key(team)
     await service.pause(team)
     ((_, later),) = await service.add(team, [NewMember("later")])
@@ -214,7 +209,7 @@ async def test_customer_that_buys_on_credit_is_recovered(seller, tmp_path):
 async def test_new_main_key_works_after_a_restore_has_undone_a_revocation(seller, tmp_path):
     service, (team, _) = seller.service, await seller.team()
     maintenance.back_up(service.database, tmp_path / "backup")
-    await Administration(service.client, service.keys, seller.settings).revoke("acme")
+    await service.revoke("acme")
     lose_database(seller, tmp_path / "backup")
     name, key = await seller.service.replace_key(team)
     async with Gateway(seller.settings) as gateway:

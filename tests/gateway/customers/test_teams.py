@@ -9,11 +9,11 @@ import pytest
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick import KeyFile, KeyStatus, Reserve, write_key_file
-from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
-from tallystick_gateway.customers.administration import Administration, copy_key, describe_key
-from tallystick_gateway.customers.teams import NewMember
+from tallystick_gateway import Gateway, Restrictions, limits
+from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.customers.teams import describe_key
 from tallystick_gateway.errors import NameTaken, Rejected
-from tallystick_gateway.store import members
+from tallystick_gateway.store import key_rows, members
 
 pytestmark = pytest.mark.asyncio
 ANN = "ann@example.com"
@@ -43,14 +43,14 @@ async def test_nothing_resets_what_a_member_has_spent(seller):
             return await add(seller, team, monthly=500)
 
         async def revoke() -> str:
-            copy_key(service.keys, "copy", first.name, Restrictions())
+            service.keys.make_copy("copy", first.name, Restrictions())
             for name in (first.name, "copy"):
-                await Administration(service.client, service.keys, seller.settings).revoke(name)
+                await service.revoke(name)
             rows = await service.client.keys(signer=await service.owner(team))
             assert {x.key.hex(): x.status for x in rows}[first.spend_key] is KeyStatus.REVOKED
             return await add(seller, team, monthly=500)
 
-        for renew in (lambda: service.rotate(team, ANN), readd, revoke, readd):
+        for renew in (lambda: seller.rotate(team, ANN), readd, revoke, readd):
             key = await renew()
             assert (await seller.chat(gateway, key)).error == (402, "limit_reached")
         for amount in (None, 1, 1_000):
@@ -70,11 +70,11 @@ async def test_members_get_the_default_budget_and_the_teams_restrictions(seller)
     )
     with pytest.raises(Rejected, match="may not call the model c"):
         await service.add(team, [NewMember("z", restrictions=Restrictions(models=["c"]))])
-    state = await service.state(team)
-    assert (state.budgets["x"]["daily"].amount, state.keys["x"].rate_limit) == (7, 9)
+    first = (await seller.members(team))["x"]
+    assert (first.budget["daily"].amount, first.key.rate_limit) == (7, 9)
     service.keys.restrict("acme", Restrictions(models=("a", "c")))
     service.keys.set_discount("acme", 100)
-    keys = (await service.state(team)).keys
+    keys = {key.member: key for key in await service.all_keys(team)}
     assert [(keys[x].models, keys[x].discount) for x in "xy"] == [
         (("a", "c"), 100),
         (("none",), 100),
@@ -85,10 +85,10 @@ async def test_crash_before_the_keys_are_stored_adds_nobody_and_wastes_no_key(se
     service, (team, _) = seller.service, await seller.team()
     new = [NewMember(f"m{x}", {"total": 5}) for x in range(3)]
     with monkeypatch.context() as patch:
-        patch.setattr(ApiKeys, "insert", lambda *_: 1 / 0)
+        patch.setattr(key_rows, "insert", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             await service.add(team, new)
-    assert [*(await service.state(team)).keys] == ["*"]
+    assert [*await seller.members(team)] == ["*"]
     assert len(await service.add(team, new)) == 3
     assert len(await service.client.keys(signer=await service.owner(team))) == 3 + 3
 
@@ -113,7 +113,8 @@ async def test_full_team_forgets_only_members_whose_spending_no_longer_counts(se
     await add(seller, team, "new")
     with pytest.raises(Rejected, match="at most 2 members"):
         await add(seller, team, "one too many")
-    assert {*members.of_team(service.database, team.account)} == {"*", ANN, "new"}
+    kept = members.with_spend_keys(service.database, team.account)
+    assert {each.identity for each in kept} == {"*", ANN, "new"}
 
 
 async def test_balance_and_refusal_name_the_limit_that_binds(seller):

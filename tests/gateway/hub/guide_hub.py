@@ -15,8 +15,8 @@ from tallystick.environment import MACHINE
 from tallystick.resources.price_lists import NO_CARD
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_gateway import ApiKeys, Gateway, Settings, issue_api_key
-from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.hub.joining import publish_fee_card
+from tallystick_gateway.hub.providers import Providers
 
 USD = 10**9
 
@@ -36,7 +36,7 @@ class GuideHub:
 
     @property
     def admin(self):
-        return Administration(self.client, ApiKeys(self.place.directory), self.settings)
+        return Providers(self.client, ApiKeys(self.place.directory).database, self.settings)
 
     async def start(self, **changes):
         self.settings = Settings.model_validate(dict(self.settings) | changes)

@@ -36,7 +36,7 @@ from tallystick import AccountId, AsyncClient, Client, HoldId, Signer, SigningKe
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, start_node, wait_ready
 from tallystick_gateway import Route, issue_api_key, open_gateway
-from tallystick_gateway.cli.shared import administer
+from tallystick_gateway.cli.shared import serve_providers
 from tallystick_gateway.hub.joining import join_hub
 from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
@@ -260,7 +260,7 @@ def open_hub(home: Path, labs: list[Lab]) -> tuple[Party, list[Party]]:
                 owner=owner,
                 shares_price_key=lab is not labs[-1],
             )
-            administer(directory, lambda each, file=file: each.add_provider(file))
+            serve_providers(directory, lambda each, file=file: each.add_provider(file))
             lab.party = Party(owner, file.account_id)
         for number in range(CUSTOMERS):
             owner = register(10 + number)

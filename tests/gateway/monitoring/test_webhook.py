@@ -18,7 +18,6 @@ from tests.gateway.top_up.conftest import database, on_both, server  # noqa: F40
 from tallystick import AsyncClient, ConfigurationError, LimitOf, Scope, Signer, SigningKey
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import background, limits
-from tallystick_gateway.customers.administration import Administration
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.teams import NewMember
 from tallystick_gateway.monitoring import expiry_scan
@@ -216,7 +215,7 @@ async def test_a_team_without_its_main_key_is_reported_once(shop, receiver, monk
         teams = Customers(client, shop.keys, shop.settings)
         team, _ = await teams.create(CustomerDetails("team"))
         ((name, secret),) = await teams.add(team, [NewMember("ann")])
-        await Administration(client, shop.keys, shop.settings).revoke("team")
+        await Customers(client, shop.keys, shop.settings).revoke("team")
         await shop.hub.client.units.issue("USD", team.id, 10**6, signer=shop.hub.issuer)
         receipt = await shop.receipt(secret, provider="lab-a")
         await client.disputes.open(receipt, 5, signer=shop.keys.payer_of(name).signer)

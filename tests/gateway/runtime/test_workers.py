@@ -31,7 +31,6 @@ from x402 import x402Client
 from tallystick import AsyncClient, Client, ConfigurationError, Signer, X402Scheme
 from tallystick_gateway import ApiKeys, Restrictions, Settings
 from tallystick_gateway.cli import commands
-from tallystick_gateway.customers.administration import copy_key
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.store.database import SQLITE_FILE, URL_VARIABLE, Database
@@ -254,7 +253,7 @@ async def check_x402(shop: Shop, first: Replica, sessions: list[aiohttp.ClientSe
 
 
 async def check_rate_limit(shop: Shop, _: Replica, sessions: list[aiohttp.ClientSession]) -> None:
-    key = copy_key(ApiKeys(shop.directory), "limited", "acme", Restrictions(rate_limit=3))
+    key = ApiKeys(shop.directory).make_copy("limited", "acme", Restrictions(rate_limit=3))
     calls = (shop.post(each, Authorization=f"Bearer {key}") for each in sessions * 3)
     statuses = [each.status for each in await asyncio.gather(*calls)]
     assert {*statuses} == {200, 429}

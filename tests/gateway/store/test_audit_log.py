@@ -14,7 +14,7 @@ from tallystick_gateway import revocations
 from tallystick_gateway.cli import commands
 from tallystick_gateway.errors import CodeExpired, NameTaken
 from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.store import audit_log, customers, outbox, sign_ups
+from tallystick_gateway.store import audit_log, customers, key_changes, outbox, sign_ups
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -172,7 +172,7 @@ def test_revocations_since_the_backup_are_repeated_once(store, tmp_path, monkeyp
 def test_a_customer_gets_its_last_state_again(store, tmp_path, monkeypatch, states):
     back_up(store, tmp_path / "backup")
     for state in states:
-        customers.set_state(keys(store), customers.get(store, "ann"), state)
+        key_changes.set_customer_state(store, customers.get(store, "ann"), state)
     monkeypatch.delenv(URL_VARIABLE, raising=False)
     restore(new := Database(tmp_path / "new"), tmp_path / "backup")
     revocations.repeat(keys(new), [*audit_log.entries(store)])

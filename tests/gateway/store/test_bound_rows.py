@@ -56,7 +56,6 @@ def store(database):  # noqa: F811
     ProviderStore(database).add(LAB, {"price": 1})
     Payments(database).record("bank", "1", ACCOUNT, 7, "")
     sign_ups.allow(database, ["codes"])
-    members.claim(database, [members.Member("cd", "ann", "ab", "ef", bytes(32))], ())
     debits.swap(database, None, debits.Debit("cd", "1", "return", 1, 1, 1))
     with database.change() as change:
         members.save_owner(database, change, "cd", SigningKey(bytes(32)))
@@ -150,7 +149,7 @@ def test_forged_rows_grant_nothing_and_hide_nothing(store, caplog):
 
 def test_a_change_does_not_bind_an_altered_row(store):
     keys(store).make_child(keys(store).get("ann"), "laptop")
-    sql(store, "UPDATE api_keys SET discount = 9999 WHERE label = 'laptop'")
+    sql(store, "UPDATE api_keys SET is_lead = true WHERE label = 'laptop'")
     keys(store).restrict("ann", Restrictions(rate_limit=5))
     assert [(x.name, x.rate_limit) for x in keys(store).all()] == [("ann", 5)]
 

@@ -13,7 +13,6 @@ from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.customers.administration import copy_key, revoke_key
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import migrations, replica_files
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -155,10 +154,13 @@ def test_only_a_statement_for_postgresql_uses_returning(repository_root):
 def test_a_shared_spend_key_is_revoked_with_its_last_api_key(tmp_path):
     keys = ApiKeys(tmp_path)
     keys.make("ann", PAYER, Restrictions(regions=["eu"], rate_limit=5))
-    copy_key(keys, "second", "ann", Restrictions(rate_limit=7))
+    keys.make_copy("second", "ann", Restrictions(rate_limit=7))
     first, second = keys.all()
     assert (second.regions, second.rate_limit, second.tag == first.tag) == (("eu",), 7, False)
-    assert [revoke_key(keys, name)[1] is None for name in ("ann", "second")] == [True, False]
+    assert [keys.is_spend_key_used(keys.revoke(name)) for name in ("ann", "second")] == [
+        True,
+        False,
+    ]
 
 
 @pytest.mark.parametrize(

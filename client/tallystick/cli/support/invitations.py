@@ -5,14 +5,14 @@ through an exchange of files. The inviter registers an empty principal with a th
 and the invitee takes it over: see `client.principals.take_over`. The file is secret until then.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
 
 import typer
-from pydantic import AfterValidator, Field
+from pydantic import AfterValidator, Field, SerializerFunctionWrapHandler, model_serializer
 
 from tallystick.cli.support.address_book import load_book, require_name
 from tallystick.cli.support.options import Options
@@ -40,6 +40,7 @@ from tallystick_ledger.signing.keys import SigningKey
 SUFFIX: Final = ".invitation.json"
 _FORMAT: Final = "tallystick-invitation/1"
 _REACHABLE_WITHIN_S: Final = 10.0
+_OptionalKey = Annotated[str, Field(pattern="^([0-9a-f]{64})?$")]
 _Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
 _Name = Annotated[str, AfterValidator(require_name)]
 Names = Annotated[
@@ -54,6 +55,16 @@ Again = Annotated[
 ]
 
 
+class TeamKeys(Section):
+    """What a gateway knows of a customer: its account, the public key that has its limit, and the
+    SPEND key of each API key that is not under that key. Unknown keys are empty.
+    """
+
+    account: _Id
+    team_key: _OptionalKey
+    outside: dict[_Name, _OptionalKey]
+
+
 class HubTerms(Section):
     """The gateway that invites. `commission` is in percent."""
 
@@ -61,6 +72,12 @@ class HubTerms(Section):
     principal: _Id
     unit: _Id
     commission: str = Field(max_length=20)
+    team: TeamKeys | None = None
+
+    @model_serializer(mode="wrap")
+    def _omit_missing_team(self, serialize: SerializerFunctionWrapHandler) -> dict[str, object]:
+        """Earlier releases refuse a field that they do not know."""
+        return {name: value for name, value in serialize(self).items() if value is not None}
 
 
 class Invitation(Section):
@@ -135,12 +152,13 @@ def invite(
     replaces: bool,
     registers: bool = True,
     kind: PrincipalType = PrincipalType.ORGANISATION,
-    hub: HubTerms | None = None,
+    hub_for: Callable[[str], HubTerms | None] = lambda _: None,
 ) -> None:
     """Writes and reports an invitation for each name. New names get a principal if `registers`."""
     book = opened.book
     made = [
-        blank_invitation(opened.client, options.profile, book, x, endpoints, hub) for x in names
+        blank_invitation(opened.client, options.profile, book, x, endpoints, hub_for(x))
+        for x in names
     ]
     for name in names:
         if Path(name + SUFFIX).exists() and not replaces:

@@ -1,0 +1,232 @@
+"""Adds members with their API keys, however they pay.
+
+With new SPEND keys, that takes three steps: the keys are stored, one atomic envelope registers them
+with their budgets, and one transaction creates the API keys. Nobody can use the result of the first
+two steps, and a repetition takes it over. So a crash adds all members or none.
+"""
+
+import json
+from asyncio import to_thread
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from tallystick import (
+    AccessDenied,
+    AccountId,
+    AsyncClient,
+    InvalidArgument,
+    MandateId,
+    MandateRow,
+    PrincipalId,
+    Signer,
+)
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.customers import rules
+from tallystick_gateway.customers.budgets import LIFTED, Budget
+from tallystick_gateway.customers.rules import Actor, NewMember
+from tallystick_gateway.customers.spend_keys import SpendKeys, open_spend_keys
+from tallystick_gateway.errors import NotFound
+from tallystick_gateway.store import customers, key_changes, key_rows, members, terms
+from tallystick_gateway.store.api_keys import ApiKeys
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.key_rows import LoadedKey, StoredKey
+from tallystick_gateway.store.key_scan import KnownMandates
+from tallystick_gateway.store.members import MAIN, Member
+from tallystick_gateway.store.providers import ProviderStore
+from tallystick_gateway.store.terms import Restrictions
+
+
+@dataclass(frozen=True, slots=True)
+class Applicant:
+    """A request to add a member, with the member that it means and the key that it replaces."""
+
+    request: NewMember
+    member: Member
+    previous: StoredKey | None = None
+
+    @property
+    def is_returning(self) -> bool:
+        """Whether the member has a budget from an earlier API key."""
+        return bool(self.member.joined_at and self.member.first_key)
+
+    def budget(self, team: Customer) -> Budget:
+        """Returns the periods of the member's budget that adding it sets."""
+        if self.request.budget or self.is_returning or self.member.identity in {"", MAIN}:
+            return self.request.budget
+        default: Budget = json.loads(team.default_budget or "{}")
+        return default
+
+
+def new_applicant(team: Customer, request: NewMember) -> Applicant:
+    member = Member(members.new_id(), team.account, team.principal, request.identity)
+    return Applicant(request, member)
+
+
+def identify(
+    database: Database, team: Customer, requests: Sequence[NewMember], by: Actor | None = None
+) -> list[Applicant]:
+    """Finds the members that requests mean, and checks that all of them can be added. It blocks."""
+    customers.require_open(team)
+    known = {each.identity: each for each in members.of_team(database, team.account)}
+    keys = [x for x in key_rows.select(database, account=team.account) if not x.key.parent]
+    by_name = {each.key.name: each for each in keys}
+    by_tag = {each.key.tag: each.stored for each in keys}
+    found: dict[str, Applicant] = {}
+    for request in requests:
+        if not request.identity and (old := by_name.get(request.name)):
+            applicant = Applicant(request, old.member, by_tag[old.key.tag])
+        else:
+            is_main = request.identity == MAIN and request.is_lead
+            identity = MAIN if is_main else rules.normalize(request.identity or request.name)
+            new = new_applicant(team, replace(request, identity=identity))
+            member = known.setdefault(identity, new.member)
+            applicant = Applicant(request, member, by_tag.get(member.id))
+        if not rules.may_manage(by, applicant.member):
+            raise NotFound(f"Customer {team.name} not found.")
+        if found.setdefault(applicant.member.id, applicant) is not applicant:
+            raise rules.already_member_error(applicant.member.identity)
+    lead = load_actor(database, by)
+    admitted = [rules.admit(team, x.member, x.previous, x.request, lead) for x in found.values()]
+    key_changes.require_free(database, [key.name for _, key in admitted])
+    return [*found.values()]
+
+
+async def register(ledger: SpendKeys, applicants: Sequence[Applicant]) -> None:
+    """Gives members their SPEND keys and budgets. New members count all periods from the start."""
+    wanted = []
+    for each in applicants:
+        budget = each.budget(ledger.team)
+        if not each.is_returning:  # this also lifts what an interrupted request has left
+            budget = {**LIFTED, **budget}
+        wanted.append((each.member, budget))
+    await ledger.register(wanted)
+
+
+def issue(
+    database: Database, team: Customer, applicants: Sequence[Applicant], by: Actor | None = None
+) -> list[tuple[str, str]]:
+    """Creates the API keys of stored members, and the customer if it is new. Returns the name and
+    the secret of each key. It blocks.
+    """
+    with database.change(is_bulk=True) as change:
+        stored = customers.find(database, team.account)
+        team = stored or customers.save(database, change, team, "created")
+        lead = load_actor(database, by)
+        current = members.find_all(database, [each.member.id for each in applicants])
+        admitted = []
+        keys = []
+        for each in applicants:
+            old = current[each.member.id]
+            member, key = rules.admit(team, old, each.previous, each.request, lead)
+            admitted.append(replace(member, joined_at=old.joined_at or database.now_s()))
+            keys.append(key)
+            given = terms.given(each.request.restrictions)
+            if member.identity == MAIN and key.tag == member.id:
+                key_changes.set_customer_terms(change, team, given)
+            elif old.joined_at and member != old:  # its copies follow
+                key_changes.end_kept_terms(change, {} if lead else given, member_id=member.id)
+        members.save(change, admitted)
+        secrets = key_changes.issue(change, keys)
+    return [(key.name, secret) for key, secret in zip(keys, secrets, strict=True)]
+
+
+def load_actor(database: Database, by: Actor | None) -> LoadedKey | None:
+    """Returns a login's key, unless it has been revoked or rotated since the request began."""
+    if by is None:
+        return None
+    for each in key_rows.select(database, hash=by.key.hash, revoked_at=0):
+        return each
+    raise NotFound(f"The API key {by.key.name} is no longer valid.")
+
+
+async def add_to_account(
+    client: AsyncClient,
+    keys: ApiKeys,
+    account: AccountId | str,
+    owner: Signer,
+    request: NewMember,
+    zone: str,
+) -> str:
+    """Adds a member without an identity to any account of `owner`, and returns its secret. It gets
+    only the limits in the request, because programs read them back from the ledger.
+
+    Raises:
+        LookupError: It has no such account.
+    """
+    await to_thread(keys.require_free, request.name)
+    row = await client.accounts.get(account, signer=owner)
+    if row is None or row.owner != owner.principal:
+        shown = account if isinstance(account, str) else account.hex()
+        raise LookupError(f"{owner.name or 'The signer'} does not own the account {shown}")
+    if_new = Customer(row.account.hex(), owner.principal.hex(), request.name, zone=zone)
+    async with open_spend_keys(client, keys.database, if_new, owner, row.unit) as ledger:
+        customers.require_open(ledger.team)
+        applicant = new_applicant(if_new, request)
+        await ledger.register([(applicant.member, request.budget)], zone)
+        ((_, secret),) = await to_thread(issue, keys.database, ledger.team, [applicant])
+    return secret
+
+
+async def add_mandated(
+    client: AsyncClient,
+    keys: ApiKeys,
+    name: str,
+    mandates: set[MandateId],
+    customer: PrincipalId,
+    provider: Signer,
+    restrictions: Restrictions | None,
+) -> str:
+    """Adds a member that pays under mandates, and returns its secret. See `assign_mandates`."""
+    await to_thread(keys.require_free, name)
+    payer = await assign_mandates(client, keys.database, mandates, customer, provider)
+    return await to_thread(keys.make, name, payer, restrictions)
+
+
+async def assign_mandates(
+    client: AsyncClient,
+    database: Database,
+    wanted: set[MandateId],
+    customer: PrincipalId,
+    provider: Signer,
+) -> Payer:
+    """Returns a payer with these mandates to `provider` and to the providers that have joined.
+
+    Raises:
+        LookupError: A mandate is missing.
+        InvalidArgument: They are from different accounts, or two are to one provider.
+    """
+    files = [x.file for x in await to_thread(ProviderStore(database).all) if not x.is_removed]
+    joined = [file.signer(file.meter_key) for file in files]
+    rows = await _received(client, wanted, provider)
+    for signer in joined:
+        with suppress(AccessDenied):  # that provider has left
+            rows += await _received(client, wanted, signer)
+    payer = _mandated_payer(rows, wanted, customer, joined)
+    await to_thread(KnownMandates(database).assign, rows)
+    return payer
+
+
+async def _received(client: AsyncClient, wanted: set[MandateId], payee: Signer) -> list[MandateRow]:
+    rows = await client.rows.get(MandateRow, [*wanted], signer=payee)
+    return [row for row in rows if row and row.payee == payee.principal]
+
+
+def _mandated_payer(
+    received: list[MandateRow], wanted: set[MandateId], customer: PrincipalId, joined: list[Signer]
+) -> Payer:
+    found = {row.mandate: row for row in received}
+    for missing in wanted - found.keys():
+        raise LookupError(f"mandate {missing.hex()} not found, or not given to this provider")
+    by_payee = {row.payee: row.mandate for row in found.values()}
+    accounts = {row.payer_account for row in found.values()}
+    if len(by_payee) < len(found) or len(accounts) != 1:
+        raise InvalidArgument(
+            "All mandates must be for the same payer account, with at most one mandate per "
+            "provider."
+        )
+    others = {each.principal for each in joined}
+    own = next((mandate for payee, mandate in by_payee.items() if payee not in others), None)
+    mandates = tuple(each for each in by_payee.items() if each[0] in others)
+    return Payer(accounts.pop(), customer, mandate=own, mandates=mandates)

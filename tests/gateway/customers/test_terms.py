@@ -1,0 +1,220 @@
+"""Terms, budgets and limits change only when somebody changes them, and apply as they are shown."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from tests.gateway.customers.test_teams import ANN, add, spend_all
+
+from tallystick import KeyStatus, LimitOf, Scope, Signer, SigningKey
+from tallystick_gateway import Gateway, Payer, Restrictions
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.rules import Actor, NewMember
+from tallystick_gateway.errors import NameTaken, NotFound, Rejected
+from tallystick_gateway.store import customer_leases, key_lookups
+from tallystick_gateway.store.api_keys import Ends
+from tallystick_ledger.spec import limits as limit_rules
+
+pytestmark = pytest.mark.asyncio
+LATER = 2**32
+
+
+async def unmanaged(seller, **limit):
+    """Adds a customer that keeps its OWNER key, and lets the seller's operations sign with it."""
+    old, market, files = seller.service, seller.place.market, []
+    team, _ = await old.create(CustomerDetails("acme", limit=limit), hand_over=files.append)
+    await market.client.units.issue(market.unit, team.id, 10_000, signer=market.payer)
+    owner = Signer(files[0].key, files[0].principal)
+    seller.service = Customers(old.client, old.keys, old.settings, owner)
+    return team, owner
+
+
+async def add_lead(service, team, **restrictions) -> Actor:
+    new = NewMember("lead", name="lead", restrictions=Restrictions(**restrictions), is_lead=True)
+    await service.add(team, [new])
+    return Actor(service.keys.get("lead"), is_lead=True)
+
+
+async def test_members_terms_survive_a_change_of_the_teams(seller):
+    keys, (team, _) = seller.service.keys, await seller.team()
+    own = Restrictions(models=["a"], expires_at=LATER, max_price="input=9,output=10")
+    await seller.service.add(team, [NewMember("bot", name="bot", restrictions=own)])
+    keys.make_copy("copy", "bot")
+    before = keys.all()
+    keys.restrict("acme", Restrictions(models=["b"], expires_at=7, max_price="input=10,output=9.5"))
+    for key in map(keys.get, ("bot", "copy")):
+        assert (key.models, key.expires_at, key.max_price) == (("none",), 7, "input=9,output=9.5")
+    keys.restrict("acme", Restrictions(models=[], expires_at=0, max_price=""))
+    assert keys.all() == before
+
+
+async def test_unmanaged_member_that_is_created_again_keeps_its_used_budget(seller):
+    team, owner = await unmanaged(seller, monthly=5_000)
+    service = seller.service
+    new = NewMember(ANN, {"monthly": 500}, "bot", restrictions=Restrictions(expires_at=LATER))
+    ((_, secret),) = await service.add(team, [new])
+    async with Gateway(seller.settings) as gateway:
+        await spend_all(seller, gateway, secret)
+        for _ in range(2):
+            old = await service.revoke("bot")
+            assert await service.revoke("bot") == old
+            status = {x.key.hex(): x.status for x in await service.client.keys(signer=owner)}
+            assert status[old.spend_key] is KeyStatus.REVOKED
+            ((_, secret),) = await service.add(team, [NewMember("", name="bot")])
+            refusal = (await seller.chat(gateway, secret)).json["error"]["message"]
+            assert "this API key's monthly limit" in refusal
+        await service.set_budget(team, "bot", {"monthly": 1_000})
+        assert (await seller.chat(gateway, secret, max_tokens=4)).status == 200
+    assert await seller.used(team, ANN) == await seller.used(team) == seller.place.earned
+    assert service.keys.get("bot").expires_at == LATER
+
+
+async def test_replacing_the_revoked_key_of_a_daily_customer_gives_no_more(seller):
+    team, _ = await unmanaged(seller, daily=500)
+    seller.service.keys.restrict("acme", Restrictions(rate_limit=99))
+    await seller.service.revoke("acme")
+    _, secret = await seller.service.replace_key(team)
+    async with Gateway(seller.settings) as gateway:
+        await spend_all(seller, gateway, secret)
+    key = seller.service.keys.get("acme")
+    assert (key.rate_limit, key.is_lead) == (99, False)
+    assert 0 < seller.place.earned <= 500
+
+
+async def test_limit_covers_parentless_keys_and_names_the_others(seller):
+    team, owner = await unmanaged(seller, monthly=5_000)
+    service, client = seller.service, seller.service.client
+    parent, nested, free = (SigningKey(bytes([each]) * 32) for each in b"xyz")
+    for key in (parent, nested, free):
+        await client.keys.add(key, Scope.SPEND, signer=owner)
+    await client.keys.delegate(nested.public_key, parent.public_key, signer=owner)
+    await client.limits.set(LimitOf.key(parent.public_key), await service.unit(), 0, signer=owner)
+    payer = Payer(team.id, owner.principal)
+    secrets = {
+        name: service.keys.make(name, replace(payer, signer=Signer(key, owner.principal)))
+        for name, key in (("nested", nested), ("free", free))
+    }
+    service.keys.make("mandated", replace(payer, mandate=b"m" * 16))
+    assert (await service.describe(team))["uncovered"] == ["nested", "free", "mandated"]
+    assert await service.set_limit(team, {"monthly": 500}) == ["nested", "mandated"]
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, secrets["nested"])).error == (402, "limit_reached")
+        await spend_all(seller, gateway, secrets["free"])
+    assert 0 < await seller.used(team) == seller.place.earned <= 500
+
+
+async def test_new_member_works_after_the_customer_revoked_its_team_key(seller):
+    team, owner = await unmanaged(seller, monthly=5_000)
+    await seller.service.client.keys.revoke(bytes.fromhex(team.team_key), signer=owner)
+    secret = await add(seller, team, monthly=500)
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, secret)).status == 200
+
+
+async def test_all_periods_count_from_the_start_while_the_ledger_allows_it(seller, monkeypatch):
+    team, _ = await seller.team()
+    secret = await add(seller, team, daily=900)
+    async with Gateway(seller.settings) as gateway:
+        assert (await seller.chat(gateway, secret)).status == 200
+    await seller.service.set_budget(team, ANN, {"daily": None, "monthly": 1})
+    assert await seller.used(team, ANN) == seller.place.earned
+    monkeypatch.setattr(limit_rules, "MAX_LIMITS", 3 * 3 + 1)
+    await add(seller, team, "bob", daily=1)
+    with pytest.raises(Rejected, match="no more keys or limits"):
+        await add(seller, team, "eve", daily=1)
+
+
+async def test_refused_concurrent_request_sets_no_budget(seller):
+    team, _ = await seller.team()
+    requests = (add(seller, team, total=amount) for amount in range(4))
+    results = await asyncio.gather(*requests, return_exceptions=True)
+    (winner,) = (amount for amount, each in enumerate(results) if not isinstance(each, NameTaken))
+    assert (await seller.members(team))[ANN].budget["total"].amount == winner
+
+
+async def test_lease_of_a_crashed_request_expires(seller, monkeypatch):
+    database = seller.service.database
+    for now_s, holder, is_free in ((0, "crashed", True), (1, "next", False), (60, "next", True)):
+        monkeypatch.setattr(database, "now_s", lambda now_s=now_s: now_s)
+        assert customer_leases.acquire(database, "account", holder) == is_free
+
+
+async def test_lead_cannot_escape_the_sellers_restrictions(seller):
+    service, (team, _) = seller.service, await seller.team()
+    lead = await add_lead(service, team, models=["a"], expires_at=LATER)
+    await service.change(team, "lead", {}, Restrictions(models=[], expires_at=0), lead)
+    for wider in (Restrictions(models=["b"]), Restrictions(expires_at=LATER + 1)):
+        with pytest.raises(Rejected, match="Only the seller"):
+            await service.change(team, "lead", {"daily": 1}, wider, lead)
+    await add(seller, team)
+    await service.change(team, ANN, {}, Restrictions(models=["a"], expires_at=LATER), lead)
+    with pytest.raises(Rejected, match="may do more than yours"):
+        service.rotate_key(await service.key_of(team, ANN), lead)
+    await service.remove(team, ANN, lead)
+    lifted = Restrictions(models=[], expires_at=0)
+    await service.add(team, [NewMember(x, restrictions=lifted) for x in (ANN, "new")], lead)
+    found = await seller.members(team)
+    for each in (found["lead"], found[ANN], found["new"]):
+        assert (each.key.models, each.key.expires_at, each.budget) == (("a",), LATER, {})
+    assert service.rotate_key(found["new"].key, lead)
+
+
+async def test_logins_reach_only_the_members_that_they_lead(seller):
+    service, (team, _), (other, _) = seller.service, await seller.team(), await seller.team("other")
+    lead = await add_lead(service, team)
+    for each in (team, other):
+        await add(seller, each)
+    for by, target, identity in (
+        (lead, other, ANN),
+        (lead, team, "*"),
+        (replace(lead, is_lead=False), team, ANN),
+    ):
+        key = await service.key_of(target, identity)
+        for request in (
+            asyncio.to_thread(service.rotate_key, key, by),
+            service.revoke(key.name, by),
+            service.remove(target, identity, by),
+            service.change(target, identity, {"daily": 1}, Restrictions(), by),
+            service.add(target, [NewMember(identity, is_lead=True)], by),
+        ):
+            with pytest.raises(NotFound):
+                await request
+
+
+async def test_replacing_a_leaked_key_ends_what_its_thief_can_know(seller):
+    service, (team, _) = seller.service, await seller.team()
+    keys = service.keys
+    thief = Actor(keys.get("acme"), is_lead=True)
+    await service.add(team, [NewMember("honest", name="honest")])
+    service.rotate_key((await add_lead(service, team)).key, thief)
+    accomplice = Actor(keys.get("lead"), is_lead=True)
+    await service.add(team, [NewMember("hidden", name="hidden")], accomplice)
+    service.rotate_key(keys.get("hidden"), Actor(keys.get("hidden"), is_lead=False))
+    keys.make_child(keys.get("hidden"), "laptop")
+    await service.replace_key(team, Ends.MADE_KEYS)
+    assert [x.name for x in await service.all_keys(team) if x.is_valid] == ["acme", "honest"]
+    with pytest.raises(NotFound):
+        await service.add(team, [NewMember("late")], thief)
+
+
+async def test_reused_name_changes_no_other_keys_history(seller):
+    service, (team, _), (other, _) = seller.service, await seller.team(), await seller.team("other")
+    await service.add(team, [NewMember(ANN, name="bot")])
+    old = await service.revoke("bot")
+    await service.add(other, [NewMember("", name="bot")])
+    await service.edit(team, name="renamed")
+    tag = bytes.fromhex(old.tag)
+    assert key_lookups.key_names(service.database, [team.id], [tag]) == {tag: ANN}
+    assert (await service.all_keys(await service.customer("renamed")))[-1].id == old.id
+    assert service.keys.page("b", 1) == [service.keys.get("bot")] != [old]
+    assert [key.name for key in service.keys.page("b", 2)] == ["bot", "other"]
+    with pytest.raises(NameTaken):
+        await service.edit(team, name="other", limit={"daily": 1})
+    assert await service.limit(team) == {}
+
+
+async def test_member_cannot_get_another_principals_spend_key(seller):
+    team, _ = await unmanaged(seller, monthly=5_000)
+    foreign = seller.service.keys.payer_of("ann").signer
+    with pytest.raises(Rejected, match="does not belong"):
+        await seller.service.add_authorized(team, NewMember(ANN), foreign, "")
