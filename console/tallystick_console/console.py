@@ -20,6 +20,7 @@ from tallystick_console.web.site import PageRequest, Viewer
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, hash_of
 from tallystick_gateway.billing.payer import Payee
+from tallystick_gateway.customers.idle_people import paused_members
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.api_keys import MAIN
@@ -115,6 +116,8 @@ class ConsoleContext:
             if found is None or not found[0].is_valid_at(self.database.now_ns()):
                 return None
             key = found[0]
+            if paused_members(self.database, self.settings, member_id=key.member_id):
+                return None
             team = find(self.database, key.account) if key.member == MAIN else None
             return Viewer(login, team.title if team else label_of(key), *found)
         if login.role is Role.PROVIDER:

@@ -4,7 +4,7 @@ It starts with a link, because the content security policy lets no form redirect
 """
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -18,6 +18,7 @@ from tallystick_console.pages.forms import rejections
 from tallystick_console.web.login_pages import enter, set_cookie
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers import people
+from tallystick_gateway.customers.matching import Person
 from tallystick_gateway.settings.oidc import Oidc
 from tallystick_gateway.store.admission import count_call
 from tallystick_gateway.store.audit_log import acting_as
@@ -61,29 +62,46 @@ def finish(console: ConsoleContext, visit: PageRequest) -> Response:
     if count_call(console.database, f"oidc {state}", limits.OIDC_REPLAY_S)[0] > 1:
         raise stale
     with rejections(visit):
-        person = people.Person.of(claims, provider.settings)
-        with acting_as(f"oidc:{person.identity.removeprefix('oidc:')}"):
-            response = _log_in(console, visit, person, provider.settings, flow.partition(".")[2])
+        person = Person.of(claims, provider.settings)
+        with acting_as(f"oidc:{person.title.removeprefix('oidc:')}"):
+            access = people.access_of(person, provider.settings, console.database)
+            people.end_lost_sessions(console.keys, person, access)
+            if provider.settings.groups_claim not in claims:
+                raise _no_groups_error(visit, provider.settings, claims)
+            response = _log_in(console, visit, person, access, flow.partition(".")[2])
     set_cookie(visit, response, "", _COOKIE)
     return response
 
 
 def _log_in(
-    console: ConsoleContext, visit: PageRequest, person: people.Person, settings: Oidc, choice: str
+    console: ConsoleContext, visit: PageRequest, person: Person, access: people.Access, choice: str
 ) -> Response:
-    roles = people.roles_of(person, settings)
-    teams = people.teams_of(person, settings, console.database)
+    roles, teams = access.roles, [*access.teams.values()]
     if choice:
         roles = [x for x in roles if x.encode().hex() == choice]
-        teams = {x: rule for x, rule in teams.items() if x.account.encode().hex() == choice}
+        teams = [x for x in teams if x.team.account.encode().hex() == choice]
     if len(roles) + len(teams) > 1:
-        return visit.render("choose_login", roles=roles, teams=teams)
+        return visit.render("choose_login", roles=roles, teams=[each.team for each in teams])
     if roles:
-        return enter(visit, Login(roles[0], "", person.identity))
-    for team, rule in teams.items():
-        return enter(visit, console.run(people.member_login(console.customers, person, team, rule)))
-    _LOG.warning("%a has no access with the groups %.500a.", person.identity, sorted(person.groups))
+        return enter(visit, Login(roles[0], person=person.title, person_id=person.id))
+    if teams:
+        return enter(visit, console.run(people.member_login(console.customers, person, teams[0])))
+    _LOG.warning("%a has no access with the groups %.500a.", person.title, sorted(person.groups))
     raise PageError(visit.gettext("None of your groups has access. Ask the seller."), 403)
+
+
+def _no_groups_error(visit: PageRequest, settings: Oidc, claims: Collection[str]) -> PageError:
+    _LOG.warning(
+        "A login has no claim %a, only %.500a. Check groups_claim and scopes. Google sends no "
+        "groups (use hd), and Entra ID none for a person with more than 200 (use roles).",
+        settings.groups_claim,
+        sorted(claims),
+    )
+    message = visit.gettext(
+        "Your identity provider has sent no groups in the claim %(claim)s. Ask the seller.",
+        claim=settings.groups_claim,
+    )
+    return PageError(message, 403)
 
 
 def _callback_url(visit: PageRequest) -> str:

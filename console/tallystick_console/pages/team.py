@@ -27,6 +27,8 @@ from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.api_keys import ApiKey, Restrictions
 from tallystick_gateway.customers import people
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
+from tallystick_gateway.customers.idle_people import paused_members
+from tallystick_gateway.customers.matching import is_person
 from tallystick_gateway.customers.member_import import (
     StaffList,
     import_staff,
@@ -74,6 +76,7 @@ def team_page(
         default=json.loads(team.default_budget or "{}"),
         secrets=secrets,
         imported=imported,
+        paused=paused_members(console.database, console.settings, account=team.account),
         has_single_sign_on=imported and people.has_single_sign_on(console.customers, team),
         target=console.ledger.ledger_id.hex() + team.principal,
         now_ns=console.database.now_ns(),
@@ -123,7 +126,7 @@ def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
         visit.form = {**visit.form, "table": text}  # to be corrected after an error
         staff, added = console.run(import_staff(console.customers, team, text, visit.who.actor))
     if people.has_single_sign_on(console.customers, team):
-        added = [key for key in added if not people.is_person(key["member"])]
+        added = [key for key in added if not is_person(key["member"])]
     if len(added) == len(staff.members) == 1:
         return team_page(console, visit, added[0]["api_key"], staff)
     secrets = _csv((for_csv(key["member"]), key["api_key"]) for key in added)
@@ -158,6 +161,7 @@ def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -
         budget=next((x.budget for x in state.members if x.member.id == key.member_id), {}),
         expires=_expiry_day(team, key),
         secret=secret,
+        last_login=people.last_login(console.customers, key),
         now_ns=console.database.now_ns(),
     )
 
@@ -188,6 +192,14 @@ def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
     with rejections(visit):
         console.run(console.customers.remove(team, key.member_id, visit.who.actor))
     return visit.redirect("/team", done="removed", **_query(visit, team))
+
+
+@PAGES.post("/team/member/unlink", *_ROLES, form_page=member_page)
+def unlink_member(console: ConsoleContext, visit: PageRequest) -> Response:
+    team, key = _member(console, visit)
+    with rejections(visit):
+        people.unlink(console.customers, key, visit.who.actor)
+    return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
 def budget_fields(console: ConsoleContext, visit: PageRequest) -> Budget:

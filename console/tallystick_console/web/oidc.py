@@ -5,6 +5,7 @@ that browser can finish it, at any replica.
 """
 
 import hmac
+import logging
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -21,8 +22,10 @@ from authlib.integrations.base_client import (
 from tallystick_console import limits
 from tallystick_console.errors import IdentityProviderError
 from tallystick_console.web.oidc_session import ProviderSession
+from tallystick_gateway.customers.matching import merge_claims, trusted_address
 from tallystick_gateway.settings.oidc import Oidc
 
+_LOG: Final = logging.getLogger("tallystick.console")
 _ENDPOINTS: Final = ("authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint")
 
 
@@ -48,19 +51,34 @@ class IdentityProvider:
 
     def claims(self, callback: str, flow: str, code: str) -> Mapping[str, Any]:
         """Redeems an authorization code, and returns what the provider says about the person."""
-        verifier, wanted = _derive(flow, "code_verifier"), {"email", self.settings.groups_claim}
+        verifier = _derive(flow, "code_verifier")
         with self._app() as app:
             token = app.fetch_access_token(callback, code=code, code_verifier=verifier)
-            app.fetch_jwk_set(force=True)  # so that a withdrawn key stops working at once
+            # Fetched each time, so that a withdrawn key stops working at once.
+            if not app.fetch_jwk_set(force=True).get("keys"):
+                raise ValueError("the provider publishes no signing key. Give it an RSA or EC key")
             claims = app.parse_id_token(token, _derive(flow, "nonce"))
             if not (claims and claims["sub"] and isinstance(claims["sub"], str)):
                 raise ValueError("no ID token with a subject")
-            if wanted <= claims.keys() or "userinfo_endpoint" not in app.server_metadata:
+            if "userinfo_endpoint" not in app.server_metadata:
                 return claims
-            more = app.userinfo(token={**token, "userinfo": claims})
-        # An address counts as verified only by the response that has it.
-        of_address = claims if "email" in claims else more
-        return {**more, **claims, "email_verified": of_address.get("email_verified")}
+            return self._with_user_info(app, token, claims)
+
+    def _with_user_info(
+        self, app: _App, token: Mapping[str, Any], claims: Mapping[str, Any]
+    ) -> Mapping[str, Any]:
+        """Asks UserInfo for what the ID token lacks."""
+        settings = self.settings
+        has_essentials = {settings.address_claim, settings.groups_claim} <= claims.keys()
+        if has_essentials and "name" in claims and trusted_address(claims, settings):
+            return claims
+        try:
+            return merge_claims(claims, app.userinfo(token={**token, "userinfo": claims}))
+        except OSError as error:
+            if not has_essentials:
+                raise
+            _LOG.warning("A login goes on without UserInfo: %.300a", error)
+            return claims
 
     @contextmanager
     def _app(self) -> Iterator[_App]:

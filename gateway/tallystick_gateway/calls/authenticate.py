@@ -3,9 +3,10 @@
 from collections.abc import Callable, Mapping
 
 from tallystick_gateway import refusals
-from tallystick_gateway.api_keys import PREFIX, hash_of
+from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
 from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.calls.x402 import PAYMENT_HEADER, claimed_principal
+from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.errors import ApiError
 from tallystick_gateway.routing.plan import Caller
@@ -14,8 +15,11 @@ from tallystick_gateway.routing.plan import Caller
 class Authenticator:
     """Its methods raise DatabaseUnavailable if an API key cannot be checked."""
 
-    def __init__(self, keys: KeyCache, now_ns: Callable[[], int], *, accepts_x402: bool) -> None:
+    def __init__(
+        self, keys: KeyCache, idle: IdlePeople, now_ns: Callable[[], int], *, accepts_x402: bool
+    ) -> None:
         self._keys = keys
+        self._idle = idle
         self._now_ns = now_ns
         self._accepts_x402 = accepts_x402
 
@@ -47,4 +51,13 @@ class Authenticator:
             raise ApiError(401, "invalid_api_key", "This API key has expired.")
         if key.is_paused:
             raise refusals.forbidden("customer_paused", "The seller has paused your account.")
+        await self._require_recent_login(key)
         return Caller(key.name, payer.principal, payer, key)
+
+    async def _require_recent_login(self, key: ApiKey) -> None:
+        if await self._idle.is_paused(key.member_id):
+            raise refusals.forbidden(
+                "login_required",
+                "This member is paused, because its last login is too old. Log in to the team in "
+                "the console with single sign-on.",
+            )

@@ -1,67 +1,74 @@
-"""Which roles and teams an identity provider's groups give a person.
+"""Single sign-on: the roles that a person's groups give, and the member that the person is.
 
-A person becomes a member by its verified e-mail address, or else by its subject. The first login
-binds the subject to that member, so a new address neither resets a budget nor undoes a removal.
+The first login binds a person to a member, by the rules in `matching.py`. So a new address neither
+resets a budget nor undoes a removal. Functions that are not async block.
 """
 
 import logging
 from asyncio import to_thread
-from collections.abc import Mapping
+from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, Self
-from urllib.parse import quote
+from typing import Final
 
 from tallystick import InvalidArgument
-from tallystick_gateway.customers.rules import NewMember, normalize
+from tallystick_gateway.customers import rules
+from tallystick_gateway.customers.matching import Candidate, Person, first_match
+from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
-from tallystick_gateway.settings.oidc import Oidc, OidcTeam
-from tallystick_gateway.store import customers, members
-from tallystick_gateway.store.api_keys import hash_of
+from tallystick_gateway.settings.oidc import Oidc
+from tallystick_gateway.store import customers, key_changes, members, people
+from tallystick_gateway.store.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.logins import Login, Role
+from tallystick_gateway.store.logins import Login, Logins, Role
+from tallystick_gateway.store.people import Binding
 
 _LOG: Final = logging.getLogger("tallystick.console")
 
 
 @dataclass(frozen=True, slots=True)
-class Person:
-    """`id` is unique across providers. `identity` is `email` only if that is verified."""
+class Membership:
+    """A person's place in a team. `may_join` if a first login may add a member."""
 
-    id: str
-    identity: str
-    email: str
-    groups: frozenset[str]
-
-    @classmethod
-    def of(cls, claims: Mapping[str, Any], settings: Oidc) -> Self:
-        email, groups = str(claims.get("email")), claims.get(settings.groups_claim)
-        # Beyond ASCII, different addresses can be equal in lower case.
-        is_address = "@" in email and email.isascii() and email.isprintable() and " " not in email
-        email = email.lower() if is_address else ""
-        is_verified = email and str(claims.get("email_verified")).lower() == "true"
-        subject = quote(claims["sub"], safe="|:", errors="backslashreplace")
-        return cls(
-            hash_of(f"{settings.issuer} {subject}"),
-            normalize(email if is_verified else f"oidc:{subject}"),
-            email,
-            frozenset(x for x in (groups if type(groups) is list else [groups]) if type(x) is str),
-        )
+    team: Customer
+    is_lead: bool
+    may_join: bool
 
 
-def roles_of(person: Person, settings: Oidc) -> list[Role]:
+@dataclass(frozen=True, slots=True)
+class Access:
+    """What a person's groups give: staff roles, and teams by account."""
+
+    roles: list[Role]
+    teams: dict[str, Membership]
+
+
+def access_of(person: Person, settings: Oidc, database: Database) -> Access:
     staff = {Role.SELLER: settings.sellers, Role.OPERATOR: settings.operators}
-    return [role for role, groups in staff.items() if person.groups & {*groups}]
-
-
-def teams_of(person: Person, settings: Oidc, database: Database) -> dict[Customer, OidcTeam]:
-    found = {}
+    teams = {}
     for name, rule in settings.teams.items():
         if person.groups & {*rule.members, *rule.leads} and (team := _open_team(database, name)):
-            found[team] = rule
-    return found
+            is_lead = bool(person.groups & {*rule.leads})
+            may_join = team.is_managed and (rule.creates_keys or is_lead)
+            teams[team.account] = Membership(team, is_lead, may_join)
+    return Access([role for role, groups in staff.items() if person.groups & {*groups}], teams)
+
+
+def end_lost_sessions(keys: ApiKeys, person: Person, access: Access) -> None:
+    """Ends a person's sessions in the roles and teams that are not part of `access`."""
+
+    def is_allowed(login: Login) -> bool:
+        if login.role is not Role.CUSTOMER:
+            return login.role in access.roles
+        found = keys.find_by_hash(login.subject)
+        if found is None:
+            return True  # the session has ended with its key
+        membership = access.teams.get(found[0].account)
+        return membership is not None and (membership.is_lead or not login.is_lead)
+
+    Logins(keys.database).end_unless(person.id, is_allowed)
 
 
 def has_single_sign_on(teams: Teams, team: Customer) -> bool:
@@ -71,9 +78,92 @@ def has_single_sign_on(teams: Teams, team: Customer) -> bool:
     return any(each and each.account == team.account for each in found)
 
 
-def is_person(identity: str) -> bool:
-    """Whether a login can match the member with this identity."""
-    return "@" in identity or identity.startswith("oidc:")
+async def member_login(teams: Teams, person: Person, membership: Membership) -> Login:
+    """Returns a person's login with the member's own API key, which a first login may create.
+
+    Raises:
+        Rejected: The person cannot be matched safely, or is not a member and cannot become one.
+    """
+    team = membership.team
+    try:
+        key = await to_thread(_bind, teams.keys, person, team)
+        if key is None and membership.may_join:
+            with suppress(AlreadyTaken):  # by a concurrent login
+                await teams.add(team, [NewMember(person.identity, label=person.name)])
+            key = await to_thread(_bind, teams.keys, person, team)
+        if key is None or not key.is_valid_at(teams.database.now_ns()):
+            raise _no_member_error(key.identity if key else person.identity, team)
+    except Rejected as error:
+        addresses = sorted(person.claimed_addresses)
+        _LOG.warning("%a with %a cannot log in: %a", person.title, addresses, error.message)
+        raise
+    return Login(Role.CUSTOMER, key.hash, person.title, membership.is_lead, person.id)
+
+
+def last_login(teams: Teams, key: ApiKey) -> int:
+    """Returns the time of the last single sign-on of a key's member; 0 if nobody is bound to it."""
+    return people.last_login(teams.database, key.member_id)
+
+
+def unlink(teams: Teams, key: ApiKey, by: Actor | None) -> None:
+    """Lets the next matching login claim a key's member. The key gets a secret that nobody knows,
+    which ends the previous person's sessions and child keys.
+    """
+    if not rules.may_manage(by, key):
+        raise NotFound(f"API key {key.name} not found.")
+    with teams.database.change() as change:
+        teams.rotate_key(key, by)
+        people.unbind(change, key.member_id)
+        key_changes.record(change, "key.unlinked", key)
+
+
+def _bind(keys: ApiKeys, person: Person, team: Customer) -> ApiKey | None:
+    """Records a login, and returns the member's key. Returns None for a new person."""
+    database = keys.database
+    with database.change(is_quiet=True) as change:  # so that two people cannot claim one member
+        bound = people.bindings(database, account=team.account, person_id=person.id)
+        active = keys.select(tag=bound[0].member_id, revoked_at=0) if bound else []
+        key = active[0] if active else _match(keys, person, team, was_removed=bool(bound))
+        if key is None:
+            return None
+        now = database.now_s()
+        people.save(change, Binding(team.account, person.id, key.member_id, person.issuer, now))
+        if not active:
+            key_changes.record(change, "key.linked", key, person=person.subject)
+        if person.name and not key.label:
+            _set_label(database, key.member_id, person.name)
+        return key
+
+
+def _match(keys: ApiKeys, person: Person, team: Customer, *, was_removed: bool) -> ApiKey | None:
+    """A person whose member was removed can only become a member that somebody else has added."""
+    match = first_match(person, _candidates(keys, team, person.issuer))
+    if match is None and not was_removed:
+        return None
+    found = match and keys.find_of_member(team.account, match.identity)
+    if not found:
+        raise _no_member_error(person.identity, team)
+    return found[0]
+
+
+def _candidates(keys: ApiKeys, team: Customer, issuer: str) -> list[Candidate]:
+    """Ignores the bindings of other issuers, so that a seller can change its identity provider."""
+    bound = defaultdict[str, set[str]](set)
+    for binding in people.bindings(keys.database, account=team.account):
+        if binding.issuer in {issuer, ""}:
+            bound[binding.member_id].add(binding.person_id)
+    active = {key.tag for key in keys.select(account=team.account, revoked_at=0)}
+    return [
+        Candidate(member.identity, member.label, member.id in active, frozenset(bound[member.id]))
+        for member in members.of_team(keys.database, team.account)
+        if member.joined_at
+    ]
+
+
+def _set_label(database: Database, member_id: str, label: str) -> None:
+    with database.change() as change:
+        if member := members.find(database, member_id):
+            members.update(change, member, label=label)
 
 
 def _open_team(database: Database, name: str) -> Customer | None:
@@ -85,38 +175,9 @@ def _open_team(database: Database, name: str) -> Customer | None:
     return team if team.is_open else None
 
 
-async def member_login(teams: Teams, person: Person, team: Customer, rule: OidcTeam) -> Login:
-    """Returns a person's login with its own API key, which a first login may create.
-
-    Raises:
-        Rejected: It is not a member, and cannot become one.
-    """
-    database, binding = teams.database, f"member {team.account} {person.id}"
-    bound = await to_thread(database.read_document, binding)
-    identity, is_lead = bound or person.identity, bool(person.groups & {*rule.leads})
-    key = await teams.key_of(team, identity)
-    if (
-        key is None
-        and person.email not in {"", identity}
-        and await teams.key_of(team, person.email)
-    ):
-        raise Rejected("Your identity provider has not verified your e-mail address.")
-    if key is None and team.is_managed and (rule.creates_keys or is_lead):
-        if not (bound or await to_thread(_had_key, database, team, identity)):
-            with suppress(AlreadyTaken):  # by a concurrent login
-                await teams.add(team, [NewMember(identity)])
-        key = await teams.key_of(team, identity)
-    if key and not bound:
-        await to_thread(database.write_document, binding, identity)
-    if key is None or not key.is_valid_at(database.now_ns()):
-        raise Rejected(
-            "%(member)s is not a member of %(team)s, or its key has expired. Ask the team's lead.",
-            member=identity,
-            team=team.title,
-        )
-    return Login(Role.CUSTOMER, key.hash, person.identity, is_lead)
-
-
-def _had_key(database: Database, team: Customer, identity: str) -> bool:
-    member = members.named(database, team.account, identity)
-    return bool(member and member.joined_at)
+def _no_member_error(identity: str, team: Customer) -> Rejected:
+    return Rejected(
+        "%(member)s is not a member of %(team)s, or its key has expired. Ask the team's lead.",
+        member=identity,
+        team=team.title,
+    )

@@ -25,6 +25,7 @@ from tallystick_gateway.calls.relay import RelayContext
 from tallystick_gateway.calls.reserve import Reserver
 from tallystick_gateway.calls.route import Router
 from tallystick_gateway.calls.x402 import X402
+from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
@@ -100,7 +101,10 @@ class Components:
         x402 = X402(client, providers.unit, holds, journal, database) if settings.x402 else None
         funds = HoldSizer(client, holds, self.mandates, amounts)
         self.authenticator = Authenticator(
-            self.key_cache, client.now_ns, accepts_x402=settings.x402
+            self.key_cache,
+            IdlePeople(database, settings),
+            client.now_ns,
+            accepts_x402=settings.x402,
         )
         self.parser = RequestParser(self.catalog, amounts, budgets.cpu, x402)
         self.router = Router(

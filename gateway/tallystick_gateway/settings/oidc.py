@@ -2,9 +2,9 @@
 
 import os
 import re
-from typing import Annotated
+from typing import Annotated, Self
 
-from pydantic import AfterValidator, Field
+from pydantic import AfterValidator, Field, model_validator
 
 from tallystick.texts.settings_files import Section
 from tallystick_gateway.errors import ConfigurationError
@@ -15,6 +15,12 @@ def _issuer(text: str) -> str:
     if not re.fullmatch(rf"(?a)({origin})(/[\w.~%:/-]*)?", text):
         raise ValueError("must be an address such as https://login.example.com")
     return text
+
+
+def _domain(text: str) -> str:
+    if not re.fullmatch(r"(?a)[\w-]+(\.[\w-]+)*", text):
+        raise ValueError("must be a domain such as example.com, without @ or *")
+    return text.lower()
 
 
 class OidcTeam(Section):
@@ -42,9 +48,13 @@ class Oidc(Section):
         label: The provider's name on the login page.
         scopes: What to request besides `openid`.
         groups_claim: The claim that lists a person's groups.
+        address_claim: The claim with the address by which a first login finds its member.
+        trusted_domains: The only domains whose addresses are trusted, verified or not. Empty: any
+            address that the provider has verified is trusted.
+        pause_after_days: The days without a login after which a person's keys pause; 0 for never.
         sellers: The groups that log in as the seller.
         operators: The groups that log in as the operator.
-        teams: By a customer's name or account id.
+        teams: By a customer's name, display name or account id.
     """
 
     issuer: Annotated[str, AfterValidator(_issuer)]
@@ -53,9 +63,18 @@ class Oidc(Section):
     label: str = Field(default="SSO", min_length=1, max_length=30)
     scopes: tuple[str, ...] = ("email", "profile")
     groups_claim: str = "groups"
+    address_claim: str = Field(default="email", min_length=1)
+    trusted_domains: tuple[Annotated[str, AfterValidator(_domain)], ...] = ()
+    pause_after_days: int = Field(default=0, ge=0, le=3_650, strict=True)
     sellers: tuple[str, ...] = ()
     operators: tuple[str, ...] = ()
     teams: dict[str, OidcTeam] = Field(default_factory=dict)
+
+    @model_validator(mode="after")
+    def _require_domains(self) -> Self:
+        if self.address_claim != "email" and not self.trusted_domains:
+            raise ValueError("address_claim needs trusted_domains, because only email is verified")
+        return self
 
     def read_secret(self) -> str:
         """Returns the client secret. Raises ConfigurationError if its variable is empty."""

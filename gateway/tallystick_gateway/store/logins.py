@@ -4,6 +4,7 @@ Both are random secrets of which only the SHA-256 is stored. A session's cookie 
 reveals no API key. All methods block, and can raise `DatabaseUnavailable`.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
@@ -36,12 +37,14 @@ class Role(StrEnum):
 class Login:
     """Who is logged in. `subject` is the hash of a customer's API key, or a provider's account.
     `person` is who the audit log names. `is_lead` lets this login manage its key's team.
+    `person_id` identifies the person of a single sign-on.
     """
 
     role: Role
     subject: str = ""
     person: str = ""
     is_lead: bool = False
+    person_id: str = ""
 
 
 class Logins:
@@ -97,11 +100,21 @@ class Logins:
         """
         where = [LOGINS.c.role == login.role, LOGINS.c.subject == login.subject]
         names = login.person, login.person.lower()  # single sign-on stores addresses in lower case
-        where += [LOGINS.c.person.in_(names)] if login.person else []
+        if login.person:
+            has_name = LOGINS.c.person.startswith(f"{login.person} (", autoescape=True)
+            where.append(LOGINS.c.person.in_(names) | has_name)  # see `Person.title`
         with self._database.change(is_quiet=True) as change:
             if count := self._delete(*where, LOGINS.c.created_at <= until):
                 _record(change, "logins.ended", login, count=count)
         return count
+
+    def end_unless(self, person_id: str, is_allowed: Callable[[Login], bool]) -> None:
+        """Ends those of a person's sessions that are no longer allowed."""
+        with self._database.change(is_quiet=True) as change:
+            for row in self._database.rows(LOGINS, person_id=person_id):
+                if not is_allowed(login := _login_of(row)):
+                    self._delete(LOGINS.c.hash == row["hash"])
+                    _record(change, "logins.ended", login, count=1)
 
     def _delete(self, *where: ColumnElement[bool]) -> int:
         with self._database.change(is_quiet=True) as change:  # or a renewal could undo it
@@ -114,7 +127,7 @@ class Logins:
     def _insert(self, login: Login, life_s: int, *, is_link: bool) -> str:
         secret, now = MACHINE.random_bytes(32).hex(), self._database.now_s()
         row = {"hash": hash_of(secret), "role": login.role.value, "subject": login.subject}
-        row["person"] = login.person
+        row |= {"person": login.person, "person_id": login.person_id}
         values = {"created_at": now, "expires_at": now + life_s, "is_lead": login.is_lead}
         with self._database.change(is_quiet=True) as change:
             self._database.put(change, LOGINS, [row], is_link=is_link, **values)
@@ -126,7 +139,9 @@ class Logins:
 
 
 def _login_of(row: Row) -> Login:
-    return Login(Role(row["role"]), row["subject"], row["person"], bool(row["is_lead"]))
+    return Login(
+        Role(row["role"]), row["subject"], row["person"], bool(row["is_lead"]), row["person_id"]
+    )
 
 
 def _record(change: WriteTransaction, action: str, login: Login, **details: int) -> None:

@@ -185,6 +185,16 @@ LOGINS: Final = _define_bound_table(
     Column("expires_at", BigInteger, nullable=False, index=True),
     Column("person", Text, nullable=False, server_default=""),
     Column("is_lead", Integer, nullable=False, server_default="0"),
+    Column("person_id", Text, nullable=False, server_default=""),
+)
+# Who logs in as which member by single sign-on: see `people.py`.
+PEOPLE: Final = _define_bound_table(
+    "people",
+    Column("account", Text, primary_key=True),
+    Column("person_id", Text, primary_key=True),
+    Column("member_id", Text, nullable=False, index=True),
+    Column("issuer", Text, nullable=False),
+    Column("logged_in_at", BigInteger, nullable=False),
 )
 SIGN_UPS: Final = _define_bound_table(
     "sign_ups",

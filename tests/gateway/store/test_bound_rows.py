@@ -15,6 +15,7 @@ from tallystick_gateway.store import (
     customers,
     debits,
     members,
+    people,
     provider_records,
     replica_files,
     schema,
@@ -58,6 +59,7 @@ def store(database):  # noqa: F811
     sign_ups.allow(database, ["codes"])
     debits.swap(database, None, debits.Debit("cd", "1", "return", 1, 1, 1))
     with database.change() as change:
+        people.save(change, people.Binding("cd", "ab", "ef", "https://login.test", 1))
         members.save_owner(database, change, "cd", SigningKey(bytes(32)))
     sign_ups.invite(database, "Ann", 1)
     AdminTokens(database).create("shop", ["all"])

@@ -10,7 +10,7 @@ from typing import Final
 
 from sqlalchemy import Connection, NullPool, Table, create_engine, inspect, text
 
-from tallystick_gateway.store.migrations import released, v6_customers, v6_documents
+from tallystick_gateway.store.migrations import released, v6_customers, v6_documents, v6_people
 from tallystick_gateway.store.migrations.migration import Migration, read_layout
 
 # Releases up to 0.5.0 check the schema version only when they start, but use `revision` in every
@@ -30,6 +30,7 @@ DROP TABLE previous_state
 def _version_6(migration: Migration) -> None:
     migration.run(_FENCE_OLD_WORKERS)
     v6_customers.migrate(migration)
+    v6_people.migrate(migration)
     v6_documents.migrate(migration)
 
 

@@ -1,0 +1,57 @@
+"""Pauses the API keys of people who have not used single sign-on for `pause_after_days`.
+
+The pause is computed, not stored. So it ends with a login, or with a change of the setting.
+"""
+
+from functools import partial
+from typing import Final
+
+from tallystick_gateway import limits
+from tallystick_gateway.settings import Settings
+from tallystick_gateway.store import people
+from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.database import Database
+
+_DAY_S: Final = 86_400
+
+
+def pause_after_s(settings: Settings) -> int:
+    """Returns how long after a login a person's keys pause; 0 for never."""
+    oidc = settings.console and settings.console.oidc
+    return oidc.pause_after_days * _DAY_S if oidc else 0
+
+
+def paused_members(database: Database, settings: Settings, **equal: str) -> set[str]:
+    """Returns the IDs of the paused members with this `account` or `member_id`. Blocks."""
+    if not (after_s := pause_after_s(settings)):
+        return set()
+    bindings, since = people.bindings(database, **equal), database.now_s() - after_s
+    recent = {each.member_id for each in bindings if each.logged_in_at > since}
+    return {each.member_id for each in bindings} - recent
+
+
+class IdlePeople:
+    """Answers for a worker's calls, mostly from memory."""
+
+    def __init__(self, database: AsyncDatabase, settings: Settings) -> None:
+        self._database = database
+        self._after_s = pause_after_s(settings)
+        self._threads = database.new_pool("people", 1)
+        self._allowed_until: dict[str, int] = {}  # by member ID
+
+    async def is_paused(self, member_id: str) -> bool:
+        """Raises DatabaseUnavailable if the last login cannot be read."""
+        if not self._after_s:
+            return False
+        database = self._database.blocking
+        now = database.now_s()
+        if now < self._allowed_until.get(member_id, 0):
+            return False
+        last_login = await self._database.run(
+            partial(people.last_login, database, member_id), self._threads
+        )
+        if len(self._allowed_until) >= limits.MAX_CACHED_KEYS:
+            self._allowed_until.clear()
+        # A member without a login cannot be paused sooner than if it logged in now.
+        until = self._allowed_until[member_id] = (last_login or now) + self._after_s
+        return now >= until
