@@ -39,11 +39,13 @@ from litellm.integrations.custom_logger import CustomLogger
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import refusals
-from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.api_keys import ApiKey, hash_of
 from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
 from tallystick_gateway.apis.json_codec import as_object
 from tallystick_gateway.billing.hold import Charge
+from tallystick_gateway.calls.authenticate import Authenticator
+from tallystick_gateway.calls.named_member import named_member
 from tallystick_gateway.calls.outcome import Ending, Outcome
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.settle import settle
@@ -318,6 +320,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         if self._opened is None:
             raise refusals.ledger_unreachable()
         stages, caller = self._opened, await self._caller(hashed_key)
+        if caller.key and caller.key.acts_for:
+            caller = await _named_caller(stages.authenticator, caller.key, data)
         if caller.key is not None and caller.key.regions:  # LiteLLM chooses the deployment
             raise refusals.forbidden(
                 "provider_not_allowed",
@@ -389,6 +393,19 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         self._ending.add(ending)
         ending.add_done_callback(self._ending.discard)
         return asyncio.shield(ending)
+
+
+async def _named_caller(authenticator: Authenticator, key: ApiKey, data: dict[str, Any]) -> Caller:
+    request = data["proxy_server_request"]
+    headers = [
+        (name.encode(), str(value).encode("latin-1", "replace"))
+        for name, value in request.get("headers", {}).items()
+    ]
+    member = named_member(key.acts_for, CHAT, request["body"], headers)
+    try:
+        return await authenticator.act_for(key, member)
+    except DatabaseUnavailable as error:
+        raise refusals.database_unavailable() from error
 
 
 async def _settle(call: _PendingCall) -> Charge:

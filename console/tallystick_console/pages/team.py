@@ -26,6 +26,7 @@ from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.api_keys import ApiKey, Restrictions
 from tallystick_gateway.customers import people
+from tallystick_gateway.customers.acting import HEADER_PREFIX
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
 from tallystick_gateway.customers.idle_people import paused_members
 from tallystick_gateway.customers.matching import is_person
@@ -199,6 +200,17 @@ def unlink_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
     with rejections(visit):
         people.unlink(console.customers, key, visit.who.actor)
+    return visit.redirect("/team", done="saved", **_query(visit, team))
+
+
+@PAGES.post("/team/member/acts-for", *_ROLES, form_page=member_page)
+def set_acts_for(console: ConsoleContext, visit: PageRequest) -> Response:
+    team, key = _member(console, visit)
+    source = visit.field("source")
+    if source == "header":
+        source = HEADER_PREFIX + visit.field("header")
+    with rejections(visit):
+        console.run(console.customers.set_acts_for(key, source, {}, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 

@@ -1,4 +1,7 @@
-"""Stage 1: identifies the caller, from nothing but the request's headers."""
+"""Stage 1: identifies the caller, from nothing but the request's headers.
+
+A key that acts for its team's members is exchanged for the named member once the body is decoded.
+"""
 
 from collections.abc import Callable, Mapping
 
@@ -6,6 +9,7 @@ from tallystick_gateway import refusals
 from tallystick_gateway.api_keys import PREFIX, ApiKey, hash_of
 from tallystick_gateway.billing.payer import ANONYMOUS
 from tallystick_gateway.calls.x402 import PAYMENT_HEADER, claimed_principal
+from tallystick_gateway.customers.acting import narrow
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.errors import ApiError
@@ -53,6 +57,24 @@ class Authenticator:
             raise refusals.forbidden("customer_paused", "The seller has paused your account.")
         await self._require_recent_login(key)
         return Caller(key.name, payer.principal, payer, key)
+
+    async def act_for(self, front_end: ApiKey, identity: str) -> Caller:
+        """Returns the member that a front end's request names, within the terms of both keys.
+
+        Raises:
+            ApiError: The key's team has no such member, or the member is expired or paused.
+        """
+        found = await self._keys.find_of_member(front_end.account, identity)
+        if found is None or found[0].acts_for:  # a front end has no budget
+            message = (
+                f"{identity!r} is not a member that this key can act for. Ask the team's lead."
+            )
+            raise refusals.forbidden("unknown_member", message)
+        key, payer = found
+        if not key.is_valid_at(self._now_ns()):
+            raise refusals.forbidden("member_expired", f"The member {identity!r} has expired.")
+        await self._require_recent_login(key)
+        return Caller(key.name, payer.principal, payer, narrow(key, front_end), front_end=front_end)
 
     async def _require_recent_login(self, key: ApiKey) -> None:
         if await self._idle.is_paused(key.member_id):

@@ -42,10 +42,10 @@ class RequestParser:
         await self._cpu.wait(caller.family)
         return body
 
-    def parse(
-        self, api: Api, body: bytes, headers: Mapping[str, str], caller: Caller, memory: Allocation
-    ) -> Plan:
-        """Validates a request, and verifies the signature of any x402 payment."""
+    def decode(
+        self, body: bytes, headers: Mapping[str, str], caller: Caller, memory: Allocation
+    ) -> tuple[Json, Caller]:
+        """Returns a request's JSON, and the caller with its verified x402 payment, if any."""
         with self._cpu.spend(caller.family):
             if self._x402 is not None and PAYMENT_HEADER in headers:
                 payment = self._x402.parse(headers[PAYMENT_HEADER])
@@ -57,6 +57,11 @@ class RequestParser:
             # The second term is for the copy that is sent upstream.
             if len(body) >= limits.BULK_BYTES and not memory.resize(size_of(given) + len(body)):
                 raise refusals.too_many_bytes()
+            return given, caller
+
+    def parse(self, api: Api, given: Json, headers: Mapping[str, str], caller: Caller) -> Plan:
+        """Validates a decoded request."""
+        with self._cpu.spend(caller.family):
             return Plan(self._catalog, api, given, headers, caller, self._amounts.read)
 
     def parse_for_own_models(self, api: Api, given: Json, caller: Caller) -> Plan:

@@ -19,6 +19,7 @@ from tallystick_gateway.apis.base import Api
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.calls.failure_log import FailureLog
+from tallystick_gateway.calls.named_member import named_member
 from tallystick_gateway.calls.paid_call import PaidCall
 from tallystick_gateway.calls.parse import RequestParser
 from tallystick_gateway.calls.relay import REQUEST_ID, Relay, RelayContext
@@ -66,6 +67,7 @@ class Pipeline:
             if self._budgets.monitor.is_overloaded:
                 raise refusals.overloaded()
             async with self.parse_request(api, exchange, caller) as plan:
+                caller = plan.caller
                 await self._run_shielded(exchange, plan)
         except ApiError as error:
             exchange.responder.headers[REQUEST_ID] = self._failures.add(error, caller, plan)
@@ -92,14 +94,21 @@ class Pipeline:
         with budgets.slots.slot(caller.family), exchange.keep_open(), closing(memory):
             body = await self._parser.read(exchange, caller, memory)
             caller = await self._authenticator.authenticate(headers)  # its key may have changed
-            plan = self._parser.parse(api, body, headers, caller, memory)
+            given, caller = self._parser.decode(body, headers, caller, memory)
             del body
+            if caller.key and caller.key.acts_for:
+                member = named_member(caller.key.acts_for, api, given, exchange.scope["headers"])
+                caller = await self._authenticator.act_for(caller.key, member)
+            plan = self._parser.parse(api, given, headers, caller)
+            del given
             yield plan
 
     async def _try_upstreams(self, exchange: Exchange, plan: Plan) -> None:
         """Tries upstreams until one serves the call, or no other may be tried."""
         caller, responder = plan.caller, exchange.responder
-        offender = caller.family if caller.payment is None else caller.payment.principal
+        # One member's abandoned calls must not block the other users of a front end.
+        family = caller.key.family if caller.key else ""
+        offender = family if caller.payment is None else caller.payment.principal
         if wait_s := self._abandoned.wait_s(offender):
             raise refusals.too_many_abandoned(wait_s)
         on_abandoned, relay = partial(self._abandoned.add, offender), None
@@ -118,6 +127,8 @@ class Pipeline:
             try:
                 with suppress(DatabaseUnavailable):  # an outage does not end running calls
                     await self._authenticator.authenticate(exchange.headers)
+                    if caller.front_end and caller.key:
+                        await self._authenticator.act_for(caller.front_end, caller.key.identity)
                 with self._relaying.metrics.hold.time():
                     call = await self._reserver.reserve(plan)
             except ApiError as error:

@@ -34,11 +34,12 @@ class Router:
 
     async def route(self, plan: Plan) -> None:
         """Raises ApiError if the caller must wait, or no upstream has an acceptable price."""
-        key = plan.caller.key
         try:
-            if key and key.rate_limit and (wait_s := await self._rate_limits.count_call(key)):
-                message = f"This API key may make {key.rate_limit:,} calls per minute."
-                raise refusals.rate_limited(message, wait_s)
+            # The member comes first, so that its refused calls do not count for the front end.
+            for key in (plan.caller.key, plan.caller.front_end):
+                if key and key.rate_limit and (wait_s := await self._rate_limits.count_call(key)):
+                    message = f"This API key may make {key.rate_limit:,} calls per minute."
+                    raise refusals.rate_limited(message, wait_s)
             await self.rank(plan)
         except TallystickError as error:
             raise refusals.for_call(error, has_lagged=self._monitor.has_lagged) from None

@@ -57,6 +57,10 @@ _Mandates = Annotated[
 ]
 _Customer = Annotated[str, typer.Option(help="The team, or with --mandate who gave that.")]
 _Member = Annotated[str, typer.Option(help="The member's e-mail address. Default: the key's name.")]
+_ActsFor = Annotated[
+    str | None,
+    typer.Option(help="Where each call names the member that pays: user, header:NAME or none."),
+]
 _Lead = Annotated[bool, typer.Option("--lead", help="Let it manage its team in the console.")]
 
 
@@ -239,12 +243,18 @@ def restrict(
     max_price: shared.MaxPrice = None,
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
+    acts_for: _ActsFor = None,
 ) -> None:
     """Change what an API key may do. An empty list lifts that restriction."""
     restrictions = shared.restrictions_of(
         models, providers, regions, expires, rate_limit, max_price
     )
-    key = keys_in(directory).restrict(name, restrictions)
+    if acts_for is None:  # this needs no ledger
+        key = keys_in(directory).restrict(name, restrictions)
+    else:
+        key = shared.serve_customers(
+            directory, lambda service: service.change_key(name, restrictions, None, {}, acts_for)
+        )
     fields = [("restrictions", _restrictions(key))]
     Report(describe_key(key), f"Changed {name}.", fields).print(as_json=as_json)
 
@@ -367,6 +377,7 @@ def _restrictions(key: ApiKey) -> str:
         *([f"{key.rate_limit} calls per minute"] if key.rate_limit else []),
         *([f"at most {key.max_price}"] if key.max_price else []),
         *([f"until {moment(key.expires_at * NS_PER_S)}"] if key.expires_at else []),
+        *([f"acts for the member in {key.acts_for}"] if key.acts_for else []),
     ]
     return "; ".join(parts) or "-"
 

@@ -55,6 +55,8 @@ class Applicant:
         """Returns the periods of the member's budget that adding it sets."""
         if self.request.budget or self.is_returning or self.member.identity in {"", MAIN}:
             return self.request.budget
+        if self.previous and self.previous.acts_for:
+            return {}
         default: Budget = json.loads(team.default_budget or "{}")
         return default
 

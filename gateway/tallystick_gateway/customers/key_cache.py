@@ -5,6 +5,7 @@ While the database does not answer, no API key is accepted, because it may have 
 
 import logging
 from collections import OrderedDict
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -31,30 +32,37 @@ class KeyCache:
         self._lookup_threads = database.new_pool("keys", limits.DATABASE_THREADS)
         self._poll = partial(database.run, threads=database.new_pool("poll", 1), is_logged=False)
         self._lookups = 0
-        self._cache: OrderedDict[str, tuple[ApiKey, Payer]] = OrderedDict()  # by hash
+        self._cache: OrderedDict[tuple[str, ...], tuple[ApiKey, Payer]] = OrderedDict()
 
     async def find(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
+        return await self._find(self._keys.find_by_hash, hashed)
+
+    async def find_of_member(self, account: str, identity: str) -> tuple[ApiKey, Payer] | None:
+        """Returns a member's own API key and its payer, unless that key is revoked."""
+        return await self._find(self._keys.find_of_member, account, identity)
+
+    async def _find(
+        self, look_up: Callable[..., tuple[ApiKey, Payer] | None], *query: str
+    ) -> tuple[ApiKey, Payer] | None:
         if self._database.is_unreachable:
             raise DatabaseUnavailable(NO_ANSWER)
-        if hashed in self._cache:
-            self._cache.move_to_end(hashed)
-            return self._cache[hashed]
+        if query in self._cache:
+            self._cache.move_to_end(query)
+            return self._cache[query]
         if self._lookups >= limits.MAX_KEY_LOOKUPS:
             raise DatabaseUnavailable("Too many API key lookups are in progress.")
         revision = self.revision
         self._lookups += 1
         try:
-            found = await self._database.run(
-                partial(self._keys.find_by_hash, hashed), self._lookup_threads
-            )
+            found = await self._database.run(partial(look_up, *query), self._lookup_threads)
         except ConfigurationError as error:
             _LOG.error("Cannot read an API key: %s", error)
             raise DatabaseUnavailable("The gateway cannot read this API key.") from None
         finally:
             self._lookups -= 1
         if found and revision == self.revision:  # else its eviction may already have passed
-            self._cache[hashed] = found
+            self._cache[query] = found
             if len(self._cache) > limits.MAX_CACHED_KEYS:
                 self._cache.popitem(last=False)
         return found
@@ -71,8 +79,8 @@ class KeyCache:
         if revision < self.revision or len(names) >= limits.MAX_CACHE_ENTRIES:
             self._cache.clear()
         elif names:
-            for hashed in [x for x, (key, _) in self._cache.items() if key.name in names]:
-                del self._cache[hashed]
+            for query in [x for x, (key, _) in self._cache.items() if key.name in names]:
+                del self._cache[query]
         self.revision = revision
         if providers is not None:
             self.providers_revision = providers

@@ -15,6 +15,7 @@ from typing import Final
 from tallystick import InvalidArgument
 from tallystick.texts.address_book import require_name
 from tallystick_gateway import limits
+from tallystick_gateway.customers.acting import require_no_budget
 from tallystick_gateway.customers.budgets import Budget
 from tallystick_gateway.errors import AlreadyTaken, Rejected
 from tallystick_gateway.store import terms
@@ -129,6 +130,9 @@ def admit(
         is_lead=new.is_lead,
         made_by=lead.key.tag if lead else "",
     )
+    if previous and previous.acts_for:  # or its front end would escape all budgets
+        require_no_budget(member.identity, new.budget)
+        key = replace(key, acts_for=previous.acts_for)
     if previous and not lead:
         key = replace(key, kept_terms=terms.without(previous.kept_terms, given))
     member = replace(member, label=clean(new.label, "name") or member.label)

@@ -194,14 +194,15 @@ async def open_spend_keys(
     client: AsyncClient, database: Database, team: Customer, owner: Signer, unit: UnitId
 ) -> AsyncIterator[SpendKeys]:
     """Waits until no other request changes a team's keys or limits, and reads their state."""
-    async with _lease(database, team.account):
+    async with lease(database, team.account):
         stored = await to_thread(customers.find, database, team.account)
         status = {row.key.hex(): row.status for row in await client.keys(signer=owner)}
         yield SpendKeys(client, database, stored or team, owner, unit, status)
 
 
 @asynccontextmanager
-async def _lease(database: Database, account: str) -> AsyncIterator[None]:
+async def lease(database: Database, account: str) -> AsyncIterator[None]:
+    """Excludes the other requests that change a team's keys or limits."""
     holder = members.new_id()
 
     async def renew() -> None:

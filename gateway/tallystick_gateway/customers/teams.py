@@ -27,7 +27,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import UNLIMITED
-from tallystick_gateway.customers import budgets, enrolment, rules, spend_keys
+from tallystick_gateway.customers import acting, budgets, enrolment, rules, spend_keys
 from tallystick_gateway.customers.budgets import Budget, Limits
 from tallystick_gateway.customers.discounts import read_discount
 from tallystick_gateway.customers.enrolment import Applicant
@@ -153,11 +153,14 @@ class Teams:
         if team.is_managed or spender.principal.hex() != team.principal:
             raise Rejected("This key does not belong to %(name)s.", name=team.name)
         is_adopted = team_key and team_key != team.team_key and not await self.limit(team)
+        budget = await self._budget_of(team, spender.public_key.hex())
 
         def store() -> str:
             with self.database.change() as change:
                 (applicant,) = enrolment.identify(self.database, team, [new])
                 _require_spend_key(applicant.member, new.name)
+                if applicant.previous and applicant.previous.acts_for:
+                    acting.require_no_budget(applicant.member.identity, budget)
                 member = applicant.member.with_spend_key(spender.key)
                 members.save_spend_keys(self.database, [member])
                 if is_adopted:
@@ -197,10 +200,15 @@ class Teams:
             await to_thread(self._set_terms, team, found.member.id, given, by)
 
     async def change_key(
-        self, name: str, restrictions: Restrictions, discount: str | None, budget: Budget
+        self,
+        name: str,
+        restrictions: Restrictions,
+        discount: str | None,
+        budget: Budget,
+        acts_for: str | None = None,
     ) -> ApiKey:
         """Changes the terms that `ApiKeys.set_terms` does, and the budget of a key's member.
-        `discount` is in percent.
+        `discount` is in percent. See `set_acts_for` for `acts_for`.
         """
         key = await to_thread(self.keys.get, name)
         key_changes.require_own_terms(key)
@@ -209,25 +217,46 @@ class Teams:
             given["discount"] = await to_thread(
                 read_discount, self.database, self.settings, replace(key, **given), discount
             )
-        if budget:
-            if key.revoked_at or (key.identity and not key.member):
-                raise InvalidArgument(f"{name} is revoked or a copy, so it has no budget.")
+        if budget and (key.revoked_at or (key.identity and not key.member)):
+            raise InvalidArgument(f"{name} is revoked or a copy, so it has no budget.")
+        if acts_for is not None:
+            await self.set_acts_for(key, acts_for, budget)
+        elif budget:
             await self.set_budget(await self.customer(key.account), key.member_id, budget)
         return await to_thread(self.keys.set_terms, name, given)
+
+    async def set_acts_for(
+        self, key: ApiKey, source: str, budget: Budget, by: Actor | None = None
+    ) -> None:
+        """Lets a key act for its team's members, or ends that, and changes its budget with it.
+        `source` is where its calls name a member: `user`, `header:NAME` or `none`.
+        """
+        source = acting.read_source(source)
+        team = await self.customer(key.account)
+        member = (await to_thread(self._keys_of, team, key.member_id, by))[0].member
+        if budget:
+            _require_spend_key(member, key.name)
+        # Only a new budget needs the OWNER key. Either way, no other budget can be set meanwhile.
+        lock = self._spend_keys(team) if budget else spend_keys.lease(self.database, team.account)
+        async with lock as ledger:
+            if source:
+                old = await self._budget_of(team, member.first_key)
+                acting.require_eligible(key, {**old, **budget})
+            if ledger:
+                await self._write_budget(ledger, member, key.name, budget)
+            await to_thread(key_changes.set_acts_for, self.database, key, source)
 
     async def set_budget(
         self, team: Customer, member: str, budget: Budget, zone: str = ""
     ) -> Receipt | None:
         """Changes a member's budget, and with a `zone` the time zone of the given periods."""
         found = (await to_thread(self._keys_of, team, member))[0]
-        name = found.key.name
-        _require_spend_key(found.member, name)
+        _require_spend_key(found.member, found.key.name)
         async with self._spend_keys(team) as ledger:
-            # The first entry is for a crash before the second.
-            await to_thread(self._record, "key.budget_requested", name, team, budget)
-            receipt = await ledger.set_budget(found.member, budget, zone)
-            await to_thread(self._record, "key.budget_set", name, team, budget)
-        return receipt
+            keys = await to_thread(self.keys.select, tag=found.member.id)
+            if keys and keys[-1].acts_for:
+                acting.require_no_budget(found.member.identity, budget)
+            return await self._write_budget(ledger, found.member, found.key.name, budget, zone)
 
     async def set_limit(self, team: Customer, budget: Budget) -> list[str]:
         """Changes the limit for all of a team's members together. Returns the names of the API keys
@@ -383,6 +412,19 @@ class Teams:
         unit = await self.unit()
         async with open_spend_keys(self.client, self.database, team, owner, unit) as ledger:
             yield ledger
+
+    async def _write_budget(
+        self, ledger: SpendKeys, member: Member, name: str, budget: Budget, zone: str = ""
+    ) -> Receipt | None:
+        # The first entry is for a crash before the second.
+        await to_thread(self._record, "key.budget_requested", name, ledger.team, budget)
+        receipt = await ledger.set_budget(member, budget, zone)
+        await to_thread(self._record, "key.budget_set", name, ledger.team, budget)
+        return receipt
+
+    async def _budget_of(self, team: Customer, first_key: str) -> Budget:
+        rows = (await self._limits_in_force(team)).get(first_key, {})
+        return {window: row.amount for window, row in rows.items()}
 
     async def _limits_in_force(self, team: Customer) -> dict[str, Limits]:
         for reader in await self.readers(team):

@@ -67,6 +67,7 @@ class NewKey(Restrictions, Amounts):
 
 
 class KeyChange(Restrictions, Amounts):
+    acts_for: str | None = None
     discount: str | None = None
 
 
@@ -321,9 +322,10 @@ async def get_key(call: AdminCall, name: str) -> Json:
 
 @ROUTES.add("PATCH /keys/{name}", _WRITE, Key)
 async def change_key(call: AdminCall, name: str, given: KeyChange) -> Json:
-    """Changes an API key's restrictions, discount or budget."""
+    """Changes an API key's restrictions, discount or budget, or lets it act for its team."""
     budget = _budget(call, given)
-    return describe_key(await call.customers.change_key(name, given, given.discount, budget))
+    key = await call.customers.change_key(name, given, given.discount, budget, given.acts_for)
+    return describe_key(key)
 
 
 @ROUTES.add("DELETE /keys/{name}", _WRITE, RevokedKey)

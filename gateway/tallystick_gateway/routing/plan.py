@@ -43,6 +43,7 @@ class Caller:
         payer: Who pays for the API key; None for x402.
         key: The API key; None for x402.
         payment: The x402 payment, if the request has one.
+        front_end: The API key that sent the request, if that key acts for the member with `key`.
     """
 
     name: str
@@ -50,11 +51,13 @@ class Caller:
     payer: Payer | None = None
     key: ApiKey | None = None
     payment: X402Payment | None = None
+    front_end: ApiKey | None = None
 
     @property
     def family(self) -> str:
         """Whose limits apply. A key shares them with its children, and so do all x402 callers."""
-        return "" if self.key is None else self.key.family
+        key = self.front_end or self.key
+        return "" if key is None else key.family
 
     @property
     def customer(self) -> PrincipalId:

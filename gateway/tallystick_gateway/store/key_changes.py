@@ -22,7 +22,7 @@ from tallystick_gateway.store.terms import Terms
 
 PREFIX: Final = "sk-tally-"
 _SECRET_BYTES: Final = 32
-_RECORDED: Final = ("spend_key", "parent", "label", "member", "is_lead")
+_RECORDED: Final = ("spend_key", "parent", "label", "member", "is_lead", "acts_for")
 
 
 def new_secret() -> str:
@@ -56,6 +56,12 @@ def insert(change: WriteTransaction, keys: Sequence[StoredKey]) -> None:
 def update(change: WriteTransaction, key: ApiKey, /, **values: object) -> None:
     rows = change.database.rows(API_KEYS, id=key.id)
     change.database.put(change, API_KEYS, rows, revision=change.revision, **values)
+
+
+def set_acts_for(database: Database, key: ApiKey, source: str) -> None:
+    with database.change() as change:
+        update(change, key, acts_for=source)
+        record_terms(change, key, {"acts_for": source})
 
 
 def revoke_all(change: WriteTransaction, keys: Sequence[ApiKey]) -> None:

@@ -60,6 +60,7 @@ ALLOWED = {
     "GET /team/member": {"lead", "seller"},
     **{f"POST /team/{x}": {"lead", "seller"} for x in ("members", "import", "default", "member")},
     "POST /team/member/rotate": {"lead", "seller"},
+    "POST /team/member/acts-for": {"lead", "seller"},
     "POST /team/member/unlink": {"lead", "seller"},
     "POST /team/member/remove": {"lead", "seller"},
     "POST /team/takeover": {"lead"},

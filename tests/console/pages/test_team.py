@@ -163,3 +163,18 @@ def test_member_cannot_book_its_calls_on_another_and_its_lead_sees_its_failures(
 
     lead.post(f"/team/member?key={first.tag}", monthly="1", expires="2099-01-31")
     assert shop.keys.get(first.name).expires_at == first.expires_at
+
+
+def test_a_lead_marks_a_front_end_and_sees_the_cost_by_person(shop):
+    team = shop.team("chatters")
+    team.add("ann@x.org", monthly=50_000)
+    secret, lead = team.add("webui"), shop.visit(team.secret)
+    ann, webui = (shop.run(shop.service.key_of(team.customer, x)) for x in ("ann@x.org", "webui"))
+    assert "cannot both" in alert(lead.post(f"/team/member/acts-for?key={ann.tag}", source="user"))
+    lead.post(f"/team/member/acts-for?key={webui.tag}", source="header", header="X-Who")
+    assert shop.keys.get(webui.name).acts_for == "header:x-who"
+    assert 'value="header" selected' in lead.page("/team/member", key=webui.tag)
+    lead.post(f"/team/member/acts-for?key={webui.tag}", source="user", header="X-Who")
+    assert shop.chat(secret, user="ann@x.org").status_code == 200
+    eventually(lambda: f"ann@x.org,,{ann.name},1," in lead.get("/team.csv").text)
+    assert shop.visit(secret).get("/team").status_code == 404

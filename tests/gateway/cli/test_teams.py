@@ -28,6 +28,9 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
         "bot": {"monthly": "3.00"},
         "ann@x.org": {"total": "2.50"},
     }
+    at("hub", f"gateway new-key webui --customer {name} --monthly none")
+    assert at("hub", "gateway restrict webui --acts-for header:X-A")["acts_for"] == "header:x-a"
+    at("hub", "gateway revoke webui")
     at("hub", f"gateway customer remove {name} --member ann@x.org")
     assert at("hub", "gateway revoke bot")["warning"] is None
     assert "replace-key" in at("hub", f"gateway revoke {name}")["warning"]

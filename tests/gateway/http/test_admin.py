@@ -52,6 +52,7 @@ CASES = [
     ("POST /customers/{name}/members", "team", {"csv": "email,daily\na@x,1"}, "key.created"),
     ("POST /keys", "", {"name": "bot", "customer": "team", "total_limit": "2"}, "key.budget_set"),
     ("PATCH /keys/{name}", "bot", {"total_limit": "none"}, "key.budget_set"),
+    ("PATCH /keys/{name}", "bot", {"acts_for": "user"}, "key.changed"),
     ("GET /customers/{name}", "team", None, ""),
     ("POST /customers/{name}/pause", "team", None, "customer.paused"),
     ("POST /customers/{name}/resume", "team", None, "customer.resumed"),
