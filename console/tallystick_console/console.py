@@ -112,14 +112,7 @@ class ConsoleContext:
     def identify(self, login: Login) -> Viewer | None:
         """Returns who a session belongs to; None once its key or its provider is gone."""
         if login.role is Role.CUSTOMER:
-            found = self.keys.find_by_hash(login.subject)
-            if found is None or not found[0].is_valid_at(self.database.now_ns()):
-                return None
-            key = found[0]
-            if paused_members(self.database, self.settings, member_id=key.member_id):
-                return None
-            team = find(self.database, key.account) if key.member == MAIN else None
-            return Viewer(login, team.title if team else label_of(key), *found)
+            return self._identify_customer(login)
         if login.role is Role.PROVIDER:
             account = AccountId(bytes.fromhex(login.subject)) if login.subject else self.account
             provider = self.providers().get(account)
@@ -129,6 +122,16 @@ class ConsoleContext:
                 return None  # see `staff_login`
             return Viewer(login, provider.name, account=account)
         return Viewer(login) if login.role in {Role.SELLER, Role.OPERATOR} else None
+
+    def _identify_customer(self, login: Login) -> Viewer | None:
+        found = self.keys.find_by_hash(login.subject)
+        if found is None or not found[0].is_valid_at(self.database.now_ns()):
+            return None
+        key = found[0]
+        if paused_members(self.database, self.settings, member_id=key.member_id):
+            return None
+        team = find(self.database, key.account) if key.member == MAIN else None
+        return Viewer(login, team.title if team else label_of(key), *found)
 
     def own_keys(self, viewer: Viewer) -> dict[bytes, ApiKey]:
         """Returns a customer's API key and its children, by the tags of their calls."""

@@ -5,6 +5,7 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import httpx
@@ -19,7 +20,8 @@ from tallystick import ConfigurationError
 from tallystick_console.errors import IdentityProviderError
 from tallystick_console.web.oidc import IdentityProvider
 from tallystick_gateway.settings.oidc import Oidc
-from tallystick_gateway.store import audit_log
+from tallystick_gateway.store import audit_log, people
+from tallystick_gateway.store.logins import Login, Logins, Role
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 TEAMS = {
@@ -34,13 +36,16 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self):
         own = self.server
-        names = "authorization_endpoint", "token_endpoint", "jwks_uri"
+        names = "authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint"
         found = {"issuer": own.issuer} | {each: f"{own.issuer}/{each}" for each in names}
+        if "userinfo" in self.path:
+            subject = jwt.decode(self.headers["authorization"].split()[1], own.key).claims["sub"]
+            found = {"sub": subject} | own.user_info.get(subject, {})
         self.reply({"keys": [own.key.as_dict(private=False)]} if "jwks" in self.path else found)
 
     def do_POST(self):
         form = httpx.QueryParams(self.rfile.read(int(self.headers["content-length"])).decode())
-        self.reply({"access_token": "a", "token_type": "Bearer", "id_token": form["code"]})
+        self.reply({"access_token": form["code"], "token_type": "Bearer", "id_token": form["code"]})
 
     def reply(self, body):
         if not self.server.is_down:
@@ -61,6 +66,7 @@ def provider():
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.issuer = f"http://127.0.0.1:{server.server_port}"
         server.key, server.is_down = new_key(), False
+        server.user_info = {}
         threading.Thread(target=server.serve_forever).start()
         yield server
         server.shutdown()
@@ -72,7 +78,12 @@ def origins(shop, provider, tmp_path_factory):
     shop.run(shop.service.set_default_budget(team.customer, {"monthly": 50_000}))
     shop.run(shop.service.edit(shop.team("listed").customer, display_name="Shown Name"))
     oidc = {"issuer": provider.issuer, "client_id": "shop", "secret_variable": "", "teams": TEAMS}
-    oidc |= {"sellers": ["admins"], "operators": ["sre"], "label": "Example"}
+    oidc |= {
+        "sellers": ["admins"],
+        "operators": ["sre"],
+        "label": "Example",
+        "pause_after_days": 30,
+    }
     with replicas(shop, tmp_path_factory.mktemp("replicas"), 2, oidc) as found:
         yield found
 
@@ -187,7 +198,6 @@ def test_a_display_name_is_a_team_unless_two_customers_share_it(shop, log_in):
 def test_a_lead_has_its_power_only_from_its_group_and_until_it_is_removed(shop, log_in):
     team, lead = shop.team("research").customer, log_in("lee", "leads")
     assert lead.get("/team").status_code == 200
-    assert log_in("lee", "research").get("/team").status_code == 404
     assert lead.post("/keys/rotate", key=members(shop)["lee@example.com"].key.tag).is_success
     assert lead.get("/team").status_code == 200
     assert not members(shop)["lee@example.com"].key.is_lead
@@ -204,7 +214,67 @@ def test_only_a_verified_address_claims_an_imported_member(shop, log_in):
     log_in("eve", "listed", email="\N{KELVIN SIGN}im@example.com", status=400)
     log_in("stranger", "listed", status=400)
     assert "kim@example.com" in log_in("kim", "listed", email="KIM@example.com").page("/keys")
-    assert "oidc:una" in log_in("una", "research", email_verified=False).page("/keys")
+    log_in("una", "research", email_verified=False, status=400)
+    shop.team("research").add("oidc:una")
+    assert "Una Li" in log_in("una", "research", email_verified=False, name="Una Li").page("/keys")
+
+
+def test_a_login_ends_the_sessions_in_lost_roles(shop, log_in):
+    account = shop.team("research").customer.account
+    sessions = [
+        log_in("dee", "research"),
+        log_in("dee", "leads"),
+        log_in("dee", "leads", "admins", choice="seller"),
+        log_in("other", "admins"),
+    ]
+    assert all(map(is_logged_in, sessions))
+    log_in("dee", "research", "admins", choice=account, email="renamed@example.com")
+    assert [*map(is_logged_in, sessions)] == [True, False, True, True]
+    assert "sent no groups" in log_in("dee", groups=None, status=403).last.text
+    assert [*map(is_logged_in, sessions)] == [False, False, False, True]
+
+
+def test_staff_without_an_address_have_a_name_and_can_be_logged_out(shop, log_in):
+    seller = log_in("x_1", "admins", email=None, name="Xi Wu")
+    assert audit_log.page(shop.keys.database, 1, search="Xi Wu")[0].actor == "oidc:x_1 (Xi Wu)"
+    assert Logins(shop.keys.database).end_all(Login(Role.SELLER, person="oidc:x_1")) == 1
+    assert not is_logged_in(seller)
+
+
+def test_a_reused_address_claims_a_member_only_after_it_is_unlinked(shop, log_in):
+    first, address = log_in("pat", "research"), "pat@example.com"
+    assert "unlink" in log_in("successor", "research", email=address, status=400).last.text
+    key, lead = shop.keys.select(member=address)[0], log_in("liv", "leads")
+    assert "Unlink" in lead.page("/team/member", key=key.tag)
+    lead.post(f"/team/member/unlink?key={key.tag}")
+    assert not is_logged_in(first)
+    log_in("successor", "research", email=address)
+    log_in("pat", "research", status=400)
+
+
+def test_a_paused_persons_key_neither_calls_nor_logs_in(shop, origins, log_in):
+    secret, database = shop.team("research").add("joe@example.com"), shop.keys.database
+    log_in("joe", "research")
+    (binding,) = people.bindings(database, member_id=shop.keys.payer(secret)[1].tag.hex())
+    with database.change() as change:
+        people.save(change, replace(binding, logged_in_at=binding.logged_in_at - 30 * 86_400))
+
+    def statuses() -> tuple[int, int]:
+        visitor = browser(origins)
+        models = visitor.http.get(f"{origins[0]}/v1/models", headers={"x-api-key": secret})
+        return models.status_code, visitor.post("/login", secret=secret).status_code
+
+    assert statuses() == (403, 401)
+    assert "Paused until the next login" in log_in("liv", "leads").page("/team")
+    log_in("joe", "research")
+    assert statuses() == (200, 303)
+
+
+def test_user_info_verifies_an_address_of_the_id_token(shop, provider, log_in):
+    shop.team("listed").add("oki@example.com")
+    log_in("oki", "listed", email_verified=None, status=400)
+    provider.user_info["oki"] = {"email": "oki@example.com", "email_verified": True}
+    log_in("oki", "listed", email_verified=None)
 
 
 def test_an_import_shows_only_the_keys_of_programs_and_what_it_ignored(log_in):

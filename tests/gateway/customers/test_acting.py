@@ -20,7 +20,7 @@ ANN, BEN = "ann@example.com", "本"
 
 @pytest_asyncio.fixture(autouse=True)
 async def team(seller):
-    """Ann has a budget and Ben none. The place's API key is that of the front end `webui`."""
+    """Ann has a budget and Ben none. The place's API key belongs to the front end `webui`."""
     team, _ = await seller.team(limit={"monthly": 900})
     new = [
         NewMember("webui", name="webui"),
@@ -43,9 +43,8 @@ async def first_refusal(seller, gateway, user):
 
 
 def last_payer(seller) -> str:
-    return seller.service.keys.select(tag=seller.place.sent(Reserve)[-1].terms.end_user.hex())[
-        0
-    ].name
+    tag = seller.place.sent(Reserve)[-1].terms.end_user.hex()
+    return seller.service.keys.select(tag=tag)[0].name
 
 
 async def test_the_members_budget_and_the_teams_limit_apply(seller, team):

@@ -127,7 +127,7 @@ def test_forged_rows_grant_nothing_and_hide_nothing(store, caplog):
         FORGED_CREDIT,
         "INSERT INTO logins SELECT "
         f"'{hash_of('mine')}', is_link, role, subject, created_at, expires_at, mac, is_lead, "
-        "person FROM logins",
+        "person, person_id FROM logins",
         "INSERT INTO providers SELECT 'a', name, sealed, is_removed, is_suspended, totals, 0, 999, "
         "mac FROM providers",
     )

@@ -1,0 +1,93 @@
+"""Bindings of people to members over time: pauses, new issuers and the upgrade."""
+
+import json
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from tallystick_gateway.calls.authenticate import Authenticator
+from tallystick_gateway.customers.idle_people import IdlePeople
+from tallystick_gateway.customers.key_cache import KeyCache
+from tallystick_gateway.customers.matching import Person
+from tallystick_gateway.customers.people import Membership, member_login
+from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.errors import ApiError, Rejected
+from tallystick_gateway.settings import Console
+from tallystick_gateway.settings.oidc import Oidc
+from tallystick_gateway.store import migrations
+from tallystick_gateway.store.api_keys import hash_of
+from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.encryption import Cipher
+from tallystick_gateway.store.migrations.migration import Migration
+
+ANN = "ann@x.org"
+DAY_NS = 86_400 * 10**9
+OIDC = Oidc(issuer="https://login.test", client_id="shop", pause_after_days=30)
+
+
+async def log_in(seller, team, subject="1", **settings):
+    person = Person.of({"sub": subject, "email": ANN}, OIDC.model_copy(update=settings))
+    login = await member_login(seller.service, person, Membership(team, False, True))
+    return seller.service.keys.find_by_hash(login.subject)[0]
+
+
+@pytest.mark.asyncio
+async def test_a_persons_keys_pause_until_the_next_login(seller):
+    keys, (team, _) = seller.service.keys, await seller.team()
+    await seller.service.add(
+        team, [NewMember("oidc:1", name="anns-key"), NewMember("bot", name="bot")]
+    )
+    ann, bot = keys.get("anns-key"), keys.get("bot")
+    hashes = [
+        ann.hash,
+        hash_of(keys.make_child(ann, "c")),
+        hash_of(keys.make_copy("copy", "anns-key")),
+    ]
+    now_ns = keys.database.now_ns()
+    keys.database.now_ns = lambda: now_ns
+    with closing(AsyncDatabase(keys.database, is_shared=False)) as database:
+        idle = IdlePeople(database, SimpleNamespace(console=Console(oidc=OIDC)))
+        calls = Authenticator(KeyCache(keys, database), idle, lambda: now_ns, accepts_x402=False)
+        assert await calls.find(ann.hash)
+        for _ in range(2):
+            await log_in(seller, team)
+            now_ns += 30 * DAY_NS - 10**9
+            assert all([await calls.find(each) for each in hashes])
+            now_ns += 10**9
+            for attempt in (*map(calls.find, hashes), calls.act_for(bot, "oidc:1")):
+                with pytest.raises(ApiError, match="last login is too old"):
+                    await attempt
+            assert await calls.find(bot.hash)
+        assert not await IdlePeople(database, seller.settings).is_paused(ann.member_id)
+
+
+@pytest.mark.asyncio
+async def test_a_duplicate_can_be_removed_and_the_issuer_replaced(seller):
+    team, _ = await seller.team()
+    trust = {"trusted_domains": ["x.org"]}
+    duplicate = await log_in(seller, team)
+    assert (duplicate.identity, duplicate.label) == ("oidc:1", ANN)
+    await seller.service.add(team, [NewMember(ANN)])
+    assert await log_in(seller, team, **trust) == duplicate
+    await seller.service.remove(team, "oidc:1")
+    assert (await log_in(seller, team, **trust)).identity == ANN
+    assert (await log_in(seller, team, "2", issuer="https://new.test", **trust)).identity == ANN
+    with pytest.raises(Rejected, match="Another account"):
+        await log_in(seller, team, "3", issuer="https://new.test", **trust)
+
+
+def test_the_upgrade_keeps_bindings_also_to_forgotten_members():
+    with migrations.open_blueprint(5) as connection, migrations.open_blueprint(5) as blueprint:
+        old = Migration(connection, blueprint, Cipher("s" * 32), now_s=77)
+        old.put("customers", [{"account": "aa", "principal": "bb", "name": "acme"}])
+        member = {"account": "aa", "identity": ANN, "tag": "cc", "first_key": "dd"}
+        old.put("members", [member | {"sealed": old.encrypt(bytes(32), member)}])
+        for person, identity in (("1", ANN), ("2", "gone@x.org")):
+            row = {"name": f"member aa {person}"}
+            old.put(
+                "documents", [row | {"sealed": old.encrypt(json.dumps(identity).encode(), row)}]
+            )
+        migrations.STEPS[5](old)
+        found = {x["person_id"]: (x["member_id"], x["logged_in_at"]) for x in old.rows("people")}
+    assert found == {"1": ("cc", 77), "2": ("", 77)}
