@@ -11,12 +11,14 @@ from typing import Final
 
 from tallystick import (
     AccessDenied,
+    AccountRow,
     AsyncClient,
     InvalidArgument,
     LimitOf,
     LimitRow,
     Signer,
     TallystickError,
+    TermsRow,
 )
 from tallystick.statements._expiries import DAY_NS
 from tallystick_gateway import background, limits
@@ -70,7 +72,7 @@ class Alerts:
         await asyncio.gather(*(background.repeat(partial(as_sender, x), *times) for x in checks))
 
     async def check_customers(self) -> None:
-        """Reads each customer's balance and limits: two requests, however many keys it has."""
+        """Reads each customer's balance and limits, and its holds if a limit is nearly used."""
         run, keys = self._database.run, self._keys
         while page := await run(partial(budget_scan.customers, keys, self._after, _PAGE_CUSTOMERS)):
             for account, name in page:
@@ -92,18 +94,50 @@ class Alerts:
         if account.debits_posted and funds < self._low_balance:
             once, balance = f"{id_} {account.credits_posted}", self._amounts.decimal(funds)
             await self._alert("low_balance", name, once, account=id_, balance=balance)
-        rows, now_ns = await self._client.limits(signer=signer), self._client.now_ns()
-        rows = [x for x in rows if x.unit == account.unit]
-        rows = [x for x in rows if 100 * x.used_at(now_ns) >= BUDGET_PERCENT * max(1, x.amount)]
-        if not rows:
-            return
+        if await self._nearly_used(account, signer):
+            await self._check_budgets(name, account, signer)
+
+    async def _nearly_used(self, account: AccountRow, signer: Signer) -> list[LimitRow]:
+        rows = await self._client.limits(signer=signer)
+        now_ns = self._client.now_ns()
+        return [x for x in rows if x.unit == account.unit and _is_near(x.used_at(now_ns), x.amount)]
+
+    async def _check_budgets(self, name: str, account: AccountRow, signer: Signer) -> None:
+        """A limit also counts what running calls hold, which is not spent. The holds are read both
+        before and after the limits, because calls start and end meanwhile.
+        """
+        holds = await self._open_holds(account, signer)
+        rows = await self._nearly_used(account, signer)
+        holds |= await self._open_holds(account, signer)
+        id_ = account.account.hex()
         subjects = await self._database.run(partial(budget_scan.limited, self._keys, id_))
         for each in (LimitOf.account(account.account), LimitOf.principal(account.owner)):
             subjects[each.subject.hex()] = []
         for row in (each for each in rows if each.subject.hex() in subjects):
-            await self._alert_budget(name, id_, row, subjects[row.subject.hex()])
+            keys = subjects[row.subject.hex()]
+            tags = {key.tag for key in keys}
+            held = sum(amount for tag, amount in holds.values() if not keys or tag in tags)
+            if _is_near(row.used - held, row.amount):
+                names = [key.name for key in keys if not key.parent]
+                await self._alert_budget(name, id_, row, row.used - held, names)
 
-    async def _alert_budget(self, name: str, account: str, row: LimitRow, keys: list[str]) -> None:
+    async def _open_holds(
+        self, account: AccountRow, signer: Signer
+    ) -> dict[bytes, tuple[str, int]]:
+        """Returns the API key's tag and the uncaptured amount of each hold that an account pays."""
+        holds = await self._client.holds.list_open(account.account, signer=signer)
+        holds = [each for each in holds if each.payer_account == account.account]
+        if not holds:
+            return {}
+        terms = await self._client.rows.get(TermsRow, [each.hold for each in holds], signer=signer)
+        return {
+            hold.hold: (row.end_user.hex() if row else "", hold.maximum - hold.captured)
+            for hold, row in zip(holds, terms, strict=True)
+        }
+
+    async def _alert_budget(
+        self, name: str, account: str, row: LimitRow, spent: int, keys: list[str]
+    ) -> None:
         await self._alert(
             "budget",
             name,
@@ -112,7 +146,7 @@ class Alerts:
             keys=keys,
             window=row.window.name.lower(),
             amount=self._amounts.decimal(row.amount),
-            used=self._amounts.decimal(row.used),
+            used=self._amounts.decimal(spent),
             resets_at=row.ends_at_ns // 10**9 or None,
         )
 
@@ -142,3 +176,7 @@ class Alerts:
         given = self._database.blocking, f"alert.{kind}", subject, once
         unit = self._amounts.symbol
         await self._database.run(partial(audit_log.notify, *given, **details, unit=unit))
+
+
+def _is_near(used: int, limit: int) -> bool:
+    return 100 * used >= BUDGET_PERCENT * max(1, limit)

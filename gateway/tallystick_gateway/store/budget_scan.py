@@ -18,13 +18,10 @@ def spenders(keys: ApiKeys, account: str) -> list[ApiKey]:
     return [key for key in found if key.spend_key and not key.parent]
 
 
-def limited(keys: ApiKeys, account: str) -> dict[str, list[str]]:
-    """Returns the names of an account's API keys by the subject of their limits. The team's key
-    has no names.
-    """
+def limited(keys: ApiKeys, account: str) -> dict[str, list[ApiKey]]:
+    """Returns an account's API keys by the subject of their limits. The team's key has none."""
     rows = keys.database.rows(CUSTOMERS, account=account)
-    found: dict[str, list[str]] = {row["team_key"]: [] for row in rows}
+    found: dict[str, list[ApiKey]] = {row["team_key"]: [] for row in rows}
     for each in key_rows.select(keys.database, account=account, revoked_at=0):
-        if not each.key.parent:
-            found.setdefault(each.member.first_key, []).append(each.key.name)
+        found.setdefault(each.member.first_key, []).append(each.key)
     return found
