@@ -60,4 +60,5 @@ def add(console: ConsoleContext, visit: PageRequest) -> Response:
         limit = {x: y for x, y in budget_fields(console, visit).items() if y is not None}
         details = CustomerDetails(visit.field("name"), contact=visit.field("contact"), limit=limit)
         customer, secret = console.run(console.customers.create(details))
+    console.customers.add_to_address_book(customer)
     return show_customer(console, visit, customer, secret)

@@ -46,7 +46,7 @@ from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.customers.teams import describe_key
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store.customers import Customer, get
+from tallystick_gateway.store.customers import Customer, get, page
 
 app = typer.Typer()
 _Name = Annotated[str, typer.Argument(help="The API key's name.")]
@@ -262,7 +262,10 @@ def restrict(
 @app.command()
 def keys(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
     """List the API keys."""
-    found, name_of = keys_in(directory).all(), _account_names(directory)
+    api_keys = keys_in(directory)
+    found = api_keys.all()
+    teams = page(api_keys.database, "", None)
+    name_of = _account_names(directory)
     parents = {each.tag: f"parent {each.name}" for each in found}
     rows = [
         (
@@ -277,7 +280,7 @@ def keys(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
         for each in found
     ]
     Report(
-        {"api_keys": [*map(describe_key, found)]},
+        {"api_keys": [*map(describe_key, found)], "customers": [each.describe() for each in teams]},
         f"{counted(len(found), 'API key')}.",
         table=Table(
             ("name", "account", "pays by", "discount>", "created", "revoked", "restrictions"), rows

@@ -14,6 +14,7 @@ from tallystick import (
     AccessDenied,
     AccountFlags,
     AccountRow,
+    ConfigurationError,
     InvalidArgument,
     KeyFile,
     KeyRefused,
@@ -28,8 +29,8 @@ from tallystick import (
     UnknownKey,
 )
 from tallystick.building import _key_records as key_records
-from tallystick.profile import load_signer
-from tallystick.texts.address_book import require_name
+from tallystick.profile import find_profile, load_signer
+from tallystick.texts.address_book import AccountEntry, load_book, require_name
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.payer import Payer
@@ -167,6 +168,19 @@ class Customers(Teams):
             return secret
 
         return await to_thread(store)
+
+    def add_to_address_book(self, customer: Customer) -> None:
+        """Lets commands such as `bill` find a customer, if the seller's address book is writable
+        and the name is free. Pass no name that a stranger has chosen. It blocks.
+        """
+        with suppress(ConfigurationError, InvalidArgument):
+            if profile := find_profile(self.settings.profile):
+                book = load_book(profile.parent)
+                account = require_name(f"{customer.name}.{self.settings.unit}")
+                if customer.name not in book.principals and account not in book.accounts:
+                    book.principals[customer.name] = PrincipalId(bytes.fromhex(customer.principal))
+                    book.accounts[account] = AccountEntry(customer.id, self.settings.unit)
+                    book.save()
 
     async def page(self, after: str = "", size: int | None = None) -> list[Json]:
         """Describes the customers whose accounts follow `after`, with their balances."""

@@ -1,8 +1,14 @@
 """The commands for managed customers, and for teams that sign on their own machine."""
 
-from tests.gateway.cli.test_joining import at, run  # noqa: F401 - fixtures
+import re
 
+from tests.gateway.cli.test_joining import at, run  # noqa: F401 - fixtures
+from typer.testing import CliRunner
+
+from tallystick import Scope, SigningKey
 from tallystick_gateway import ApiKeys
+from tallystick_gateway.cli import commands
+from tallystick_gateway.cli.shared import SpendKeyFile
 
 # ruff: noqa: F811 - fixtures
 AUTHORIZE = "gateway authorize ../hub/lab.invitation.json"
@@ -70,3 +76,40 @@ def test_unmanaged_team_signs_on_its_own_machine(at):
         for name in ("lab", "ann"):
             levels = client.limits.of_key(signer=ApiKeys("gateway").payer_of(name).signer)
             assert {*levels.values()} == {0, 1}
+
+
+def test_authorize_changes_the_existing_limit_after_a_takeover(at):
+    added = at("hub", "gateway add-customer firm --managed --monthly 50USD --daily none")
+    with at.client("hub") as client:
+        code = at("own", f"gateway takeover-code {client.ledger_id.hex()}{added['principal']}")
+    at("hub", f"gateway customer approve-takeover firm {code['code']}")
+    at("hub", "gateway invite firm --existing")
+    at("own", "gateway authorize ../hub/firm.invitation.json -k owner.key --team --monthly 3USD")
+    team = at("hub", "gateway customer show firm")
+    assert (budgets(team)[""], team["uncovered"]) == ({"monthly": "3.00"}, [])
+
+
+def test_authorize_names_a_key_that_its_advice_then_covers(at):
+    at("lab", f"{AUTHORIZE} --daily 5USD")
+    with at.client("lab") as client:
+        client.keys.add(parent := SigningKey(b"p" * 32), Scope.SPEND)
+        spender = SpendKeyFile.load(at.root / "lab/lab.spend.json").signer.public_key
+        client.keys.delegate(spender, parent.public_key)
+    line = f"{AUTHORIZE} --team --monthly 20USD"
+    assert at("lab", line)["uncovered"] == ["lab"]
+    printed = " ".join(CliRunner().invoke(commands.app, line.split()[1:]).stdout.split())
+    at("lab", re.search("`tallystick (key delegate .*)`", printed)[1])
+    assert at("lab", line)["uncovered"] == []
+
+
+def test_bare_budget_keeps_its_meaning_with_a_warning(at):
+    at("hub", "gateway keys")
+    done = CliRunner().invoke(commands.app, ["add-customer", "firm", "--managed", "--monthly=500"])
+    assert "monthly limit 500 is in minor units" in done.stderr
+    assert budgets(at("hub", "gateway customer show firm"))[""] == {"monthly": "0.0000005"}
+
+
+def test_revoke_works_from_any_folder_and_can_be_repeated(at):
+    at("hub", "gateway add-customer firm --daily 5USD")
+    for _ in range(2):
+        assert "no API key left" in at("far", "gateway revoke firm --dir ../hub/gateway")["warning"]

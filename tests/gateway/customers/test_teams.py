@@ -159,6 +159,7 @@ async def test_bill_and_export_report_by_key(seller, tmp_path):
         for each in (main, key, key):
             assert (await seller.chat(gateway, each)).status == 200
     keys = {"api_keys": [*map(describe_key, seller.service.keys.all())]}
+    keys["customers"] = [team.describe()]
     (tmp_path / "keys.json").write_text(json.dumps(keys))
     owner = await seller.service.owner(team)
     write_key_file(tmp_path / "team.key", KeyFile(owner.key, owner.principal))
@@ -169,7 +170,8 @@ async def test_bill_and_export_report_by_key(seller, tmp_path):
 
     cost = seller.place.earned // 3
     for signer, side in (("gateway/meter.key", "sale"), ("team.key", "purchase")):
-        rows = (await run(f"bill -k {signer}"))["keys"]
+        customer = "acme" if side == "sale" else ""
+        rows = (await run(f"bill {customer} -k {signer}"))["keys"]
         found = [(x["side"], x["key"], int(x["total_steps"])) for x in rows]
         assert found == [(side, "acme", cost), (side, ANN, 2 * cost)]
     await run(f"export --format keys --out out --account {team.account} -k team.key")

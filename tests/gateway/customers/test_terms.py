@@ -7,12 +7,16 @@ import pytest
 from tests.gateway.customers.test_teams import ANN, add, spend_all
 
 from tallystick import KeyStatus, LimitOf, Scope, Signer, SigningKey
+from tallystick.texts.address_book import load_book
 from tallystick_gateway import Gateway, Payer, Restrictions
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import NameTaken, NotFound, Rejected
-from tallystick_gateway.store import customer_leases, key_lookups
+from tallystick_gateway.monitoring.alerts import Alerts
+from tallystick_gateway.settings.webhook import Webhook
+from tallystick_gateway.store import audit_log, customer_leases, key_lookups
 from tallystick_gateway.store.api_keys import Ends
+from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_ledger.spec import limits as limit_rules
 
 pytestmark = pytest.mark.asyncio
@@ -218,3 +222,33 @@ async def test_member_cannot_get_another_principals_spend_key(seller):
     foreign = seller.service.keys.payer_of("ann").signer
     with pytest.raises(Rejected, match="does not belong"):
         await seller.service.add_authorized(team, NewMember(ANN), foreign, "")
+
+
+async def test_budget_alert_counts_what_is_spent_and_not_what_is_held(seller):
+    service, model, (team, _) = seller.service, seller.place.model, await seller.team()
+    ann, bob = await add(seller, team, daily=5_000), await add(seller, team, "bob")
+    database = AsyncDatabase(service.database, is_shared=False)
+    webhook = Webhook(url="http://127.0.0.1:1")
+    alerts = Alerts(service.client, database, service.keys, [], service.amounts, webhook)
+    async with Gateway(seller.settings) as gateway:
+        await seller.chat(gateway, bob)
+        model.stops_at = 1
+        call = asyncio.create_task(seller.chat(gateway, ann, max_tokens=100))
+        while len(model.asked) < 2 and not call.done():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        for member in (ANN, "bob"):
+            await service.set_budget(team, member, {"daily": 1})
+        await alerts.check_customers()
+        model.goes_on.set()
+        assert (await call).status == 200
+    database.close()
+    entries = [x for x in audit_log.entries(service.database) if x.action == "alert.budget"]
+    assert [x.details["keys"] for x in entries] == [[service.keys.payer(bob)[0]]]
+
+
+async def test_address_book_gets_only_names_that_are_free(seller):
+    (team, _), (other, _) = await seller.team(), await seller.team("other")
+    for each in (team, replace(other, name="acme")):
+        seller.service.add_to_address_book(each)
+    book = load_book(seller.place.directory.parent)
+    assert book.account(f"acme.{seller.settings.unit}") == team.id

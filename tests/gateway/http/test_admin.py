@@ -95,6 +95,11 @@ def test_each_route_has_a_case_and_each_change_an_action():
         assert line.startswith("GET") == (not action) == BY_LINE[line].scope.endswith(":read"), line
 
 
+def test_no_field_has_a_default_that_a_generated_client_would_send():
+    for name, schema in openapi.describe()["components"]["schemas"].items():
+        assert not any("default" in field for field in schema.get("properties", {}).values()), name
+
+
 def test_the_documented_description_is_current(repository_root: Path):
     documented = (repository_root / "docs/reference/openapi.json").read_text()
     assert json.loads(documented) == openapi.describe(), "Run `python docs/generate.py`."

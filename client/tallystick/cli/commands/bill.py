@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import date
 from functools import cache
 from operator import itemgetter
+from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import typer
@@ -86,7 +87,8 @@ def bill(
                 )
             with kept.snapshot():
                 if by_key or key_names:
-                    wanted = None if customer == own_name else _customer_accounts(opened, customer)
+                    other = "" if customer == own_name else customer
+                    wanted = _customer_accounts(opened, other, key_names)
                     rows = key_report.rows_by_key(
                         opened, kept, accounts, period, key_names, wanted or None
                     )
@@ -97,11 +99,7 @@ def bill(
                 )
         found = purchases if is_buyer else found
         names = Names.of(opened)
-        models = {model for each in found.values() for model in each.models}
-        meters = {
-            meter for bill in found.values() for m in bill.models.values() for meter in m.used
-        }
-        texts = name_texts(opened, models | meters)
+        texts = _model_and_meter_names(opened, found)
     if options.as_json:
         view, bills = "buyer" if is_buyer else "seller", _bills_json(found, names, texts)
         data = {"month": month, "time_zone": zone, "view": view, "bills": bills}
@@ -124,6 +122,12 @@ def bill(
         )
     table = _model_table(found, names, texts) if customer else _customer_table(found, names)
     options.print(Report({}, summary, table=table))
+
+
+def _model_and_meter_names(opened: Session, bills: _Bills) -> dict[bytes, str]:
+    models = {model for each in bills.values() for model in each.models}
+    meters = {meter for each in bills.values() for x in each.models.values() for meter in x.used}
+    return name_texts(opened, models | meters)
 
 
 def _read(
@@ -175,12 +179,19 @@ def _month_range(month: str) -> tuple[str, str]:
     return first.isoformat(), after.isoformat()
 
 
-def _customer_accounts(opened: Session, customer: str) -> set[AccountId]:
+def _customer_accounts(
+    opened: Session, customer: str, key_names: Path | None = None
+) -> set[AccountId]:
     """Returns a customer's accounts, such as `acme.USD` for the name `acme`."""
     if not customer:
         return set()
     known = opened.book.accounts.items()
     found = {entry.id for name, entry in known if name.rpartition(".")[0] == customer}
+    listed = key_report.read_customers(key_names).items()
+    found = found or {account for account, (name, _) in listed if name == customer}
+    shown = {account for account, (_, display_name) in listed if display_name == customer}
+    if not found and len(shown) == 1:
+        return shown
     return found or {opened.book.account(customer)}
 
 

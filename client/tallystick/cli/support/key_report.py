@@ -36,11 +36,10 @@ def rows_by_key(
     customers: Collection[bytes] | None = None,
 ) -> list[dict[str, str | int | Decimal]]:
     """Returns the accounts' sales and purchases, less refunds. Without a name, a key is its tag."""
-    labels, names, rows = (
-        _read_names(key_names),
-        Names.of(opened),
-        list[dict[str, str | int | Decimal]](),
-    )
+    labels = _read_names(key_names)
+    listed = {account.hex(): name for account, (name, _) in read_customers(key_names).items()}
+    names = Names.of(opened)
+    rows: list[dict[str, str | int | Decimal]] = []
     for each in iter_exports(opened, kept, accounts, period):
         for side, word in ((Side.CREDIT, "sale"), (Side.DEBIT, "purchase")):
             selection = Selection([each.account], period.from_ns, period.to_ns, side, customers)
@@ -48,6 +47,7 @@ def rows_by_key(
             for group, made in sums.items():
                 tag, steps = (group.end_user or b"").hex(), made.charged - made.given_back
                 customer = names.account(AccountId(group.customer or b""))
+                customer = listed.get(customer, customer)  # if the address book has only its ID
                 total = Decimal(format_amount(steps, "x", each.exponent).partition(" ")[0])
                 values = word, customer, labels.get(tag, tag), tag, made.charges, total, each.unit
                 rows.append(dict(zip(COLUMNS, (*values, steps), strict=True)))
@@ -63,6 +63,18 @@ def report(rows: list[dict[str, str | int | Decimal]], month: str, zone: str) ->
     exact = [x | {"total": f"{x['total']:f}", "total_steps": str(x["total_steps"])} for x in rows]
     data = {"month": month, "time_zone": zone, "keys": exact}
     return Report(data, f"{month}, {zone}: {counted(len(rows), 'key')}.", table=table)
+
+
+def read_customers(path: Path | None) -> dict[AccountId, tuple[str, str]]:
+    """Returns the name and the display name of each customer in a file of key names."""
+    try:
+        customers = read_json(path).get("customers", []) if path else []
+        return {
+            AccountId(bytes.fromhex(each["account"])): (str(each["name"]), each["display_name"])
+            for each in customers
+        }
+    except (AttributeError, KeyError, TypeError, ValueError):
+        raise InvalidArgument(f"{path} is not the output of `gateway keys --json`.") from None
 
 
 def _read_names(path: Path | None) -> dict[str, str]:
