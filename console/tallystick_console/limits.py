@@ -5,6 +5,7 @@ from typing import Final
 # Requests. The counts per minute are for one console process.
 MAX_FORM_BYTES: Final = 8 << 10
 MAX_FILE_FORM_BYTES: Final = 256 << 10  # the most that a gateway forwards
+MAX_REDISPLAYED_CELLS: Final = 7_000  # of a refused import, because each is rendered separately
 MAX_FAILED_LOGINS_PER_MINUTE: Final = 10  # from one address
 MAX_REQUESTS_PER_MINUTE: Final = 600  # of one login, or of one address without a login
 MAX_RUNNING_EACH: Final = 4  # so that one login cannot occupy all threads

@@ -98,6 +98,7 @@ def lead_runs_a_team(shop, seller, lead, folder):
     assert lead.get_by_text("Members added: 20.").is_visible()
     assert "sk-tally-" not in lead.content()
     keys = {}
+    lead.on("dialog", lambda dialog: dialog.accept())
     for number in (7, 8):
         click(lead, "link", "Team")
         click(lead, "link", f"成员 {number}")

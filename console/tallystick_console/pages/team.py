@@ -124,7 +124,8 @@ def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
             text = decode(data)
         except (InvalidArgument, binascii.Error, ValueError):
             raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
-        visit.form = {**visit.form, "table": text}  # to be corrected after an error
+        is_small = text.count("\n") + text.count("\t") <= limits.MAX_REDISPLAYED_CELLS
+        visit.form = {**visit.form, "table": text if is_small else ""}  # to correct an error
         staff, added = console.run(import_staff(console.customers, team, text, visit.who.actor))
     if people.has_single_sign_on(console.customers, team):
         added = [key for key in added if not is_person(key["member"])]

@@ -283,6 +283,9 @@ def test_an_import_shows_only_the_keys_of_programs_and_what_it_ignored(log_in):
     assert re.findall(r"([\w@.]*),?sk-tally-", page) == ["nightly"]
     assert "Ignored columns: <bdi>&lt;b&gt;Desk<" in page
     assert "not on sale: <bdi>m-smal<" in page
+    page = log_in("liv", "leads").post("/team/import", table="a@x\n" * 15_000).text
+    assert "has 15000 rows" in page
+    assert "a@x" not in page
 
 
 def test_invalid_tokens_are_refused(log_in):
