@@ -172,7 +172,7 @@ def test_a_member_keeps_its_spending_and_stays_removed_with_another_address(shop
     assert not is_logged_in(ann)
     for changes in ({}, {"email": "third@example.com"}, {"email_verified": False}):
         log_in("ann", "research", "leads", status=400, **changes)
-    assert members(shop).keys() == before.keys()
+    assert members(shop).keys() == before.keys() - {identity}
 
 
 def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_in):
