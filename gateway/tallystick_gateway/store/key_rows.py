@@ -191,7 +191,7 @@ def _assemble(key: StoredKey, head: StoredKey, member: Member, customer: Custome
         tag=key.tag,
         parent=key.parent,
         label=member.label if key.tag == member.id else key.label,
-        member=member.identity if head.tag == member.id else "",
+        member=member.identity if (key.parent or key.tag) == member.id else "",
         is_lead=key.is_lead,
         is_paused=customer.state == PAUSED,
         id=key.id,

@@ -152,13 +152,20 @@ def _assign_members(named: dict[tuple[str, str], _Row], keys: list[_Row]) -> dic
     """
     members = {member["id"]: member for member in named.values()}
     by_payer = {_payer_of(member): member for member in named.values() if member["seed"]}
+    by_family = dict(members)  # a revoked child has missed its parent's renewals and rotations
     for key in keys:
-        member = named.get((key["account"], key["member"])) or by_payer.get(_payer_of(key))
+        family = key["parent"] or key["tag"]
+        member = (
+            named.get((key["account"], key["member"]))
+            or by_family.get(family)
+            or by_payer.get(_payer_of(key))
+        )
         if member is None:
-            member = _new_member(key["tag"], key, key["seed"])
+            member = _new_member(family, key, key["seed"])
             member |= {name: key[name] for name in ("mandate", "mandates")}
             member["joined_at"] = key["made_at"] or 1
             members[member["id"]] = by_payer[_payer_of(key)] = member
+        by_family[family] = member
         key["member_id"] = member["id"]
         if not (key["member"] or key["revoked_at"]):  # `kept_terms` cannot undo a lead's terms
             member["terms"] |= member["lead_terms"]
