@@ -3,7 +3,6 @@
 Everything here blocks. A running gateway calls it from threads: see `async_database.py`.
 """
 
-import json
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -31,7 +30,7 @@ from tallystick_gateway.store.engine import SQLITE_FILE as SQLITE_FILE  # noqa: 
 from tallystick_gateway.store.engine import URL_VARIABLE as URL_VARIABLE  # noqa: PLC0414
 from tallystick_gateway.store.engine import DatabaseEngine, insert, upsert
 from tallystick_gateway.store.engine import Row as Row  # noqa: PLC0414
-from tallystick_gateway.store.schema import DOCUMENTS, STATE
+from tallystick_gateway.store.schema import STATE
 from tallystick_gateway.store.upgrade import upgrade
 
 if TYPE_CHECKING:
@@ -258,19 +257,6 @@ class Database(DatabaseEngine):
         """Returns the account of the gateway that the database belongs to, if one has started."""
         with self.connect() as connection:
             return connection.scalar(select(STATE.c.account))
-
-    def read_document(self, name: str) -> Any:  # noqa: ANN401 - any JSON
-        """Returns a decrypted JSON document, or None if it does not exist."""
-        found = self.decrypted(DOCUMENTS, self.rows(DOCUMENTS, name=name))
-        return json.loads(found[0][1]) if found else None
-
-    def write_document(self, name: str, content: object) -> None:
-        with self.change() as change:
-            self._write_document(change, name, content)
-
-    def _write_document(self, change: WriteTransaction, name: str, content: object) -> None:
-        sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
-        self.put(change, DOCUMENTS, [{"name": name, "sealed": sealed}])
 
 
 @cache  # building a query costs as much as running it

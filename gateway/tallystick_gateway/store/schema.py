@@ -169,11 +169,6 @@ REPLICA_FILES: Final = _define_bound_table(
     Column("name", Text, primary_key=True),
     Column("sealed", LargeBinary, nullable=False),
 )
-DOCUMENTS: Final = _define_bound_table(
-    "documents",
-    Column("name", Text, primary_key=True),
-    Column("sealed", LargeBinary, nullable=False),
-)
 # The console's login links and sessions, by the SHA-256 of their secrets: see `logins.py`.
 LOGINS: Final = _define_bound_table(
     "logins",

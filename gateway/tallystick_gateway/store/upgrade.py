@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from sqlalchemy import Connection, column, select, table
+from sqlalchemy import Connection, select
 
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_gateway.errors import ConfigurationError
@@ -70,7 +70,9 @@ def upgrade(engine: DatabaseEngine, *, is_visitor: bool, is_explicit: bool = Fal
                     _require_first_upgrade(engine, version)
                 copy = _copy_and_migrate(engine, connection, version)
     if copy and not is_explicit:
-        _LOG.warning("Upgraded the gateway's database. Its earlier state is in %s.", copy)
+        _LOG.warning(
+            "Upgraded the gateway's database. Its earlier state is in %s.", copy.absolute()
+        )
     _write_marker(engine, current)
     return copy
 
@@ -138,8 +140,8 @@ def _find_cipher(engine: DatabaseEngine, connection: Connection, version: int) -
     """Returns the cipher of the database's secret, or None if the database needs none yet."""
     check = connection.execute(select(STATE.c.secret_check)).scalar_one()
     if check is None:
-        for name in ("api_keys", "providers", "documents"):  # their rows need a secret
-            if connection.execute(select(table(name, column("name"))).limit(1)).first():
+        for table in migrations.tables_of(version).values():
+            if "sealed" in table.columns and connection.execute(select(table).limit(1)).first():
                 raise _lowered_error()
         return None if version >= FIRST_BOUND_VERSION else engine.first_cipher()
     if version >= FIRST_BOUND_VERSION:

@@ -19,6 +19,7 @@ from tests.gateway.store.old_database import contents, contents_of_file
 from tallystick_gateway import limits
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.engine import DatabaseEngine
+from tallystick_gateway.store.schema import EXPIRING
 
 
 def upgrade_until(directory: Path, last_statement: int) -> None:
@@ -50,8 +51,9 @@ def main(directory: Path, stride: int) -> None:
             break
         assert process.exitcode == -signal.SIGKILL
         assert read(directory) == before
+    not_copied = {table.name: [] for table in EXPIRING if table.name in before}
     for copy in directory.glob("before-upgrade-*.db"):
-        assert contents_of_file(copy) == before
+        assert contents_of_file(copy) == before | not_copied
     print(kills)
 
 

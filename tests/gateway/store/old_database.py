@@ -48,7 +48,7 @@ def drop_tables(database: DatabaseEngine) -> None:
 
 
 def contents(engine):
-    """Returns the rows that a backup must have, including the schema's version."""
+    """Returns all rows except the logins, which no backup has."""
     with engine.transaction() as connection:
         tables = migrations.tables_of(schema.version_of(connection))
         tables.pop("logins", None)

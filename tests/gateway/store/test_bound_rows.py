@@ -65,7 +65,6 @@ def store(database):  # noqa: F811
     AdminTokens(database).create("shop", ["all"])
     transfer = CachedTransfer("ab", "f", "cd", "1", 1, 1)
     FloatCache(database, "f").advance(FloatCursor(), FloatCursor(1), [transfer], [], is_last=True)
-    database.write_document("note", 1)
     debits.reopen(database, 1, 0, 1)
     custody_seed.update(database, lambda new: new)
     replica_files.replace(database, {"meter.key": b"private"})

@@ -53,6 +53,7 @@ def migrate(migration: Migration) -> None:
     _move_mandates(migration, documents)
     _move_provider_records(migration, documents)
     _move_lost_calls(migration, documents)
+    migration.run("DROP TABLE documents")
 
 
 def _move_settings(migration: Migration, documents: _Documents) -> None:
