@@ -46,7 +46,7 @@ from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.customers.teams import describe_key
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store.customers import Customer, get, page
+from tallystick_gateway.store.customers import Customer, get, page, principal_of
 
 app = typer.Typer()
 _Name = Annotated[str, typer.Argument(help="The API key's name.")]
@@ -131,6 +131,8 @@ def _issue_mandated(
 ) -> str:
     first, *more = (MandateId(bytes.fromhex(digits_of(each))) for each in mandates)
     with options.session(sends=True) as opened:
+        if customer not in opened.book.principals:
+            customer = principal_of(keys_in(directory).database, customer)
         return setup.issue_mandated_key(
             opened.client,
             directory,

@@ -74,9 +74,12 @@ class CustomerDetails:
     def first_member(self, name: str, *, is_managed: bool) -> NewMember:
         """Returns the member with the main key. But an unmanaged customer with only a daily limit
         starts with a key for one program, which has that limit as its budget, and is no lead.
+        That key has exactly the name that was asked for.
         """
         if not is_managed and self.limit.keys() == {"daily"}:
-            return NewMember("", self.limit, name, restrictions=self.restrictions)
+            return NewMember(
+                "", self.limit, require_name(self.name), restrictions=self.restrictions
+            )
         return NewMember(MAIN, name=name, restrictions=self.restrictions, is_lead=True)
 
 

@@ -303,9 +303,12 @@ async def add_key(call: AdminCall, given: NewKey) -> Json:
         )
     elif given.like and not (given.mandates or given.customer):
         secret = await asyncio.to_thread(call.keys.make_copy, name, given.like, given)
-    elif given.mandates and not given.like and re.fullmatch("[0-9a-f]{32}", given.customer or ""):
+    elif given.mandates and not given.like and given.customer:
+        principal = await asyncio.to_thread(customers.principal_of, call.database, given.customer)
+        if not re.fullmatch("[0-9a-f]{32}", principal):
+            raise invalid_request("customer", "Expected a customer's name or principal.")
         mandates = {MandateId(bytes.fromhex(each)) for each in given.mandates}
-        customer = PrincipalId(bytes.fromhex(given.customer or ""))
+        customer = PrincipalId(bytes.fromhex(principal))
         secret = await call.customers.add_mandated(name, mandates, customer, given)
     else:
         raise invalid_request(

@@ -85,6 +85,13 @@ def get(database: Database, customer: str) -> Customer:
     raise NotFound(f"Customer {customer[:64]!r} not found. Expected a name or account id.")
 
 
+def principal_of(database: Database, customer: str) -> str:
+    """Returns the principal of the customer with this name or account, or else the text itself."""
+    account = account_of(database, customer)
+    found = find(database, account.hex()) if account else None
+    return found.principal if found else customer
+
+
 def managed(database: Database) -> list[Customer]:
     return [*map(_customer_of, database.rows(CUSTOMERS, is_managed=1))]
 

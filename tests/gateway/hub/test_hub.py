@@ -125,6 +125,8 @@ async def test_a_key_reads_its_own_calls_and_receipts_and_no_others(place, monke
     await place.start()
     new = {"name": "m", "customer": payer.principal.hex(), "mandates": [x.hex() for _, x in given]}
     mandated = (await place.send(TOKEN, "POST /admin/v1/keys", new)).json["api_key"]
+    by_name = new | {"name": "by-name", "customer": "ann"}
+    assert (await place.send(TOKEN, "POST /admin/v1/keys", by_name)).status == 200
     unknown = new | {"name": "n", "mandates": ["0" * 32]}
     assert (await place.send(TOKEN, "POST /admin/v1/keys", unknown)).error == (400, "invalid_value")
     receipts = {ann: [], mandated: [], bob: []}
