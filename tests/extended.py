@@ -26,6 +26,7 @@ _FURTHER_SEEDS: Final = (
     "core/test_raft_chaos.py",
     "differential/machines/",
     "released/test_key_migration.py::*[120]",
+    "gateway/model_based/test_model.py::test_further_seeds",
     "simulator/test_claims.py::test_further_seeds",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-11",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-12",
