@@ -58,6 +58,14 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
     assert at("hub", f"account show {name}.USD -k ../own/owner.key")
 
 
+def test_member_cannot_pay_with_another_customers_spend_key(at):
+    at("hub", "gateway add-customer other --monthly 9USD")
+    at("lab", f"{AUTHORIZE} --member ann --monthly 2USD")
+    refusal = at("hub", "gateway new-key ann --customer other --spend-key ../lab/ann.spend.json", 6)
+    assert "does not belong to other" in refusal
+    assert [key.name for key in ApiKeys("gateway").all()] == ["other"]
+
+
 def test_unmanaged_team_signs_on_its_own_machine(at):
     at("lab", f"{AUTHORIZE} --daily 5USD")
     at("hub", "gateway add-customer lab --spend-key ../lab/lab.spend.json")

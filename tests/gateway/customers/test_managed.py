@@ -197,6 +197,13 @@ async def test_seed_that_recovers_nobody_is_not_used_for_new_customers(seller):
     assert custody.needs_copy(seller.service.database)
 
 
+async def test_chargeback_does_not_draw_on_the_credit_limit(seller):
+    team, _ = await seller.team(money=100)
+    market = seller.place.market
+    await market.client.units.set_credit_limit(market.unit, team.id, 500, signer=market.payer)
+    assert (await seller.service.withdraw(team, CHARGEBACK, "c-1", 300)).amount == 100
+
+
 async def test_customer_that_buys_on_credit_is_recovered(seller, tmp_path):
     custody.export_seed(seller.service.database, file := tmp_path / "custody.txt")
     (team, _), market = await seller.team(money=0), seller.place.market
