@@ -21,11 +21,9 @@ from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, hash_of
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.customers.idle_people import paused_members
+from tallystick_gateway.customers.lookup import MAIN, Ends, Lookup
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.store.api_keys import MAIN
-from tallystick_gateway.store.customers import find, names_of
-from tallystick_gateway.store.key_lookups import key_names
 from tallystick_gateway.store.logins import Login, Role
 from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.providers import JoinedProvider, ProviderStore
@@ -58,7 +56,7 @@ class ConsoleContext:
         self, settings: Settings, keys: ApiKeys, ledger: Client, async_ledger: AsyncClient
     ) -> None:
         self.settings = settings
-        self.keys = keys
+        self.lookup = Lookup(keys)
         self.database = keys.database
         self.ledger = ledger
         self.async_ledger = async_ledger
@@ -73,7 +71,7 @@ class ConsoleContext:
         self.follower = ProjectionSync(
             ledger, settings.directory, self._signers, self._save_lost_calls, kept
         )
-        self.balances = Balances(keys, async_ledger, self.follower)
+        self.balances = Balances(self.lookup, async_ledger, self.follower)
         self.customers = Customers(async_ledger, keys, settings)
         self._loop = asyncio.get_running_loop()
         self._providers: tuple[object, dict[AccountId, ProviderInfo]] = (-1, {})
@@ -124,30 +122,30 @@ class ConsoleContext:
         return Viewer(login) if login.role in {Role.SELLER, Role.OPERATOR} else None
 
     def _identify_customer(self, login: Login) -> Viewer | None:
-        found = self.keys.find_by_hash(login.subject)
-        if found is None or not found[0].is_valid_at(self.database.now_ns()):
+        found = self.lookup.valid_key(login.subject)
+        if found is None:
             return None
         key = found[0]
         if paused_members(self.database, self.settings, member_id=key.member_id):
             return None
-        team = find(self.database, key.account) if key.member == MAIN else None
+        team = self.lookup.customer(key.account) if key.member == MAIN else None
         return Viewer(login, team.title if team else label_of(key), *found)
 
     def own_keys(self, viewer: Viewer) -> dict[bytes, ApiKey]:
         """Returns a customer's API key and its children, by the tags of their calls."""
-        keys = [viewer.key, *self.keys.children(viewer.key)] if viewer.key else []
-        return {bytes.fromhex(each.tag): each for each in keys}
+        keys = self.lookup.family_of(viewer.key) if viewer.key else {}
+        return {bytes.fromhex(tag): key for tag, key in keys.items()}
 
     def key_names(
         self, viewer: Viewer, accounts: Iterable[bytes], tags: Iterable[bytes]
     ) -> dict[bytes, str]:
         """Returns the names of the API keys in a viewer's charges. A provider learns none."""
-        return {} if viewer.role is Role.PROVIDER else key_names(self.database, accounts, tags)
+        return {} if viewer.role is Role.PROVIDER else self.lookup.key_names(accounts, tags)
 
-    def rotate(self, visit: PageRequest, key: ApiKey) -> str:
+    def rotate(self, visit: PageRequest, key: ApiKey, ends: Ends) -> str:
         """Replaces an API key's secret. Of its logins, only the visitor's stays."""
-        with self.database.change():
-            secret = self.customers.rotate_key(key, visit.who.actor)
+        with self.database.change(is_bulk=ends is Ends.MADE_KEYS):
+            secret = self.customers.rotate_key(key, by=visit.who.actor, ends=ends)
             if visit.who.login.subject == key.hash:
                 visit.site.logins.move(visit.session, hash_of(secret))
         return secret
@@ -167,7 +165,7 @@ class ConsoleContext:
         found = {each: short_id(each) for each in accounts}
         if viewer.role is Role.SELLER:
             found |= {x: each.name for x, each in self.providers().items() if x in found}
-            found |= names_of(self.database, accounts)
+            found |= self.lookup.customer_names(accounts)
         return found
 
     def commission_rate(self, provider: ProviderInfo) -> int:

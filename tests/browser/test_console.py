@@ -10,6 +10,7 @@ from tests.console.browsing import steps
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick_cluster.testing import running
+from tallystick_gateway import ApiKeys
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(900)]
 # Finds amounts that are split across lines, and badges that stick out of their card.
@@ -160,3 +161,18 @@ def test_pages_are_accessible_and_fit_a_phone_screen(browser, tmp_path):
                     ]
     assert findings == []
     assert names >= {"customer-call", "lead-member", "operator-health", "auditor-subsidies"}
+
+
+def test_rotating_a_key_revokes_its_child_unless_the_box_is_unticked(browser, dev):
+    keys = ApiKeys(dev.directory / "gateway")
+    secret = keys.make("rotated", keys.payer(dev.api_key)[1])
+    child = keys.make_child(keys.get("rotated"), "laptop")
+    page = with_key(browser, dev, secret)
+    page.on("dialog", lambda dialog: dialog.accept())
+    click(page, "link", "API keys")
+    page.get_by_label("also revoke the keys made with it").uncheck()
+    click(page, "button", "Rotate")
+    assert keys.payer(secret) is None
+    assert keys.payer(child)
+    click(page, "button", "Rotate")
+    assert keys.payer(child) is None

@@ -124,6 +124,8 @@ def _pages_of_a_team(browser: Any, dev: DevLedger, seller: Any) -> Iterator[tupl
             lead.request.post(url, data=body, headers=headers)
     seller.reload()
     yield "seller-customer", seller
+    click(seller, "link", "API keys")
+    yield "seller-keys", seller
     for path in ("team", "account", "keys", "requests", "statement"):
         lead.goto(dev.console_url + path)
         yield f"lead-{path}", lead

@@ -10,7 +10,6 @@ from tallystick_console.pages.forms import account_of
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.store import audit_log
-from tallystick_gateway.store.customers import names_of
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -25,7 +24,7 @@ def entries(console: ConsoleContext, visit: PageRequest) -> Response:
     shown, following = found[:size], found[size - 1].number if found[size:] else 0
     missing = 0 if search else before - (following or 1) - len(shown)
     accounts = {x for each in shown if (x := account_of(str(each.details.get("account"))))}
-    names = {x.hex(): name for x, name in names_of(console.database, accounts).items()}
+    names = {x.hex(): name for x, name in console.lookup.customer_names(accounts).items()}
     return visit.render(
         "audit_log", entries=shown, following=following, missing=missing, customers=names
     )

@@ -11,11 +11,12 @@ from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import amount_field, customer_of, rejections
+from tallystick_console.pages.forms import amount_field, customer_of, keys_to_end, rejections
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers import custody
+from tallystick_gateway.customers.lookup import Customer
 from tallystick_gateway.errors import (
     CreditConflict,
     CreditFailed,
@@ -24,7 +25,6 @@ from tallystick_gateway.errors import (
     Rejected,
 )
 from tallystick_gateway.store import debits
-from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.store.logins import Role
 
@@ -53,7 +53,7 @@ def show_customer(
         secret=secret,
         period=period,
         account=visit.attempt(lambda: console.run(service.account(customer))),
-        limit=visit.attempt(lambda: console.run(service.limit(customer))),
+        state=visit.attempt(lambda: console.run(service.state(customer))),
         total=summary.total(),
         by_key=by_key,
         key_names=console.key_names(visit.who, [customer.id], by_key),
@@ -120,7 +120,7 @@ def debit(console: ConsoleContext, visit: PageRequest) -> Response:
 def replace_key(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
     with rejections(visit):
-        _, secret = console.run(console.customers.replace_key(customer))
+        _, secret = console.run(console.customers.replace_key(customer, ends=keys_to_end(visit)))
     return show_customer(console, visit, customer, secret)
 
 

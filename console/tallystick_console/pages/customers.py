@@ -17,7 +17,6 @@ from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.managed import CustomerDetails
-from tallystick_gateway.store.customers import search
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -27,7 +26,7 @@ PAGES: Final = Pages[ConsoleContext]()
 def customers(console: ConsoleContext, visit: PageRequest) -> Response:
     text, start = visit.query("search").replace("\0", ""), visit.number(visit.query("start"))
     size = limits.ROWS_PER_PAGE
-    found = search(console.database, text, start, size + 1)
+    found = console.lookup.search(text, start, size + 1)
     page, balances, period = [x.id for x in found[:size]], console.balances, visit.month()
     suspects = [*balances.low()][: limits.TOP_ROWS]
     rows = visit.attempt(lambda: balances.read({*page, *suspects}))

@@ -10,9 +10,8 @@ from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.customers.lookup import Customer, Ends
 from tallystick_gateway.errors import DebitPending, NameTaken, NotFound, Rejected
-from tallystick_gateway.store import customers
-from tallystick_gateway.store.customers import Customer
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
 
 _LABELS: Final = {
@@ -60,9 +59,14 @@ def rejections(visit: PageRequest) -> Iterator[None]:
 
 def customer_of(console: ConsoleContext, visit: PageRequest, account: str) -> Customer:
     found = account_of(account)
-    if customer := found and customers.find(console.database, found.hex()):
+    if customer := found and console.lookup.customer(found.hex()):
         return customer
     raise visit.not_found()
+
+
+def keys_to_end(visit: PageRequest) -> Ends:
+    """Returns which keys end with a replaced key. Keeping them takes an explicit choice."""
+    return Ends.NOTHING if visit.field("made_keys") == "keep" else Ends.MADE_KEYS
 
 
 def amount_field(console: ConsoleContext, visit: PageRequest, most: int = MAX_AMOUNT) -> int:

@@ -65,7 +65,7 @@ def finish(console: ConsoleContext, visit: PageRequest) -> Response:
         person = Person.of(claims, provider.settings)
         with acting_as(f"oidc:{person.title.removeprefix('oidc:')}"):
             access = people.access_of(person, provider.settings, console.database)
-            people.end_lost_sessions(console.keys, person, access)
+            people.end_lost_sessions(console.customers, person, access)
             if provider.settings.groups_claim not in claims:
                 raise _no_groups_error(visit, provider.settings, claims)
             response = _log_in(console, visit, person, access, flow.partition(".")[2])

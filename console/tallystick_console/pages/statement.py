@@ -13,7 +13,6 @@ from tallystick_console.pages.forms import account_of
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.web import text
 from tallystick_console.web.site import PageRequest, Pages
-from tallystick_gateway.store import customers
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -26,7 +25,7 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
     if not (viewer.payer or visit.query("customer")):
         return visit.redirect("/customers")
     account = viewer.payer.account if viewer.payer else account_of(visit.query("customer"))
-    customer = account and customers.find(console.database, account.hex())
+    customer = account and console.lookup.customer(account.hex())
     if not customer or visit.query("customer").lower() not in {"", customer.account}:
         raise visit.not_found()
     console.follower.refresh()
@@ -49,7 +48,8 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
         is_final=period.after <= visit.today,
         only_key=viewer.name if selection.end_users is not None else "",
         summary=summary,
-        by_key=summary.by(lambda group: labels.get(group.end_user or b"", "")),
+        by_key=summary.by(lambda group: group.end_user if group.end_user in labels else None),
+        key_names=labels,
         total=total,
         from_grants=total.net - paid,
         paid=paid,

@@ -5,7 +5,7 @@ import binascii
 import csv
 import io
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -13,14 +13,14 @@ from starlette.responses import Response
 
 from tallystick import InvalidArgument
 from tallystick.statements import reports
-from tallystick.statements.reports import Dimension, Selection
+from tallystick.statements.reports import Dimension, Group, Selection
 from tallystick.texts.escaping import for_csv
 from tallystick.texts.text_files import decode
 from tallystick.texts.timestamps import format_instant, parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
-from tallystick_console.pages.forms import customer_of, rejections
+from tallystick_console.pages.forms import customer_of, keys_to_end, rejections
 from tallystick_console.pages.summaries import SummaryRow, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
@@ -29,6 +29,7 @@ from tallystick_gateway.customers import people
 from tallystick_gateway.customers.acting import HEADER_PREFIX
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
 from tallystick_gateway.customers.idle_people import paused_members
+from tallystick_gateway.customers.lookup import MAIN, Customer
 from tallystick_gateway.customers.matching import is_person
 from tallystick_gateway.customers.member_import import (
     StaffList,
@@ -36,11 +37,9 @@ from tallystick_gateway.customers.member_import import (
     read_member,
     read_restrictions,
 )
+from tallystick_gateway.customers.teams import MemberState
 from tallystick_gateway.errors import Rejected
 from tallystick_gateway.limits import MAX_TEAM_MEMBERS
-from tallystick_gateway.store import key_lookups
-from tallystick_gateway.store.api_keys import MAIN
-from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.logins import Role
 
 PAGES: Final = Pages[ConsoleContext]()
@@ -54,22 +53,19 @@ def team_page(
     secrets: str = "",
     imported: StaffList | None = None,
 ) -> Response:
-    team, text = _team(console, visit), visit.query("search").casefold()
+    team = _team(console, visit)
     state = visit.attempt(lambda: console.run(console.customers.state(team)))
     members = state.members if state else []
-    keys = [each.key for each in members if each.key.member]
-    found = [x for x in keys if text in f"{x.label} {x.member}".casefold()]
-    found.sort(key=lambda each: (each.member != MAIN, (each.label or each.member).casefold()))
+    found = _search(members, visit.query("search"))
     start, size = visit.number(visit.query("start")), limits.ROWS_PER_PAGE
-    selection, spent = _spending(console, visit, team)
+    selection, spent = _spending(console, visit, team, lambda key: key.member_id)
     return visit.render(
         "team",
         team=team,
         state=state,
-        budgets={each.member.id: each.budget for each in members},
         of_team=_query(visit, team),
-        keys=found[start : start + size],
-        count=sum(each.member != MAIN for each in keys),
+        members=found[start : start + size],
+        count=sum(each.member.identity != MAIN for each in members),
         most=MAX_TEAM_MEMBERS,
         following=start + size if len(found) > start + size else 0,
         period=visit.month(),
@@ -87,11 +83,13 @@ def team_page(
 
 @PAGES.get("/team.csv", *_ROLES)
 def team_csv(console: ConsoleContext, visit: PageRequest) -> Response:
-    """Lists the month's spending by key, including that of removed members."""
+    """Lists the month's spending by key, including removed members'. A child key counts for its
+    parent.
+    """
     team = _team(console, visit)
-    selection, spent = _spending(console, visit, team)
+    selection, spent = _spending(console, visit, team, lambda key: key.family)
     check_exportable(console, visit, selection)
-    keys = {x.tag: x for x in console.keys.select(account=team.account, parent="")}
+    keys = console.lookup.keys_of(team)
     rows: list[Iterable[object]] = [
         ("member", "name", "key", "calls", "input_tokens", "output_tokens", "amount", "unit")
     ]
@@ -110,7 +108,7 @@ def add_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, fields = _team(console, visit), {name: visit.field(name) for name in visit.form}
     with rejections(visit):
         member = read_member(fields, console.customers.amounts, team.zone)
-        ((_, secret),) = console.run(console.customers.add(team, [member], visit.who.actor))
+        ((_, secret),) = console.run(console.customers.add(team, [member], by=visit.who.actor))
     return team_page(console, visit, secret)
 
 
@@ -170,21 +168,19 @@ def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -
 
 @PAGES.post("/team/member", *_ROLES, form_page=member_page)
 def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
-    (team, key), service = _member(console, visit), console.customers
+    team, key = _member(console, visit)
     with rejections(visit):
-        fields = {x: visit.field(x) for x in ("models", "expires")}
         budget = budget_fields(console, visit) if team.is_managed else {}
-        wanted = read_restrictions(fields, team.zone)
-        if fields["expires"] == _expiry_day(team, key):  # the form has no time of day
-            wanted = Restrictions(models=wanted.models)
-        console.run(service.change(team, key.member_id, budget, wanted, visit.who.actor))
+        wanted = _changed_restrictions(visit, team, key)
+        console.run(console.customers.change(team, key.member_id, budget, wanted, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
 
 
 @PAGES.post("/team/member/rotate", *_ROLES, form_page=member_page)
 def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
+    _, key = _member(console, visit)
     with rejections(visit):
-        secret = console.rotate(visit, _member(console, visit)[1])
+        secret = console.rotate(visit, key, keys_to_end(visit))
     return member_page(console, visit, secret)
 
 
@@ -192,7 +188,7 @@ def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
 def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
     with rejections(visit):
-        console.run(console.customers.remove(team, key.member_id, visit.who.actor))
+        console.run(console.customers.remove(team, key.member_id, by=visit.who.actor))
     return visit.redirect("/team", done="removed", **_query(visit, team))
 
 
@@ -230,12 +226,37 @@ def _team(console: ConsoleContext, visit: PageRequest) -> Customer:
 
 
 def _member(console: ConsoleContext, visit: PageRequest) -> tuple[Customer, ApiKey]:
-    """The main key is not among them: its restrictions are the seller's terms for the team."""
-    team, tag = _team(console, visit), visit.query("key")
-    own = console.keys.select(account=team.account, tag=tag, revoked_at=0) if tag.isalnum() else []
-    for key in (each for each in own if each.member not in {"", MAIN} and not each.parent):
-        return team, key
-    raise visit.not_found()
+    """Returns the API key in the query, if its member has an identity. The main key has no such
+    page: its restrictions are the seller's terms for the team.
+    """
+    team = _team(console, visit)
+    key = console.lookup.key(team, visit.query("key"))
+    if key is None or key.revoked_at or key.parent or key.identity in {"", MAIN}:
+        raise visit.not_found()
+    return team, key
+
+
+def _search(members: list[MemberState], text: str) -> list[MemberState]:
+    """Returns the members whose names contain a text, sorted by name after the main key."""
+
+    def names(each: MemberState) -> str:
+        return f"{each.member.label} {each.member.identity or each.key.name}".strip().casefold()
+
+    found = [each for each in members if text.casefold() in names(each)]
+    return sorted(found, key=lambda each: (each.member.identity != MAIN, names(each)))
+
+
+def _changed_restrictions(visit: PageRequest, team: Customer, key: ApiKey) -> Restrictions:
+    """Returns the fields that the visitor has edited. The form is filled in with the combined
+    terms, and saving those would copy the team's terms to the member.
+    """
+    given = read_restrictions({x: visit.field(x) for x in ("models", "expires")}, team.zone)
+    changed: dict[str, object] = {}
+    if given.models != key.models:
+        changed["models"] = given.models
+    if visit.field("expires") != _expiry_day(team, key):  # the form has no time of day
+        changed["expires_at"] = given.expires_at
+    return Restrictions.model_validate(changed)
 
 
 def _expiry_day(team: Customer, key: ApiKey) -> str:
@@ -248,17 +269,19 @@ def _query(visit: PageRequest, team: Customer) -> dict[str, str]:
 
 
 def _spending(
-    console: ConsoleContext, visit: PageRequest, team: Customer
+    console: ConsoleContext, visit: PageRequest, team: Customer, id_of: Callable[[ApiKey], str]
 ) -> tuple[Selection, dict[str, SummaryRow]]:
-    """Returns the month's sums by the tags of keys. A child key counts for its parent."""
+    """Returns the month's sums by an ID of their API keys. An unknown key's ID is its tag."""
     console.follower.refresh()
     selection = replace(visible_charges(console, visit.who, visit.month()), customers=[team.id])
     sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
-    parents = key_lookups.parents_of(console.database, team.account)
-    tags = {x.end_user: (x.end_user or b"").hex() for x in sums}
-    return selection, summarize(console, sums).by(
-        lambda group: parents.get(tags[group.end_user], tags[group.end_user])
-    )
+    ids = {bytes.fromhex(tag): id_of(key) for tag, key in console.lookup.keys_of(team).items()}
+
+    def id_of_group(group: Group) -> str:
+        tag = group.end_user or b""
+        return ids.get(tag, tag.hex())
+
+    return selection, summarize(console, sums).by(id_of_group)
 
 
 def _csv(rows: Iterable[Iterable[object]]) -> str:

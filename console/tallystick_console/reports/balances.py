@@ -17,9 +17,8 @@ from tallystick.statements import reports
 from tallystick.statements.reports import Dimension, Selection
 from tallystick_console import limits
 from tallystick_console.reports.projection_sync import ProjectionSync
-from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.customers.lookup import Lookup
 from tallystick_gateway.errors import log_bug
-from tallystick_gateway.store.key_lookups import spenders
 
 _WEEK_DAYS: Final = 7
 _WEEK_NS: Final = _WEEK_DAYS * 86_400 * 10**9
@@ -47,11 +46,11 @@ class Balances:
     `is_wanted` to start the next sweep early.
     """
 
-    def __init__(self, keys: ApiKeys, client: AsyncClient, follower: ProjectionSync) -> None:
+    def __init__(self, lookup: Lookup, client: AsyncClient, follower: ProjectionSync) -> None:
         """Call it on the event loop of `client`, and the other methods from threads."""
         self.has_swept = False
         self.is_wanted = threading.Event()
-        self._keys = keys
+        self._lookup = lookup
         self._client = client
         self._follower = follower
         self._loop = asyncio.get_running_loop()
@@ -60,7 +59,7 @@ class Balances:
 
     def read(self, accounts: Collection[bytes]) -> dict[bytes, AccountRow]:
         """Returns the accounts for which the gateway has a SPEND key that still works."""
-        rows, payers = {}, spenders(self._keys, accounts)
+        rows, payers = {}, self._lookup.readers(accounts)
 
         async def read_one(account: AccountId) -> None:
             for payer in (each for each in payers if each.account == account):

@@ -56,19 +56,19 @@ def access_of(person: Person, settings: Oidc, database: Database) -> Access:
     return Access([role for role, groups in staff.items() if person.groups & {*groups}], teams)
 
 
-def end_lost_sessions(keys: ApiKeys, person: Person, access: Access) -> None:
+def end_lost_sessions(teams: Teams, person: Person, access: Access) -> None:
     """Ends a person's sessions in the roles and teams that are not part of `access`."""
 
     def is_allowed(login: Login) -> bool:
         if login.role is not Role.CUSTOMER:
             return login.role in access.roles
-        found = keys.find_by_hash(login.subject)
+        found = teams.keys.find_by_hash(login.subject)
         if found is None:
             return True  # the session has ended with its key
         membership = access.teams.get(found[0].account)
         return membership is not None and (membership.is_lead or not login.is_lead)
 
-    Logins(keys.database).end_unless(person.id, is_allowed)
+    Logins(teams.database).end_unless(person.id, is_allowed)
 
 
 def has_single_sign_on(teams: Teams, team: Customer) -> bool:

@@ -179,6 +179,10 @@ class Teams:
                 client, self.keys, name, mandates, customer, client.signer, restrictions
             )
 
+    async def add_child(self, parent: ApiKey, label: str) -> str:
+        """Returns the secret of a new child key. Raises what `ApiKeys.make_child` does."""
+        return await to_thread(self.keys.make_child, parent, label)
+
     async def change(
         self,
         team: Customer,

@@ -51,9 +51,3 @@ def key_names(
             title = f"{key.label} ({member})" if key.label and member else key.label
             found[bytes.fromhex(key.tag)] = title or member or key.name
     return found
-
-
-def parents_of(database: Database, account: str) -> dict[str, str]:
-    """Returns the tags of an account's child keys, each with its parent's."""
-    rows = database.rows(API_KEYS, API_KEYS.c.parent != "", account=account)
-    return {row["tag"]: row["parent"] for row in rows}

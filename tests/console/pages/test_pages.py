@@ -66,6 +66,9 @@ ALLOWED = {
     "POST /team/takeover": {"lead"},
     "POST /customers": {"seller"},
     "GET /customers/{account}": {"seller"},
+    "GET /customers/{account}/keys": {"seller"},
+    "POST /customers/{account}/keys/rotate": set(),  # the form names another customer's key
+    "POST /customers/{account}/keys/revoke": set(),
     **{
         f"POST /customers/{{account}}/{x}": {"seller"}
         for x in ("details", "limit", "credit", "debit", "key", "pause", "close", "takeover")
@@ -463,11 +466,8 @@ def test_bad_queries_and_forms_get_no_server_error(shop, people, value):
     fields += " member daily expires models file table reference days"
     account = shop.team("other").customer.account
     for page in ALL_PAGES:
-        name = next(
-            x
-            for x in ("seller", "ann", "lead", "lab-a", "operator")
-            if x in ALLOWED[f"{page.method} {page.path}"]
-        )
+        allowed = ALLOWED[f"{page.method} {page.path}"] or {"seller"}
+        name = next(x for x in ("seller", "ann", "lead", "lab-a", "operator") if x in allowed)
         visitor, path = (
             people.visitors[name],
             page.path.format(sequence=people.calls["child"], account=account),

@@ -1,0 +1,58 @@
+"""What pages and reports read about customers and their API keys.
+
+Everything is found by permanent IDs, so a name that is used again never changes a past report.
+"""
+
+from collections.abc import Iterable
+
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.store import customers, key_lookups
+from tallystick_gateway.store.api_keys import ApiKey, ApiKeys, Ends
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.members import MAIN
+
+__all__ = ["MAIN", "Customer", "Ends", "Lookup"]
+
+
+class Lookup:
+    """A read-only view. All methods block, and none needs the ledger."""
+
+    def __init__(self, keys: ApiKeys) -> None:
+        self._keys = keys
+        self._database = keys.database
+
+    def customer(self, account: str) -> Customer | None:
+        return customers.find(self._database, account)
+
+    def search(self, text: str, start: int, size: int) -> list[Customer]:
+        return customers.search(self._database, text, start, size)
+
+    def customer_names(self, accounts: Iterable[bytes]) -> dict[bytes, str]:
+        return customers.names_of(self._database, accounts)
+
+    def readers(self, accounts: Iterable[bytes]) -> list[Payer]:
+        """Returns keys that can read these accounts on the ledger."""
+        return key_lookups.spenders(self._keys, accounts)
+
+    def valid_key(self, key_hash: str) -> tuple[ApiKey, Payer] | None:
+        """Returns an API key with its payer, unless the key is unknown, revoked or expired."""
+        found = self._keys.find_by_hash(key_hash)
+        return found if found and found[0].is_valid_at(self._database.now_ns()) else None
+
+    def key(self, team: Customer, tag: str) -> ApiKey | None:
+        """Returns a customer's newest API key with this tag, even if the key is revoked."""
+        found = self._keys.select(account=team.account, tag=tag) if tag.isalnum() else []
+        return found[-1] if found else None
+
+    def keys_of(self, team: Customer) -> dict[str, ApiKey]:
+        """Returns all of a customer's API keys by tag. A member's key that was created again has
+        the tag of its predecessor, and takes its place.
+        """
+        return {key.tag: key for key in self._keys.select(account=team.account)}
+
+    def family_of(self, key: ApiKey) -> dict[str, ApiKey]:
+        """Returns an API key and its children by tag."""
+        return {each.tag: each for each in (key, *self._keys.children(key))}
+
+    def key_names(self, accounts: Iterable[bytes], tags: Iterable[bytes]) -> dict[bytes, str]:
+        return key_lookups.key_names(self._database, accounts, tags)
