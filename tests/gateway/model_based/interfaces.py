@@ -99,10 +99,10 @@ class Shop:
         assert not response.headers.get("location", "").endswith("/login")
         return next(iter(re.findall(r"sk-tally-\w+", response.text)), "")
 
-    def call(self, secret: str, model: str, max_tokens: int) -> httpx.Response:
+    def call(self, secret: str, model: str, max_tokens: int, **fields) -> httpx.Response:
         """Makes a call that reserves `max_tokens`, and uses one token."""
         messages = [{"role": "user", "content": "Hello!"}]
-        body = {"model": model, "messages": messages, "max_tokens": max_tokens}
+        body = {"model": model, "messages": messages, "max_tokens": max_tokens, **fields}
         headers = {"x-api-key": secret}
         return _when_available(
             lambda: self._http.post("/v1/chat/completions", json=body, headers=headers)

@@ -19,7 +19,7 @@ from tests.gateway.model_based.arguments import (
 )
 from tests.gateway.model_based.customers import issue_key_by_mandate, issue_own_key
 from tests.gateway.model_based.interfaces import RefusedError
-from tests.gateway.model_based.reference import LATER, PAST, Customer, Key
+from tests.gateway.model_based.reference import LATER, PAST, PERIODS, PRICES, Budget, Customer, Key
 from tests.gateway.model_based.sequence import Sequence
 
 from tallystick_gateway import Restrictions
@@ -337,12 +337,14 @@ def revoke_twice(run: Sequence, key: Key, via: str) -> None:
 
 @operation("command", "api")
 def revoke_and_create_again(run: Sequence, key: Key, via: str) -> None:
-    """The member keeps its budget, its terms, and what it has spent."""
+    """The member keeps its budget and its terms."""
     member, customer = key.member, key.customer
-    assume(member.kind in {"main", "member"} and key.kind == "original")
+    assume(key.kind == "original")
     _assume_owner_key(customer, via)
     _revoke(run, key, via)
     run.check(key)
+    if member.kind == "own" and all(each.is_revoked for each in member.keys):
+        member.budget = Budget(member.budget.amounts)  # the ledger has revoked its SPEND key
     if via == "command":
         options = f"--customer {customer.name} {owner_flag(customer)}"
         added = run.shop.command(f"new-key {key.name} {options} {'--lead' if key.is_lead else ''}")
@@ -392,6 +394,24 @@ def pause_and_resume(run: Sequence, key: Key, via: str) -> None:
         customer.is_paused = action == "pause"
         if customer.is_paused:
             run.check(key)
+
+
+@operation("command", "api")
+def call_through_a_front_end(run: Sequence, key: Key, via: str) -> None:
+    shop, customer = run.shop, key.customer
+    _assume_member(key)
+    name, no_budget = run.new_name("chat"), dict.fromkeys(PERIODS)
+    options = f"--customer {customer.name} {budget_flags(no_budget)} {owner_flag(customer)}"
+    secret = shop.command(f"new-key {name} {options}")["api_key"]
+    front_end = customer.add_member(name, "member", no_budget).add_key(name, secret)
+    if via == "command":
+        shop.command(f"restrict {name} --acts-for user")
+    else:
+        shop.api(f"PATCH /keys/{name}", acts_for="user")
+    restrict(run, front_end, via)
+    for model in PRICES:
+        run.check_calls(front_end.acting_for(key.member), model, user=key.member.name)
+    remove_member(run, front_end, "seller")
 
 
 @operation("api")

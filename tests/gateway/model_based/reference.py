@@ -157,6 +157,10 @@ class Key:
             for period in PERIODS:
                 budget.used[period] += amount
 
+    def acting_for(self, member: Member) -> "Key":
+        """Returns what a front end's key amounts to in a call that names a member."""
+        return Key(member, self.name, self.secret, "copy", terms=self.member.seller_terms)
+
     def set_terms(self, terms: dict) -> None:
         """Applies the seller's change. The main key stands for its customer, and a team member's
         key for that member.

@@ -1,6 +1,7 @@
 """One sequence's state, and the comparison of the gateway with the reference model."""
 
 from decimal import Decimal
+from functools import partial
 from itertools import count
 from random import Random
 
@@ -92,7 +93,7 @@ class Sequence:
         for secret in key.old_secrets:
             assert self.shop.call(secret, "small", 1).status_code == 401, f"old secret of {key}"
         for model in PRICES:
-            self._check_calls(key, model)
+            self.check_calls(key, model)
         if not key.is_revoked:
             shown = self.shop.api(f"GET /keys/{key.name}")
             for term in ("expires_at", "rate_limit"):
@@ -102,18 +103,19 @@ class Sequence:
             assert (status != 404) == key.is_lead, f"{status} for the team's page: {key}"
         self._checked[key] = _rights(key)
 
-    def _check_calls(self, key: Key, model: str) -> None:
+    def check_calls(self, key: Key, model: str, **fields) -> None:
         """The largest call that the budgets allow succeeds, and one more token is refused."""
+        call = partial(self.shop.call, key.secret, model, **fields)
         if refusal := key.refusal(model):
-            error = self.shop.call(key.secret, model, 1).json().get("error", {})
+            error = call(1).json().get("error", {})
             assert error.get("code") == refusal, f"{model}: no {refusal}, but {error}: {key}"
             return
         tokens = key.affordable_tokens(model)
         if tokens is not None:
-            status = self.shop.call(key.secret, model, tokens + 1).status_code
+            status = call(tokens + 1).status_code
             assert status == 402, f"{model}: {status} for a call beyond the budget: {key}"
         if tokens != 0:
-            response = self.shop.call(key.secret, model, tokens or MAX_TOKENS)
+            response = call(tokens or MAX_TOKENS)
             assert response.status_code == 200, f"{model}: {response.text}: {key}"
             cost = Decimal(response.json()["tallystick"]["cost"].removesuffix(" USD"))
             assert cost == key.price(model), f"{model} cost {cost}: {key}"

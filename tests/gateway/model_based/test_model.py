@@ -73,6 +73,15 @@ def test_key_that_is_revoked_and_created_again_keeps_its_budget_and_models(run):
         run.check_all()
 
 
+@pytest.mark.parametrize("kind", ["unmanaged", "daily", "mandate"])
+def test_first_key_of_an_unmanaged_customer_can_be_created_again(run, kind):
+    key = add_customer(run, kind, "api")
+    operations.restrict(run, key, "api", {"models": ["small"]})
+    for _ in range(2):
+        operations.revoke_and_create_again(run, key, "command")
+        run.check_all()
+
+
 @pytest.mark.parametrize("via", ["seller", "holder"])
 def test_replacing_a_leaked_main_key_ends_only_the_members_that_it_added(run, via):
     main = add_customer(run, "managed", "seller")
