@@ -178,8 +178,12 @@ class ApiKeys:
         while True:
             made = [each for each in others if each.parent in makers or each.made_by in makers]
             if makers.issuperset(each.tag for each in made):
-                return [each for each in made if not each.revoked_at]
+                break
             makers.update(each.tag for each in made)
+        active = [each for each in made if not each.revoked_at]
+        # A key that somebody else has created again has its predecessor's tag. Its children stay.
+        families = {key.tag} | {each.tag for each in active}
+        return [each for each in active if each.family in families]
 
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.

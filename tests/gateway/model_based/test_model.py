@@ -86,7 +86,9 @@ def test_first_key_of_an_unmanaged_customer_can_be_created_again(run, kind):
 def test_replacing_a_leaked_main_key_ends_only_the_members_that_it_added(run, via):
     main = add_customer(run, "managed", "seller")
     operations.add_child(run, operations.add_member(run, main, "lead"), "python")
-    operations.add_member(run, main, "seller")
+    added_again = operations.add_member(run, main, "lead")
+    operations.remove_and_add_again(run, added_again, "seller")
+    operations.add_child(run, added_again, "python")
     operations.replace_main_key(run, main, via)
     run.check_all()
 
