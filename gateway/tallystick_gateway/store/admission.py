@@ -1,9 +1,20 @@
 """The x402 claims and the rate counters with which all workers admit calls. All of it blocks."""
 
-from sqlalchemy import Connection, Table, case, select
+from typing import Final
+
+from sqlalchemy import Connection, Table, text
 
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import RATE_COUNTERS, X402_CLAIMS
+
+# As text, because building and compiling an upsert costs more than running it.
+_INCREMENT: Final = """
+INSERT INTO {table} ({column}, count, expires_at) VALUES (:key, 1, :end)
+ON CONFLICT ({column}) DO UPDATE SET
+    count = CASE WHEN {table}.expires_at <= :now THEN 1 ELSE {table}.count + 1 END,
+    expires_at = CASE WHEN {table}.expires_at <= :now THEN :end ELSE {table}.expires_at END
+"""
+_READ: Final = "SELECT count, expires_at FROM {table} WHERE {column} = :key"
 
 
 def claim_payment(database: Database, hold: str, life_s: int) -> bool:
@@ -27,18 +38,15 @@ def _increment(
     database: Database, connection: Connection, table: Table, key: str, life_s: int
 ) -> tuple[int, int]:
     """Increments a counter that restarts after `life_s`. Returns its value and its expiry."""
-    now, (primary,) = database.now_s(), table.primary_key
-    count, expires_at = table.c["count"], table.c.expires_at
-    new = {
-        "count": case((expires_at <= now, 1), else_=count + 1),
-        "expires_at": case((expires_at <= now, now + life_s), else_=expires_at),
-    }
-    insert = database.insert(table).values(count=1, expires_at=now + life_s, **{primary.name: key})
-    upsert = insert.on_conflict_do_update(index_elements=[primary], set_=new)
+    (primary,) = table.primary_key
+    names = {"table": table.name, "column": primary.name}
+    now = database.now_s()
+    values = {"key": key, "now": now, "end": now + life_s}
+    upsert = _INCREMENT.format(**names)
     if database.is_remote:  # saves a round trip while the row is locked
-        result = connection.execute(upsert.returning(count, expires_at))
+        result = connection.execute(text(f"{upsert} RETURNING count, expires_at"), values)
     else:
-        connection.execute(upsert)
-        result = connection.execute(select(count, expires_at).where(primary == key))
+        connection.execute(text(upsert), values)
+        result = connection.execute(text(_READ.format(**names)), values)
     value, until = result.one()
     return value, until

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import sqlite3
 from contextlib import closing
@@ -147,7 +148,8 @@ def test_too_old_a_sqlite_is_refused(tmp_path, monkeypatch):
 def test_only_a_statement_for_postgresql_uses_returning(repository_root):
     """RHEL 9's SQLite does not have it."""
     files = (repository_root / "gateway").rglob("*.py")
-    uses = {x.name: n for x in files if (n := x.read_bytes().count(b".returning("))}
+    use = re.compile(r"^[^#\n]*(\.returning\(|RETURNING)", re.MULTILINE)
+    uses = {x.name: n for x in files if (n := len(use.findall(x.read_text())))}
     assert uses == {"admission.py": 1}
 
 
