@@ -340,10 +340,13 @@ def test_only_a_providers_owner_key_logs_in_once_at_one_hub(at):
         assert redeem(link, "https://other.example") is None
         for key in (file.signer(file.meter_key).key, hub.signer.key, new_key()):
             assert redeem(signed_links.sign_link(hub, URL, file, key)) is None
+        before_ns = hub.now_ns() - 10**9
         with at.client("lab") as lab:
             lab.keys.add(revoked := new_key(), Scope.OWNER)
             lab.keys.revoke(revoked.public_key)
-        assert redeem(signed_links.sign_link(hub, URL, file, revoked)) is None
+        with at.patch.context() as patch:  # by a slow clock, the revoked key has not yet expired
+            patch.setattr(Client, "now_ns", lambda _: before_ns)
+            assert redeem(signed_links.sign_link(hub, URL, file, revoked)) is None
         with at.patch.context() as patch:
             patch.setattr(signed_links, "LIFE_S", 0)
             assert redeem(link) is None
