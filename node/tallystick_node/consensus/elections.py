@@ -57,10 +57,15 @@ class CampaignGuard:
         self._writes = writes
         self._heeded = 0
 
-    def is_allowed(self) -> bool:
+    def is_allowed(self, doubt: StaleReplicaGuard | None, log_end: LogEnd) -> bool:
         """Returns whether this node may campaign: False while a committed membership change is not
         yet applied (guard 1).
+
+        A sole voter needs no messages to win, so `suppressed_while_stale` cannot stop it. The
+        recovered founder of a one-node ledger is a sole voter until its log has the later nodes.
         """
+        if doubt and not doubt.has_caught_up(log_end) and len(self._core.status().voters) == 1:
+            return False
         return not 0 < self._chain.next_change <= self._writes.commit_index
 
     def on_committed(self, role: RaftRole) -> None:

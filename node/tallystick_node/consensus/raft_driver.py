@@ -219,7 +219,8 @@ class Consensus:
     def tick(self) -> None:
         self._tick_count += 1
         speaks = not self.sits_out_elections
-        self._core.allow_campaigns(speaks and self._candidature.is_allowed())
+        may_campaign = speaks and self._candidature.is_allowed(self._doubt, self.log_end)
+        self._core.allow_campaigns(may_campaign)
         # followers keep ticking, so their leader lease expires
         if speaks or self._core_role != RaftRole.LEADER:
             self._core.tick()
@@ -368,7 +369,7 @@ class Consensus:
         """Allows campaigns again after a membership change is applied, and acts on any deferred
         TimeoutNow.
         """
-        if self._candidature.is_allowed():
+        if self._candidature.is_allowed(self._doubt, self.log_end):
             self._core.allow_campaigns(not self.sits_out_elections)
             call, self._call = self._call, None
             if call is not None:

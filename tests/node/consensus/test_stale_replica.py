@@ -25,6 +25,21 @@ def test_stale_replica_does_not_vote_for_possibly_incomplete_log(net: Net) -> No
     assert net.elect(among=(2, 3)) in net.shells.values()
 
 
+@pytest.mark.parametrize(("peers", "leads"), [({2, 3}, False), (set(), True)])
+def test_a_recovered_sole_founder_does_not_elect_itself(net: Net, peers, leads) -> None:
+    """Its empty log has the membership of the genesis, from before its peers joined."""
+    founder, doubt = net[1].shell, StaleReplicaGuard(peers)
+    for voters in ({1, 2}, {1}):
+        founder.change_members(voters, set())
+    founder.set_stale_guard(doubt)
+    net.cut_off = {1}
+    net.tick(50)
+    for peer in peers:
+        doubt.record_response(peer, 5, (5, 100))
+    net.tick(50)
+    assert (founder.role is Role.LEADER) == leads
+
+
 def test_cluster_restored_entirely_from_copies_elects_leader(net: Net) -> None:
     """All nodes are copies, and the one with the longest log is not at the latest term."""
     first = net.elect()
