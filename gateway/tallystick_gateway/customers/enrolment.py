@@ -77,7 +77,9 @@ def identify(
     by_tag = {each.key.tag: each.stored for each in keys}
     found: dict[str, Applicant] = {}
     for request in requests:
-        if not request.identity and (old := by_name.get(request.name)):
+        old = None if request.identity else by_name.get(request.name)
+        # A copy has no budget of its own, so its name with a budget means a new member.
+        if old and (old.key.tag == old.member.id or not request.budget):
             applicant = Applicant(request, old.member, by_tag[old.key.tag])
         else:
             is_main = request.identity == MAIN and request.is_lead

@@ -247,6 +247,12 @@ class Customers(Teams):
             "unit": self.settings.unit,
         }
 
+    def _require_not_in_settings(self, name: str) -> None:
+        """Refuses to free a name by which single sign-on would then find another customer."""
+        console = self.settings.console
+        if console and console.oidc and name in console.oidc.teams:
+            raise Rejected("First replace this name in console.oidc.teams with the account ID.")
+
     async def edit(
         self,
         customer: Customer,
@@ -261,6 +267,7 @@ class Customers(Teams):
         values = {}
         if name is not None and name != customer.name:
             values["name"] = require_name(name)
+            self._require_not_in_settings(customer.name)
         if display_name is not None:
             values["display_name"] = clean(display_name, "display_name", limits.MAX_NAME_CHARACTERS)
         if contact is not None:

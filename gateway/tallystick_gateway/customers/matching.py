@@ -131,7 +131,7 @@ def first_match(person: Person, candidates: Sequence[Candidate]) -> Candidate | 
             "not a member yet, the team's lead can add %(subject)s.",
             subject=person.subject,
         )
-    similar += [x for x in unmatched if x.label and x.label.casefold() == person.name.casefold()]
+    similar += [x for x in candidates if not x.people and _has_name_of(person, x)]
     if similar:
         raise Rejected(
             "You log in as %(address)s, but may already be the member %(member)s. Ask the team's "
@@ -140,6 +140,13 @@ def first_match(person: Person, candidates: Sequence[Candidate]) -> Candidate | 
             member=similar[0].identity,
         )
     return None
+
+
+def _has_name_of(person: Person, member: Candidate) -> bool:
+    """Whether a member has the person's full name, or was imported by the person's user name."""
+    if member.label and member.label.casefold() == person.name.casefold():
+        return True
+    return any(each.partition("@")[0] == member.identity for each in person.claimed_addresses)
 
 
 def _address(value: object) -> str:

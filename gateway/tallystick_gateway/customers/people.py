@@ -13,7 +13,7 @@ from typing import Final
 
 from tallystick import InvalidArgument
 from tallystick_gateway.customers import rules
-from tallystick_gateway.customers.matching import Candidate, Person, first_match
+from tallystick_gateway.customers.matching import SUBJECT_PREFIX, Candidate, Person, first_match
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import AlreadyTaken, NotFound, Rejected
@@ -107,12 +107,14 @@ def last_login(teams: Teams, key: ApiKey) -> int:
 
 def unlink(teams: Teams, key: ApiKey, by: Actor | None) -> None:
     """Lets the next matching login claim a key's member. The key gets a secret that nobody knows,
-    which ends the previous person's sessions and child keys.
+    which ends the previous person's sessions and child keys. Copies of the key are revoked.
     """
-    if not rules.may_manage(by, key):
+    if not rules.may_manage(by, key) or key.tag != key.member_id:
         raise NotFound(f"API key {key.name} not found.")
     with teams.database.change() as change:
         teams.rotate_key(key, by)
+        active = teams.keys.select(member_id=key.member_id, revoked_at=0)
+        key_changes.revoke_all(change, [each for each in active if each.family != key.family])
         people.unbind(change, key.member_id)
         key_changes.record(change, "key.unlinked", key)
 
@@ -147,15 +149,20 @@ def _match(keys: ApiKeys, person: Person, team: Customer, *, was_removed: bool) 
 
 
 def _candidates(keys: ApiKeys, team: Customer, issuer: str) -> list[Candidate]:
-    """Ignores the bindings of other issuers, so that a seller can change its identity provider."""
+    """Ignores the bindings of other issuers, so that a seller can change its identity provider.
+
+    A member that is known only by its subject stays bound: another issuer may reuse that subject.
+    """
+    known = members.of_team(keys.database, team.account)
+    by_subject = {each.id for each in known if each.identity.startswith(SUBJECT_PREFIX)}
     bound = defaultdict[str, set[str]](set)
     for binding in people.bindings(keys.database, account=team.account):
-        if binding.issuer in {issuer, ""}:
+        if binding.issuer in {issuer, ""} or binding.member_id in by_subject:
             bound[binding.member_id].add(binding.person_id)
     active = {key.tag for key in keys.select(account=team.account, revoked_at=0)}
     return [
         Candidate(member.identity, member.label, member.id in active, frozenset(bound[member.id]))
-        for member in members.of_team(keys.database, team.account)
+        for member in known
         if member.joined_at
     ]
 
@@ -171,6 +178,9 @@ def _open_team(database: Database, name: str) -> Customer | None:
         team = customers.get(database, name)
     except (NotFound, InvalidArgument) as error:
         _LOG.warning("Ignoring %a in console.oidc.teams: %a", name, error.message)
+        return None
+    if name not in {team.name, team.account}:  # anybody may choose a display name at sign-up
+        _LOG.warning("Ignoring %a in console.oidc.teams: use the name %a.", name, team.name)
         return None
     return team if team.is_open else None
 

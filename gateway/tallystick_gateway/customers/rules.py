@@ -80,9 +80,24 @@ def _is_own(by: Actor | None, key: ApiKey) -> bool:
 
 def require_no_wider(key: LoadedKey, lead: LoadedKey) -> None:
     """Refuses to show a lead a secret with which it would escape the seller's restrictions."""
-    own = terms.combine(key.customer.terms, key.sellers_terms)
-    if terms.combine(_passed_on(lead), own) != own:
+    own, leads = _allowed_by_seller(key), _allowed_by_seller(lead)
+    if terms.combine({name: leads[name] for name in _PASSED_ON}, own) != own:
         raise Rejected("This key may do more than yours. Ask the seller to rotate it.")
+
+
+def _allowed_by_seller(key: LoadedKey) -> Terms:
+    combined = terms.combine(key.customer.terms, key.sellers_terms)
+    return terms.combine({**combined, **key.stored.kept_terms})
+
+
+def require_not_made(lead: ApiKey, made: Sequence[ApiKey]) -> None:
+    """Refuses to let a lead rotate a key that has `made` the lead's own key.
+
+    The two keys would name each other as their maker, and so outlive the replacement of a leaked
+    key that made both.
+    """
+    if any(each.tag == lead.tag for each in made):
+        raise Rejected("Your key was made with this key. Ask the seller to rotate it.")
 
 
 def require_other_key(team: Customer, ending: Sequence[ApiKey], active: Sequence[ApiKey]) -> None:
@@ -144,6 +159,8 @@ def admit(
     if not member.identity or key.tag != member.id:
         return member, replace(key, terms={**(previous.terms if previous else {}), **given})
     if member.identity == MAIN:
+        if given and not new.is_lead:  # the main key's terms apply to the whole team
+            raise Rejected("This is the main key's name. Ask for a lead, or choose another name.")
         return member, replace(key, is_lead=True)
     require_models(given, team, {})
     return member.with_sellers_terms(given), key

@@ -266,14 +266,18 @@ async def rotate(
     return new.public_key
 
 
-async def retire(client: AsyncClient, database: Database, member: Member, spender: Signer) -> None:
+async def retire(
+    client: AsyncClient, database: Database, team: Customer, member: Member, spender: Signer
+) -> None:
     """Revokes an unmanaged member's SPEND key with that key itself.
 
     A member with an identity gets an anchor key, so that its spending still counts if it returns.
+    So does a member under a parent key that the customer chose, whose limits must still apply.
     Other members get none: their number is unbounded, and the ledger caps the active keys.
     """
     with suppress(KeyRefused, UnknownKey):  # it is revoked already
-        if member.identity and not member.anchor_key:
+        needs_anchor = bool(member.identity) or await _has_own_parent(client, team, spender)
+        if needs_anchor and not member.anchor_key:
             anchor = new_key()
             anchored = replace(member, anchor_key=anchor.public_key.hex())
             await to_thread(members.save_spend_keys, database, [anchored])
@@ -281,6 +285,15 @@ async def retire(client: AsyncClient, database: Database, member: Member, spende
                 await client.keys.rotate(anchor, signer=spender)
                 return
         await client.keys.revoke(spender.public_key, signer=spender)
+
+
+async def _has_own_parent(client: AsyncClient, team: Customer, spender: Signer) -> bool:
+    """Whether a SPEND key has an ancestor other than its team's key."""
+    try:
+        chain = await delegation_chain(client, spender)
+    except AccessDenied:  # it is revoked already
+        return False
+    return any(each.hex() != team.team_key for each in chain[1:])
 
 
 def new_key() -> SigningKey:

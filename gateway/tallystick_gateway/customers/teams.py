@@ -294,6 +294,7 @@ class Teams:
             actor = enrolment.load_actor(self.database, by)
             if actor and actor.key.family != key.family:
                 rules.require_no_wider(found[0], actor)
+                rules.require_not_made(actor.key, self.keys.made_with(found[0].key))
             return self.keys.rotate(key.name, ends=ends, by=by.key if by else None)
 
     async def revoke(self, name: str, by: Actor | None = None) -> ApiKey:
@@ -459,7 +460,7 @@ class Teams:
         if (team := await self.customer(key.account)).is_managed:
             await spend_keys.rotate(self.client, self.database, await self.owner(team), member)
         else:
-            await spend_keys.retire(self.client, self.database, member, spender)
+            await spend_keys.retire(self.client, self.database, team, member, spender)
 
     def _active_keys(self, team: Customer) -> list[LoadedKey]:
         """Returns the members' own keys, and then their copies."""

@@ -137,7 +137,14 @@ class ApiKeys:
                 terms={**old.terms, **given},
                 kept_terms=terms.without(old.kept_terms, given),
             )
-            return key_changes.issue(change, [copy])[0]
+            (secret,) = key_changes.issue(change, [copy])
+            made = self.get(name)
+            if made.models == terms.NOTHING or 0 < made.expires_at <= self.database.now_s():
+                raise ConfigurationError(
+                    f"A copy of {original} would be expired, or could call no model.",
+                    advice=f"Change the terms of {original} first, or add a member instead.",
+                )
+            return secret
 
     def make_child(self, parent: ApiKey, label: str) -> str:
         """Creates a child key with a random name, and returns its secret.

@@ -189,10 +189,8 @@ def test_a_member_stays_removed_when_another_key_takes_its_keys_name(shop, log_i
         log_in(name, "research")
 
 
-def test_a_display_name_is_a_team_unless_two_customers_share_it(shop, log_in):
-    assert "Shown Name" in log_in("sue", "admins", "shown", status=200).last.text
-    shop.run(shop.service.edit(shop.team("twin").customer, display_name="Shown Name"))
-    log_in("sue", "admins", "shown")
+def test_a_display_name_is_no_team_because_a_stranger_can_choose_it(log_in):
+    log_in("sue", "admins", "shown")  # with a second role, the login would offer a choice
 
 
 def test_a_lead_has_its_power_only_from_its_group_and_until_it_is_removed(shop, log_in):

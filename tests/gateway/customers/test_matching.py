@@ -79,3 +79,9 @@ def test_any_name_becomes_a_valid_label():
 def test_invalid_settings_are_named(settings):
     with pytest.raises(ValueError, match=next(iter(settings))):
         person({}, **settings)
+
+
+@pytest.mark.parametrize("imported", [Candidate("ann"), Candidate("alee", "Ann Lee")])
+def test_a_member_without_an_address_is_not_duplicated(imported):
+    with pytest.raises(Rejected, match="may already be"):
+        first_match(person(EMAIL | VERIFIED | {"name": "Ann Lee"}), [imported])

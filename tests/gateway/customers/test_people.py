@@ -10,7 +10,7 @@ from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.matching import Person
-from tallystick_gateway.customers.people import Membership, member_login
+from tallystick_gateway.customers.people import Membership, _open_team, member_login, unlink
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import ApiError, Rejected
 from tallystick_gateway.settings import Console
@@ -75,6 +75,36 @@ async def test_a_duplicate_can_be_removed_and_the_issuer_replaced(seller):
     assert (await log_in(seller, team, "2", issuer="https://new.test", **trust)).identity == ANN
     with pytest.raises(Rejected, match="Another account"):
         await log_in(seller, team, "3", issuer="https://new.test", **trust)
+
+
+@pytest.mark.asyncio
+async def test_the_same_subject_at_another_issuer_is_another_person(seller):
+    team, _ = await seller.team()
+    await log_in(seller, team)
+    with pytest.raises(Rejected, match="Another account"):
+        await log_in(seller, team, issuer="https://new.test")
+
+
+@pytest.mark.asyncio
+async def test_unlinking_ends_the_previous_persons_copies(seller):
+    team, _ = await seller.team()
+    key = await log_in(seller, team)
+    copy = seller.service.keys.make_copy("copy", key.name)
+    unlink(seller.service, key, None)
+    assert seller.service.keys.find_by_hash(hash_of(copy)) is None
+
+
+@pytest.mark.asyncio
+async def test_a_team_in_the_settings_cannot_become_another_customer(seller):
+    service = seller.service
+    team, _ = await seller.team()
+    await service.edit(team, display_name="Planned Team")
+    assert _open_team(service.database, "Planned Team") is None
+    assert _open_team(service.database, team.account).name == "acme"
+    console = Console(oidc=Oidc(issuer=OIDC.issuer, client_id="shop", teams={"acme": {}}))
+    service.settings = service.settings.model_copy(update={"console": console})
+    with pytest.raises(Rejected, match="account ID"):
+        await service.edit(team, name="renamed")
 
 
 def test_the_upgrade_keeps_bindings_also_to_forgotten_members():

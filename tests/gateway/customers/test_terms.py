@@ -11,7 +11,7 @@ from tallystick.texts.address_book import load_book
 from tallystick_gateway import Gateway, Payer, Restrictions
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.errors import NameTaken, NotFound, Rejected
+from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound, Rejected
 from tallystick_gateway.monitoring.alerts import Alerts
 from tallystick_gateway.settings.webhook import Webhook
 from tallystick_gateway.store import audit_log, customer_leases, key_lookups
@@ -105,6 +105,11 @@ async def test_limit_covers_parentless_keys_and_names_the_others(seller):
         assert (await seller.chat(gateway, secrets["nested"])).error == (402, "limit_reached")
         await spend_all(seller, gateway, secrets["free"])
     assert 0 < await seller.used(team) == seller.place.earned <= 500
+    await service.set_limit(team, {"monthly": 5_000})
+    await service.revoke("nested")
+    ((_, again),) = await service.add(team, [NewMember("", name="nested")])
+    async with Gateway(seller.settings) as gateway:  # the customer's parent key still limits it
+        assert (await seller.chat(gateway, again)).error == (402, "limit_reached")
 
 
 async def test_new_member_works_after_the_customer_revoked_its_team_key(seller):
@@ -252,3 +257,53 @@ async def test_address_book_gets_only_names_that_are_free(seller):
         seller.service.add_to_address_book(each)
     book = load_book(seller.place.directory.parent)
     assert book.account(f"acme.{seller.settings.unit}") == team.id
+
+
+async def test_leads_cannot_hide_that_a_leaked_key_made_their_keys(seller):
+    service, keys = seller.service, seller.service.keys
+    team, _ = await seller.team()
+    await service.add(team, [NewMember(x, name=x, is_lead=True) for x in ("one", "two")])
+    for by, name in (("acme", "one"), ("one", "two")):
+        service.rotate_key(keys.get(name), Actor(keys.get(by), is_lead=True))
+    with pytest.raises(Rejected, match="made with this key"):
+        service.rotate_key(keys.get("one"), Actor(keys.get("two"), is_lead=True))
+    await service.replace_key(team, Ends.MADE_KEYS)
+    assert [x.name for x in await service.all_keys(team) if x.is_valid] == ["acme"]
+
+
+async def test_the_name_of_a_revoked_copy_does_not_change_its_members_budget(seller):
+    service, keys = seller.service, seller.service.keys
+    team, _ = await seller.team()
+    await service.add(team, [NewMember(ANN, {"monthly": 500}, "bot")])
+    keys.make_copy("ci", "bot")
+    await service.revoke("ci")
+    await service.add(team, [NewMember("", {"monthly": 9_000}, "ci")])
+    assert (await seller.members(team))[ANN].budget["monthly"].amount == 500
+
+
+async def test_an_ordinary_key_with_the_main_keys_name_does_not_set_the_teams_terms(seller):
+    team, _ = await seller.team()
+    await seller.service.revoke("acme")
+    request = NewMember("", name="acme", restrictions=Restrictions(expires_at=LATER))
+    with pytest.raises(Rejected, match="main key's name"):
+        await seller.service.add(team, [request])
+
+
+async def test_a_lead_cannot_rotate_a_migrated_key_with_wider_terms(seller):
+    service, keys = seller.service, seller.service.keys
+    team, _ = await seller.team()
+    keys.restrict("acme", Restrictions(models=["a"]))
+    await service.add(team, [NewMember("bot", name="bot")])
+    with service.database.change() as change:
+        keys.update(change, keys.get("bot"), kept_terms={"models": ["a", "b"]})
+    with pytest.raises(Rejected, match="may do more"):
+        service.rotate_key(keys.get("bot"), Actor(keys.get("acme"), is_lead=True))
+
+
+async def test_a_copy_that_could_call_no_model_is_refused(seller):
+    service, keys = seller.service, seller.service.keys
+    team, _ = await seller.team()
+    await service.add(team, [NewMember("bot", name="bot", restrictions=Restrictions(models=["a"]))])
+    with pytest.raises(ConfigurationError, match="no model"):
+        keys.make_copy("copy", "bot", Restrictions(models=["b"]))
+    assert not keys.select(name="copy")
