@@ -19,6 +19,7 @@ from tests.node.history_tools import (
     pay_oneself,
     until_ended,
 )
+from tests.stalls import with_short_life
 
 from tallystick import AsyncClient, HistoryRecord, SigningKey, errors
 from tallystick_cluster.layout import ClusterLayout, create_cluster
@@ -100,7 +101,9 @@ async def _grow(client: AsyncClient, market: Market, world: dict[str, object]) -
     market.note(hold.receipt.sequence, "alice", "bob")
     market.note(captured.sequence, "alice", "bob")
     world["captured"] = captured.sequence
-    short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=7)
+    short = await with_short_life(
+        lambda life_s: client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=life_s)
+    )
     market.note(short.receipt.sequence, "alice", "bob")
     await until_ended(client, short.id, market.alice)
 

@@ -23,6 +23,7 @@ from tests.node.history_tools import (
     until_ended,
 )
 from tests.node.store_tools import append, entry, new_store, reopen
+from tests.stalls import with_short_life
 
 from tallystick import AsyncClient, Receipt, errors
 from tallystick_cluster.layout import ClusterLayout, create_cluster
@@ -157,7 +158,9 @@ async def test_receipt_over_effect_limit_keeps_last_effects() -> None:
 async def test_expiry_effect_grants_no_receipt_for_unrelated_record(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
-    short = await client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=7)
+    short = await with_short_life(
+        lambda life_s: client.reserve(alice, bob, 5, signer=market.alice, expires_in_s=life_s)
+    )
     await until_ended(client, short.id, market.alice)
     history = client.history(alice, signer=market.alice)
     swept = next(record for record in [each async for each in history] if record.hold_expired)
