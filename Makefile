@@ -66,7 +66,7 @@ OPERATIONS := .build/operations
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
-	$(REAL)/schemathesis/.stamp $(REAL)/jupyter/.stamp $(IDENTITY)
+	$(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp $(REAL)/jupyter/.stamp $(IDENTITY)
 OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp
 
 .PHONY: help
@@ -267,6 +267,12 @@ $(REAL)/schemathesis/.stamp:
 	@echo "==> schemathesis"
 	@"$(PYTHON)" -m venv $(@D)
 	@$(@D)/bin/pip install --quiet --no-compile schemathesis==4.32.5
+	@touch $@
+
+$(REAL)/openapi/.stamp:
+	@echo "==> openapi-python-client"
+	@"$(PYTHON)" -m venv $(@D)
+	@$(@D)/bin/pip install --quiet --no-compile openapi-python-client==0.29.1
 	@touch $@
 
 $(REAL)/jupyter/.stamp:
