@@ -93,6 +93,7 @@ nav:
       - operations/upgrade.md
       - operations/backup.md
       - operations/archive.md
+      - operations/disaster-recovery.md
       - operations/monitoring.md
       - operations/troubleshooting.md
       - operations/security.md

@@ -22,6 +22,7 @@ from tallystick_ledger.governance.members_file import History
 from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.files import Backup, DamagedBackupError, LastEpoch
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch
 from tallystick_node.errors import NodeError
 from tallystick_node.process_setup import processor_count
@@ -32,6 +33,7 @@ _RECENT_NS: Final = 600 * 10**9
 _SCRUB_PASS_S: Final = 30 * 86_400
 # After a pause, the scrub catches up on at most this much time.
 _SCRUB_BACKLOG_S: Final = 3_600
+_LISTING_EVERY_S: Final = 3_600
 
 
 def extend_archive(
@@ -82,13 +84,11 @@ def extend_archive(
 def collect_signatures(client: Client, backup: Backup) -> int:
     """Stores the newest epoch note that a majority has signed, and returns its number or 0."""
     with backup.lock():  # another writer may have stored later epochs and their note
-        return _collect_signatures(client, backup)
+        return _collect_signatures(client, backup) if backup.epochs.summaries else 0
 
 
 def _collect_signatures(client: Client, backup: Backup) -> int:
     epochs, restorations = backup.epochs, backup.restorations
-    if not epochs.summaries:
-        return 0
     _, history = read_members(backup, backup.genesis)
     content, stored, best, unanimous = backup.storage.read(SIGNED_FILE), None, None, None
     rank = (0, False, 0)  # the number, whether it is from after the last restore, the signers
@@ -104,14 +104,19 @@ def _collect_signatures(client: Client, backup: Backup) -> int:
         stored = SignedEpoch.decode(content or b"")
         best, rank = stored, rank_of(stored)
         unanimous = stored.unanimous if stored.is_unanimous(history) else None
+    if stored is not None and rank[0]:
+        backup.keep(Evidence.of_note(stored))
     if rank == (len(epochs.summaries), True, len(history.at(epochs.end.tree_size).voters)):
         return rank[0]
     for signed in _merged_notes(client, history, len(epochs.summaries), stored):
         if (found := rank_of(signed)) > rank:
             best, rank = signed, found
-        if unanimous is None and found[2] == len(history.at(signed.tree_size).voters):
-            unanimous = signed.note
+        if found[2] == len(history.at(signed.tree_size).voters):
+            unanimous = unanimous or signed.note
+        elif signed.is_unanimous(history):  # a node has kept the note
+            unanimous = unanimous or signed.unanimous
     if best is not None and (best := replace(best, unanimous=unanimous)) != stored:
+        backup.keep(Evidence.of_note(best))
         backup.storage.write(SIGNED_FILE, best.encode())
     return rank[0]
 
@@ -137,43 +142,71 @@ def _merged_notes(
     for content, _ in answers:
         with suppress(ProofError):
             sent = SignedEpoch.decode(content)
-            sent = SignedEpoch(replace(sent.note, signatures=sent.note.signatures[:1]), sent.runs)
-            known = notes.setdefault(sent.note.text, sent) if sent.signers(history) else sent
-            if sent.signers(history) - known.signers(history):
-                merged = known.note.with_signatures(sent.note.signatures)
-                notes[merged.text] = SignedEpoch(merged, sent.runs)
+            sent = replace(sent, note=replace(sent.note, signatures=sent.note.signatures[:1]))
+            if not (signers := sent.signers(history)):
+                continue
+            known = notes.get(sent.note.text, sent)
+            if signers - known.signers(history):
+                known = replace(known, note=known.note.with_signatures(sent.note.signatures))
+            if not known.is_unanimous(history):
+                known = replace(known, unanimous=sent.unanimous)
+            notes[sent.note.text] = known
     return sorted(notes.values(), key=lambda each: each.number)
 
 
 class Scrubber:
-    """Reads all epochs in turn, once in 30 days, and stays at a damaged one until it is repaired.
+    """Reads all epochs in turn, once in 30 days, and looks for missing files every hour.
 
-    `damage` is the error of that epoch, or None. The position is stored in the archive.
+    It goes on past a damaged epoch, and reads that again until it is repaired or declared lost.
+    `damage` is the error of such an epoch, or None. The position and the numbers of the damaged
+    epochs are stored in the archive.
     """
 
     def __init__(self, backup: Backup) -> None:
         self._backup = backup
-        self._chunks: Iterator[int] | None = None
+        self._unfinished: dict[int, Iterator[int]] = {}
+        self._damaged: set[int] = set()
+        self._listed_s = -math.inf
         self.damage: DamagedBackupError | None = None
 
     def work(self, within_s: float) -> None:
         """Verifies the epochs that are due, for about `within_s`."""
         backup, until_s = self._backup, time.monotonic() + within_s
         count, now_s = len(backup.epochs.summaries), time.time_ns() // 10**9
-        done, at_s = 0, 0.0
+        if not count:
+            return
+        stored, done, at_s = backup.storage.read(SCRUB_FILE), 0, 0.0
         with suppress(ValueError, TypeError, LookupError, OverflowError):
-            position = json.loads(backup.storage.read(SCRUB_FILE) or b"")
+            position = json.loads(stored or b"")
             done, at_s = int(position["epoch"]), float(position["time_s"])
-        while count and not at_s <= now_s < at_s + _SCRUB_PASS_S / count:
-            chunks, self._chunks = self._chunks or backup.scrub(done % count + 1), None
-            try:
-                for _ in chunks:
-                    if time.monotonic() >= until_s:
-                        self._chunks = chunks
-                        return
-            except DamagedBackupError as error:
-                self.damage = error
-                return
-            done, self.damage = done % count + 1, None
-            at_s = min(now_s, max(now_s - _SCRUB_BACKLOG_S, at_s + _SCRUB_PASS_S / count))
-            backup.storage.write(SCRUB_FILE, json.dumps({"epoch": done, "time_s": at_s}).encode())
+            self._damaged = {int(each) for each in position["damaged"] if 1 <= each <= count}
+        if abs(now_s - self._listed_s) >= _LISTING_EVERY_S:
+            self._damaged |= backup.missing_epochs(set(backup.storage.names()))
+            self._listed_s = now_s
+        step_s = _SCRUB_PASS_S / count
+        while not at_s <= now_s < at_s + step_s and self._read(done % count + 1, until_s):
+            done = done % count + 1
+            at_s = min(now_s, max(now_s - _SCRUB_BACKLOG_S, at_s + step_s))
+        for number in sorted(self._damaged):
+            if not self._read(number, until_s) or number in self._damaged:
+                break
+        if not self._damaged:
+            self.damage = None
+        position = {"epoch": done, "time_s": float(at_s), "damaged": sorted(self._damaged)}
+        if (content := json.dumps(position).encode()) != stored:
+            backup.storage.write(SCRUB_FILE, content)
+
+    def _read(self, number: int, until_s: float) -> bool:
+        """Continues to verify an epoch, and returns whether it has finished in time."""
+        chunks = self._unfinished.pop(number, None) or self._backup.scrub(number)
+        try:
+            for _ in chunks:
+                if time.monotonic() >= until_s:
+                    self._unfinished[number] = chunks
+                    return False
+        except DamagedBackupError as error:
+            self._damaged.add(number)
+            self.damage = error
+        else:
+            self._damaged.discard(number)
+        return True

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Final
 
 from tallystick import Client
-from tallystick.errors import AccessDenied, TallystickError
+from tallystick.errors import AccessDenied, ArchiveUnavailable, TallystickError
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.proofs import checkpoints
@@ -24,6 +24,7 @@ from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.throttle import Throttle
 
 MIB: Final = 1024 * 1024
@@ -76,6 +77,12 @@ def back_up(
             complaints.append(f"{endpoints.pop(0)}: {error}")
             if not endpoints:
                 _raise_if_diverged(client, known)
+                if isinstance(error, ArchiveUnavailable):
+                    raise BackupError(
+                        f"the nodes have deleted record {writer.next_sequence:,}, and cannot read "
+                        "it from their archive. If that archive is lost, start from a node's "
+                        f"files: `tallystick backup {backup.storage} --copy NODE/db`"
+                    ) from error
                 raise BackupError("; ".join(complaints)) from error
         else:
             on_commit()
@@ -87,12 +94,14 @@ def back_up(
 def _copy_governance(client: Client, backup: Backup, writer: BackupWriter, needed: int) -> None:
     """Saves the restore decisions and the members file, whose proofs the writer needs."""
     restorations = client.proofs.restorations(quorum=needed)
+    writer.import_restores(restorations)
     if restorations != backup.restorations:
         backup.write_restorations(restorations)
     # Read the saved file first, so that a slow run cannot overwrite a newer one in a bucket.
     name = file_name(backup.genesis.ledger_id)
     saved, members = backup.storage.read(name), client.proofs.members()
-    if members.steps and saved != (content := members.encode().encode()):
+    backup.keep(Evidence.of_members(members, len(restorations)))
+    if (members.steps or saved is not None) and saved != (content := members.encode().encode()):
         backup.storage.write(name, content)
     writer.import_proofs(members.steps)
 

@@ -1,18 +1,15 @@
 """Replaces the damaged files of a backup from a second copy or from the running nodes.
 
 A file is replaced only by one with the checksum or the name that the backup lists, so no source is
-trusted, and a failed repair changes nothing.
+trusted. Nothing is given up without the operator's consent.
 """
 
-import re
-import shutil
 import tempfile
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
 
 from tallystick_core import block_header
 
@@ -21,125 +18,100 @@ from tallystick.errors import AccessDenied, TallystickError
 from tallystick_admin.backup import fetch_page
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.log_files import LogFileAppender, LogFileEntry
-from tallystick_node.epochs.builder import Built
-from tallystick_node.epochs.chain import Epochs
-from tallystick_node.epochs.replay import EpochReplay
-from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import Storage, StorageError
+from tallystick_node.salvage.survey import Scope, Start, survey
+from tallystick_node.salvage.surviving_log import next_sequence
 from tallystick_node.throttle import Throttle
-
-_EPOCH_FILE: Final = re.compile(r"epochs/(\d{10})-([0-9a-f]{64})\.(?:epoch|snapshot)")
 
 
 def repair(
     client: Client,
-    backup: Backup,
+    storage: Storage,
     pace: Throttle,
-    copy: Storage | None = None,
+    copies: Sequence[Storage] = (),
+    *,
+    accept_loss: bool = False,
     on_epoch: Callable[[int, int], None] = lambda _, __: None,
 ) -> list[str]:
     """Verifies all files, replaces the damaged ones, and returns their names.
 
-    Epoch files come from `copy`, or else are built again from the nodes' log. `on_epoch` gets the
-    number of each verified epoch and of the last one.
+    Epoch files come from `copies`, or else are built again. `on_epoch` gets the number of each
+    verified epoch and of the last one.
 
     Raises:
-        BackupError: A file could not be replaced. The others were.
+        BackupError: Log is lost, and `accept_loss` is not set.
         StorageError: The storage is unreachable, or another process is writing to the backup.
         OSError: A file cannot be written.
         TallystickError: No node is reachable, or the key may not read the log.
     """
-    repaired, failures = list[str](), dict[str, str]()
-    last = backup.contents.epoch.number if backup.contents.epoch else 0
-    for number in range(1, last + 1):
-        while (path := _damaged_file(backup, number)) and path not in {*repaired, *failures}:
-            try:
-                if copy is None or not _copy_file(copy, backup.storage, path):
-                    _from_any_node(client, path, partial(_rebuild, client, backup, path, pace))
-                repaired.append(path)
-            except BackupError as error:
-                failures[path] = str(error)
-        if path in repaired:
-            failures[path] = f"{path} is still damaged after it was replaced"
-        on_epoch(number, last)
+    members = client.proofs.members()  # which also finds the current nodes
+    repaired = list[str]()
+    with suppress(BackupError):  # the survey has more sources, and reports what remains
+        repaired += _replace_log_files(client, Backup(storage), pace)
+    scope = Scope(
+        Start.ANY_SNAPSHOT,
+        read_days=None,
+        genesis=members.genesis,
+        read_members=lambda _: members,
+        restores=client.proofs.restorations(),
+        copies=copies,
+        nodes=[partial(_blocks_of_node, client, pace, each) for each in client.endpoints],
+        on_epoch=on_epoch,
+    )
+    return repaired + repair_from(storage, scope, accept_loss=accept_loss)
+
+
+def repair_from(storage: Storage, scope: Scope, *, accept_loss: bool) -> list[str]:
+    """Stores what a survey recovers, and returns the names of the files that it has written.
+
+    Raises:
+        BackupError: Log is lost, and `accept_loss` is not set. Nothing was written.
+    """
+    with survey(storage, scope) as found:
+        if found.losses and not accept_loss:
+            raise BackupError(
+                f"no file or node has {', or '.join(found.losses)}. If a second copy of the "
+                "archive or another node's db directory survives, add it with --copy. Otherwise "
+                "add --accept-loss"
+            )
+        found.declare_losses()
+        return found.files.commit()
+
+
+def _replace_log_files(client: Client, backup: Backup, pace: Throttle) -> Iterator[str]:
+    """Fetches the damaged log files of an intact manifest, which needs no replay."""
     with backup.lock():
         for part in backup.contents.parts:
             try:
                 backup.verify(part)
             except DamagedBackupError:
+                if part.slot:  # under an outdated manifest, the slot has newer log
+                    continue
                 _from_any_node(client, part.name, partial(_fetch, client, backup, part, pace))
                 backup.verify(part)
-                repaired.append(part.name)
-    if failures:
-        raise BackupError(
-            f"{failures[min(failures)]}. Files that are still damaged: {len(failures)}. Pass "
-            "--copy with a second copy of the archive, or with a node's db directory"
-        )
-    return repaired
+                yield part.name
 
 
-def _damaged_file(backup: Backup, number: int) -> str:
-    """Returns the path of a damaged file that an epoch needs, or ""."""
+def _blocks_of_node(
+    client: Client, pace: Throttle, endpoint: str, sequence: int
+) -> Iterator[bytes]:
     try:
-        sum(backup.scrub(number))
-    except DamagedBackupError as error:
-        if isinstance(error.__cause__, DamagedFileError):
-            return error.__cause__.path
+        while True:
+            for block, _ in fetch_page(client, endpoint, sequence):
+                if block_header(block).first_sequence != sequence:
+                    return
+                sequence = next_sequence(block)
+                time.sleep(pace.rest_s(len(block)))
+                yield block
+    except AccessDenied:
         raise
-    return ""
-
-
-def _number_and_name(path: str) -> tuple[int, bytes]:
-    found = _EPOCH_FILE.fullmatch(path)
-    return (int(found[1]), bytes.fromhex(found[2])) if found else (0, b"")
-
-
-def _copy_file(source: Storage, target: Storage, path: str) -> bool:
-    """Copies an epoch's file, or returns False if the source has no intact one."""
-    with tempfile.TemporaryFile() as file, suppress(FileNotFoundError, DamagedFileError):
-
-        def read(_: str, offset: int, size: int) -> bytes:
-            file.seek(offset)
-            return file.read(size)
-
-        with source.open(path) as original:
-            shutil.copyfileobj(original, file)
-        sum(TableFile(read, path, _number_and_name(path)[1]).scrub())
-        target.put_file(path, file)
-        return True
-    return False
-
-
-def _rebuild(client: Client, backup: Backup, path: str, pace: Throttle, endpoint: str) -> None:
-    """Builds an epoch's file again from an earlier snapshot and one node's blocks."""
-    storage, (number, _) = backup.storage, _number_and_name(path)
-    earlier = Epochs(storage.read_range, [])
-    # The chain may be broken at this file, so the start is found by name.
-    for each, name in sorted(map(_number_and_name, storage.names()), reverse=True):
-        with suppress(DamagedFileError):
-            if each < number:
-                earlier = Epochs.load(storage.read_range, each, name)
-                break
-
-    def store(built: Built) -> None:
-        if built.number == number:
-            if (file := dict(built.files).get(path)) is None:
-                raise BackupError("the node's log does not match the file's name")
-            storage.put_file(path, file)
-
-    start = earlier.newest_snapshot()
-    with closing(EpochReplay(backup.genesis, earlier, start, store, keep=True)) as replay:
-        while len(replay.builder.summaries) < number:
-            for block, _ in fetch_page(client, endpoint, replay.builder.next_sequence):
-                if len(replay.builder.summaries) < number:
-                    replay.apply(block)
-                    time.sleep(pace.rest_s(len(block)))
+    except (BackupError, TallystickError, ValueError):
+        return
 
 
 def _from_any_node(client: Client, name: str, fetch: Callable[[str], None]) -> None:
     """Calls `fetch` with each node's endpoint until it succeeds."""
-    client.proofs.members()  # finds the current nodes
     complaints = []
     for endpoint in client.endpoints:
         try:
@@ -161,8 +133,7 @@ def _fetch(
         copy = LogFileAppender(file, replace(part, size_bytes=0))
         while copy.size_bytes < part.size_bytes:
             for block, _ in fetch_page(client, endpoint, sequence):
-                header = block_header(block)
-                sequence = header.first_sequence + header.record_count
+                sequence = next_sequence(block)
                 copy.write(block[: part.size_bytes - copy.size_bytes])
                 time.sleep(pace.rest_s(len(block)))
         if copy.flush() != part:

@@ -4,7 +4,7 @@ import gc
 import sys
 from pathlib import Path
 
-from tallystick_node.errors import NodeError, TemporaryStartError
+from tallystick_node.errors import NodeError, TemporaryStartError, describe_failed_start
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.process_setup import restart_with_environment
 
@@ -19,10 +19,11 @@ def main() -> int:
 
     gc.freeze()
     gc.enable()
+    directory = Path(sys.argv[1])
     try:
-        run_node(Path(sys.argv[1]))
+        run_node(directory)
     except NodeError as error:
-        sys.stderr.write(f"tallystick node: {error}\n")
+        sys.stderr.write(f"tallystick node: {describe_failed_start(error, directory)}\n")
         return ExitCode.TEMPORARY if isinstance(error, TemporaryStartError) else ExitCode.REFUSED
     return ExitCode.OK
 

@@ -505,7 +505,7 @@ class Node:
         return await self.steps.signed_checkpoint(size)
 
     def _sign_epoch(self, number: int) -> tuple[bytes, int]:
-        return self.archive.signer.signature(number) if self.archive else (b"", 0)
+        return self.archive.signature(number) if self.archive else (b"", 0)
 
     def _on_read_blocked(self) -> None:
         self.applier.flush_batch()

@@ -17,6 +17,7 @@ NodeError
 │       ├── UnreadableIndexError a restart rebuilds the index (also a TemporaryStartError)
 │       ├── DamagedSegmentError  a running node fetches it from a peer (admin/scrubber.py)
 │       └── ArchiveUnavailableError  old log cannot be read now (also a TemporaryStartError)
+│           ├── HistoryLostError     an operator has declared that log lost
 │           └── ArchiveNeededError   this thread must not wait for it (archive_jobs.py)
 ├── UnauthenticatedError       the caller is not authenticated (clients/access.py)
 ├── DeniedError                the caller is not authorized (clients/access.py)
@@ -29,6 +30,8 @@ NodeError
 
 A failure to apply or store the log is not recoverable: `fatal_errors.fatal` ends the process.
 """
+
+from pathlib import Path
 
 
 class NodeError(Exception):
@@ -131,6 +134,10 @@ class ArchiveUnavailableError(DamagedLogError, TemporaryStartError):
     """The archive is unreachable, slow or damaged."""
 
 
+class HistoryLostError(ArchiveUnavailableError):
+    """A read needs a file of the archive that was declared lost."""
+
+
 class ArchiveNeededError(ArchiveUnavailableError):
     """A read needs the archive, and can be repeated as an `ArchiveJob`."""
 
@@ -169,3 +176,18 @@ class ProposalRefusedError(ReplicaError):
 
 class NoQuorumError(ReplicaError):
     """A quorum did not confirm the leader in time for a linearizable read."""
+
+
+def describe_failed_start(error: NodeError, directory: Path) -> str:
+    """Returns the error's message, and how to recover if files of the node are damaged."""
+    message = str(error).rstrip(".")
+    if isinstance(error, ConfigError):
+        return f"{message} (the key backup has a copy of the settings)"
+    is_damage = isinstance(error, NotInitialisedError | WrongStoreError | DamagedLogError)
+    if isinstance(error, TemporaryStartError) or not is_damage:
+        return message
+    return (
+        f"{message}. If the key backup has the damaged file, copy it back. If nothing else helps, "
+        f"move the directory aside, and run `tallystick node recover {directory}`, or without a "
+        "majority of other nodes `tallystick restore`"
+    )

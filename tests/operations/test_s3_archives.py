@@ -96,6 +96,8 @@ def test_ledger_is_followed_restored_and_audited(nodes, run, clock, url, tmp_pat
     burn(nodes, 1, 2, 3)
 
     survivor, homes = nodes.layout.directory / "lost-3", [*map(nodes.directory, nodes.raft_ids)]
+    storage.read("backup.json")
+    storage.write("backup.json", b"{")
     assert succeed("backup", url, "--from", survivor)["last_sequence"] >= last
     checked = succeed("restore", url, "--signed", receipt, "--decide", "--yes", "-k", "operator")
     assert (checked["trusted_epoch"] >= 4, checked["missing"]) == (True, [])

@@ -24,6 +24,8 @@ from tallystick import Receipt, errors
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.time_zones import DAY_NS
+from tallystick_node.archive.install import Staged, find_chain, newest_snapshot
+from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.config import ArchiveSettings
 from tallystick_node.epochs.boundaries import epoch_path
 from tallystick_node.epochs.chain import Epochs
@@ -72,6 +74,9 @@ class SimArchive:
         if self._simulation._current().raft_id in self.down_for:
             raise StorageError("the bucket is unreachable")
         return self.files.get(name)
+
+    def names(self) -> list[str]:
+        return [*self.files]
 
     def read_range(self, name: str, offset: int, size: int) -> bytes:
         content = self.read(name)
@@ -161,6 +166,13 @@ class SimArchive:
 
     def path(self, number: int) -> str:
         return epoch_path(number, self.epochs.summary(number).name)
+
+    def stage(self, node: SimNode, identity: "NodeIdentity") -> Staged:
+        """Copies the newest signed snapshot and all log before it to a stopped node."""
+        files = EpochFiles(node.directory / DATABASE_DIRECTORY, lambda: self, always_waits=True)
+        staged = newest_snapshot(files, find_chain(files, identity, None), identity, 100_000, 0)
+        staged.download(lambda *_: None, lambda: None)
+        return staged
 
     def go_down(self) -> None:
         self.down_for = tuple(self._simulation.nodes)

@@ -92,7 +92,7 @@ FOLDER_LAYERS: Final = {
     "tallystick_proto": "v1 transport",
     "tallystick_node": """
         * storage peers consensus applying admin reading writing clients
-        object_store epochs archive backups app process __main__
+        object_store epochs archive backups salvage app process __main__
     """,
     "tallystick_admin": "* cross_ledger_audit commands",
     "tallystick_cluster": "* dev commands admin_plugin",

@@ -25,7 +25,6 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
     ("client/tallystick/cli/commands/history.py", "history"): (80, _OPTIONS),
     ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
     ("client/tallystick/cli/commands/reserve.py", "reserve"): (81, _OPTIONS),
-    ("admin/tallystick_admin/commands/restore.py", "restore"): (78, _OPTIONS),
     ("proto/tallystick_proto/v1/ledger.proto", ""): (614, "one gRPC service and its messages"),
 }
 

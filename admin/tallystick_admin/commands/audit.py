@@ -1,7 +1,7 @@
 """`tallystick audit`: verifies a ledger by replaying its log."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -337,6 +337,9 @@ def _audit(
         (_read_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]),
         key=len,
     )
+    if opened.storage is not None and not decisions:
+        with suppress(NodeError):  # the audit reports a damaged backup
+            restorations = restorations[: len(Backup(opened.storage).restorations)]
     history = longest_history(trusted, among, given.members, source)
     kept = read_signed(files_for_ledger(trusted, among, given.signed, _origin_in_signed), history)
     shown, given_up = split_discarded(kept, restorations)
@@ -355,6 +358,9 @@ def _audit(
                     start = start_of_audit(backup, notes, history, "Omit --from-epoch")
                 elif given.resume:
                     start = resumed_start(backup, given.resume)
+                if backup.lost.epochs:  # the snapshot's signers vouch for earlier restore points
+                    size = backup.epochs.summary(start.epoch).tree_size
+                    roots = {x: y for x, y in roots.items() if x >= size} | signed_roots(shown)
                 found = _audit_backup(backup, trusted, start, roots, given, on_applied)
         else:
             with _open_blocks(source) as (blocks, total), progress("checking the log") as advance:

@@ -4,10 +4,12 @@ Suitable for cron: it exits with 0 on success, or with 1 and one line on standar
 """
 
 import math
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -27,7 +29,7 @@ from tallystick.texts.members_files import read_given
 from tallystick_admin.archiving import collect_signatures, extend_archive
 from tallystick_admin.backup import MIB, back_up
 from tallystick_admin.backup_locations import open_storage, read_members
-from tallystick_admin.backup_repair import repair
+from tallystick_admin.backup_repair import repair, repair_from
 from tallystick_admin.commands.audit import open_store
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_admin.commands.error_conversion import command_errors, error_text
@@ -35,16 +37,29 @@ from tallystick_admin.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.archiver import Archiver
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.restore import append_node_log
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, LaterFormatError
+from tallystick_node.backups.restore import append_node_log, node_blocks_from
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
-from tallystick_node.errors import NodeError
+from tallystick_node.epochs.signed_chain import stored_notes
+from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import ARCHIVE_POLL_S
-from tallystick_node.object_store.storage import CONTENTS_FILE, Storage, StorageError
-from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.object_store.locations import open_location
+from tallystick_node.object_store.storage import (
+    CONTENTS_FILE,
+    DirectoryStorage,
+    Storage,
+    StorageError,
+)
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.process_setup import processor_count
+from tallystick_node.salvage.survey import Scope, Start, has_backup_files
+from tallystick_node.storage import Store
 from tallystick_node.throttle import Throttle
+
+_UNSIGNED: Final = (
+    "by no node: the newest records are valid, but only --signed files can confirm them"
+)
 
 _Location = Annotated[
     str,
@@ -70,11 +85,16 @@ _Repair = Annotated[
     bool, typer.Option("--repair", help="First verify all files, and replace damaged ones.")
 ]
 _Copy = Annotated[
-    str | None,
+    list[str] | None,
     typer.Option(
         metavar="LOCATION",
-        help="Second copy of the archive, or a node's db directory, as the source for --repair.",
+        help="Second copy of the archive, or a node's db directory, from which to repair or "
+        "start this archive. Repeatable.",
     ),
+]
+AcceptLoss = Annotated[
+    bool,
+    typer.Option("--accept-loss", help="Give up the log that the command has reported as lost."),
 ]
 _Follow = Annotated[
     bool,
@@ -102,36 +122,33 @@ def backup(
     copy: _Copy = None,
     follow: _Follow = False,
     every: _Every = ARCHIVE_POLL_S,
+    accept_loss: AcceptLoss = False,
 ) -> None:
     """Copy a running ledger's new log entries into DIRECTORY and verify them.
 
     Requires an AUDIT key, but no access to the nodes' machines. Exits with code 0 if the backup is
     complete up to the reported record, and 1 otherwise.
     """
-    if node is not None and repairs:
-        raise InvalidArgument(
-            "--repair cannot be used with --from.",
-            advice="To replace a damaged backup, use --from with an empty directory.",
-        )
     if node is not None and follow:
         raise InvalidArgument("--follow needs a running ledger, so it cannot be used with --from.")
-    if copy is not None and not repairs:
-        raise InvalidArgument("--copy is the source for a repair.", advice="Add --repair.")
     if math.isnan(every):
         raise InvalidArgument("Invalid --every: nan. Expected a number of seconds.")
     storage = open_storage(directory)
+    copies = [*map(_open_copy, copy or ())]
     if node is not None:
-        options.print(_add_from(node, storage))
+        scope = Scope(Start.ANY_SNAPSHOT, None if repairs else 0, keeps_tail=True, copies=copies)
+        options.print(_add_from(node, storage, scope, accept_loss=accept_loss))
         return
     with options.session() as opened:
         if opened.client.genesis is None:
             raise ConfigurationError(
                 "The profile has no genesis file, which is needed for the nodes' public keys."
             )
+        if repairs or copies or accept_loss:
+            _create_if_new(storage, opened.client.genesis)
+            _repair(opened.client, storage, rate, copies, accept_loss=accept_loss)
         found = _open(storage, opened.client.genesis)
         before = found.contents
-        if repairs:
-            _repair(opened.client, found, rate, copy)
         if not follow:
             _copy(opened.client, found, Throttle(rate * MIB), quorum)
             opened.client.proofs.report_backup()
@@ -141,28 +158,37 @@ def backup(
         options.print(_build_report(found, found.contents.tree.size - before.tree.size))
 
 
-def _add_from(node: Path, storage: Storage) -> Report:
+def _add_from(node: Path, storage: Storage, scope: Scope, *, accept_loss: bool) -> Report:
     try:
-        identity = NodeIdentity.load(node, NodeConfig.load(node).raft_id)
-        found = _open(storage, identity.genesis)
-        before, threads = found.contents, processor_count()
-        writer = BackupWriter(found, threads=threads)
-        try:
-            with open_store(node) as store, progress("checking the node's log") as advance:
-                last = store.last_index
-                _adopt_members_file(node, found, writer)
+        config, threads = NodeConfig.load(node), processor_count()
+        identity = NodeIdentity.load(node, config.raft_id)
+        _create_if_new(storage, identity.genesis)
+        with open_store(node) as store:
+            scope = replace(
+                scope,
+                genesis=identity.genesis,
+                read_members=partial(_members_of, node),
+                restores=identity.restorations,
+                copies=[*scope.copies, *_copies_of(config, store)],
+                nodes=[partial(_intact_blocks, store)],
+            )
+            _print_repaired(repair_from(storage, scope, accept_loss=accept_loss))
+            found = Backup(storage)
+            before = found.contents
+            with (
+                closing(BackupWriter(found, threads=threads)) as writer,
+                progress("checking the node's log") as advance,
+            ):
+                writer.import_proofs(read_members(found, found.genesis)[0].steps)
                 append_node_log(
                     store,
                     identity,
                     found,
                     writer,
                     threads=threads,
-                    on_block=lambda number: advance(number, last),
+                    on_block=lambda number: advance(number, store.last_index),
                 )
-        finally:
-            writer.close()
-        if any(note not in found.restorations for note in identity.restorations):
-            found.write_restorations(identity.restorations)
+                _build_signed_epochs(found, writer)
     except (NodeError, OSError) as error:
         raise CommandFailed(
             f"Failed to extend the backup from {node}: {error_text(error)}."
@@ -170,22 +196,55 @@ def _add_from(node: Path, storage: Storage) -> Report:
     return _build_report(found, found.contents.tree.size - before.tree.size)
 
 
-def _adopt_members_file(node: Path, found: Backup, writer: BackupWriter) -> None:
-    """Saves and uses the node's members file, unless the backup has a longer one."""
-    name = file_name(found.genesis.ledger_id)
-    files = [MembersFile(found.genesis)]
-    readers = [partial(read_members, found)]
-    if (node / name).exists():
-        readers.append(partial(read_given, node / name))
-    for read in readers:
-        try:
-            files.append(read(found.genesis)[0])
-        except InvalidArgument as error:  # in a disaster, the other copy may be enough
-            typer.echo(f"tallystick: ignored: {for_terminal(error.details)}", err=True)
-    longest = max(files, key=lambda each: len(each.steps))
-    if longest.steps:
-        found.storage.write(name, longest.encode().encode())
-    writer.import_proofs(longest.steps)
+def _members_of(node: Path, genesis: Genesis) -> MembersFile | None:
+    path = node / file_name(genesis.ledger_id)
+    try:
+        return read_given(path, genesis)[0] if path.exists() else None
+    except InvalidArgument as error:  # in a disaster, the backup's copy may be enough
+        typer.echo(f"tallystick: ignored: {for_terminal(error.details)}", err=True)
+        return None
+
+
+def _copies_of(config: NodeConfig, store: Store) -> list[Storage]:
+    """Returns the places that have the log before a node's base."""
+    if store.base is None or config.archive is None:
+        return []
+    copies: list[Storage] = [DirectoryStorage(config.directory / DATABASE_DIRECTORY)]
+    with suppress(StorageError, OSError):  # the archive may be what was lost
+        if has_backup_files(archive := open_location(config.archive.url, config.directory)):
+            copies.append(archive)
+    return copies
+
+
+def _intact_blocks(store: Store, sequence: int) -> Iterator[bytes]:
+    with suppress(DamagedLogError):
+        yield from node_blocks_from(store, sequence, store.last_index)
+
+
+def _build_signed_epochs(found: Backup, writer: BackupWriter) -> None:
+    """Builds the epochs that link a node's note to its snapshot, if the archive lacks them."""
+    note, last = next(stored_notes(found.storage, ()), None), found.contents.epoch
+    if note is not None and last is not None and note.number > last.number:
+        with closing(Archiver(found, threads=processor_count())) as archiver:
+            archiver.catch_up(writer)
+
+
+def _open_copy(location: str) -> Storage:
+    copy = open_storage(location)
+    if isinstance(copy, DirectoryStorage) and (copy.path / DATABASE_DIRECTORY).is_dir():
+        copy = DirectoryStorage(copy.path / DATABASE_DIRECTORY)
+    with command_errors():
+        if not any(name.startswith("epochs/") for name in copy.names()):
+            raise InvalidArgument(
+                f"{copy} has no epoch files. Expected a directory that contains epochs/."
+            )
+    return copy
+
+
+def _create_if_new(storage: Storage, genesis: Genesis) -> None:
+    with command_errors():
+        if not has_backup_files(storage):
+            _open(storage, genesis)
 
 
 def _open(storage: Storage, genesis: Genesis) -> Backup:
@@ -198,22 +257,36 @@ def _open(storage: Storage, genesis: Genesis) -> Backup:
     except StorageError as error:
         raise CommandFailed(f"Failed to open {storage}: {error}.") from error
     except BackupError as error:
-        raise CommandFailed(f"The backup is incomplete or corrupt: {error}.") from error
+        can_repair = not isinstance(error, LaterFormatError) and has_backup_files(storage)
+        advice = f"Run `tallystick backup {storage} --repair`." if can_repair else ""
+        raise CommandFailed(
+            f"The backup is incomplete or corrupt: {error}.", advice=advice
+        ) from error
     if found.genesis.ledger_id != genesis.ledger_id:
         raise CommandFailed(f"{storage} is a backup of another ledger.")
     return found
 
 
-def _repair(client: Client, found: Backup, rate: float, copy: str | None) -> None:
-    source = None if copy is None else open_storage(copy)
+def _repair(
+    client: Client, storage: Storage, rate: float, copies: Sequence[Storage], *, accept_loss: bool
+) -> None:
     try:
-        if source and not any(name.startswith("epochs/") for name in source.names()):
-            raise InvalidArgument(f"{source} has no epoch files. Expected a copy of the archive.")
         with progress("verifying the epochs") as advance:
-            repaired = repair(client, found, Throttle(rate * MIB), source, advance)
+            repaired = repair(
+                client,
+                storage,
+                Throttle(rate * MIB),
+                copies,
+                accept_loss=accept_loss,
+                on_epoch=advance,
+            )
     except (NodeError, OSError) as error:
         raise CommandFailed(f"Failed to repair the backup: {error_text(error)}.") from error
-    for name in repaired:
+    _print_repaired(repaired)
+
+
+def _print_repaired(names: Sequence[str]) -> None:
+    for name in names:
         typer.echo(f"tallystick: repaired {for_terminal(name)}", err=True)
 
 
@@ -265,21 +338,26 @@ def describe_backup(found: Backup) -> tuple[dict[str, object], list[tuple[str, s
         "private_keys": keys,
     }
     facts = [("ledger", found.genesis.ledger_id.hex())]
-    signed = found.signed_checkpoint()
-    if signed is not None:
-        last_ns = contents.next_timestamp_ns - 1
+    if contents.tree.size:
+        signed, last_ns = found.signed_checkpoint(), contents.next_timestamp_ns - 1
         data |= {
             "last_ns": last_ns,
-            "tree_root": signed.checkpoint.root.hex(),
-            "cosigners": sorted(signed.cosigners),
+            "tree_root": contents.tree.root().hex(),
+            "cosigners": sorted(signed.cosigners) if signed else [],
         }
+        signers = (
+            f"by {len(signed.cosigners)} of {signed.node_count} nodes" if signed else _UNSIGNED
+        )
         facts += [
             ("whole", f"up to record {contents.next_sequence - 1:,}, of {moment(last_ns)}"),
-            ("signed", f"by {len(signed.cosigners)} of {signed.node_count} nodes"),
+            ("signed", signers),
         ]
     if contents.epoch is not None:
         data["epochs"] = contents.epoch.number
         facts.append(("epochs", f"{contents.epoch.number:,}"))
+        if (lost := found.lost).epochs:
+            data["lost_history"] = lost.record_ranges(found.epochs)
+            facts.append(("declared lost", lost.describe(found.epochs)))
     held = f"yes, {counted(len(keys), 'file')}: keep it secret" if keys else "none"
     return data, [*facts, ("private keys", held)]
 

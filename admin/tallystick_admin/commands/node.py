@@ -35,7 +35,7 @@ from tallystick_node.admin.audit import NodeBlocks, write_log
 from tallystick_node.admin.key_backup import try_back_up_keys
 from tallystick_node.admin.repair import RepairResult, repair
 from tallystick_node.config import CONFIG_FILE, NodeConfig
-from tallystick_node.errors import DamagedLogError, NodeError
+from tallystick_node.errors import DamagedLogError, NodeError, describe_failed_start
 from tallystick_node.peers.identity import (
     IDENTITY_DIRECTORY,
     NodeIdentity,
@@ -175,7 +175,7 @@ def run(directory: _Directory) -> None:
     try:
         run_node(directory)
     except NodeError as error:
-        raise CommandFailed(f"{error}.") from error
+        raise CommandFailed(f"{describe_failed_start(error, directory)}.") from error
 
 
 for _command in (invite, join, admit, remove, rekey, move, meet):

@@ -8,57 +8,61 @@ starts, because verifying a large backup can take longer than a decision is vali
 
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
-from tallystick import Client
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
-from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
-from tallystick.keys.keyfile import Signer, read_key_file
-from tallystick.profile import find_key, load_profile
+from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.commands.audit import read_signed, signed_roots
-from tallystick_admin.commands.audit_start import describe_trust, start_of_audit
-from tallystick_admin.commands.backup import describe_backup
+from tallystick_admin.commands.audit_start import describe_trust
+from tallystick_admin.commands.backup import AcceptLoss, describe_backup
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.progress import progress
+from tallystick_admin.commands.restore_damage import (
+    describe_damage,
+    needed_days,
+    require_consent,
+    require_intact,
+)
+from tallystick_admin.commands.restore_signer import operator_signer
 from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration
+from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.admin.audit import AuditResult
 from tallystick_node.admin.key_backup import key_backup_path, restore_missing_files
-from tallystick_node.backups.check import Trusted, audit_backup
-from tallystick_node.backups.files import Backup
+from tallystick_node.backups.check import audit_backup
+from tallystick_node.backups.files import Backup, DamagedBackupError
 from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
 from tallystick_node.backups.missing_records import SignedTreeHead, find_missing, split_discarded
-from tallystick_node.backups.restore import check_directory, restore_node
+from tallystick_node.backups.restore import check_directory, is_restored, restore_node
 from tallystick_node.backups.used_decisions import record_restored_nodes, restored_nodes
 from tallystick_node.config import CONFIG_FILE, NodeConfig
-from tallystick_node.errors import NodeError
-from tallystick_node.limits import MIN_KEEP_DAYS
-from tallystick_node.peers.identity import IDENTITY_DIRECTORY
+from tallystick_node.consensus.stale_replica import LogEnd
+from tallystick_node.errors import ArchiveUnavailableError, NodeError
+from tallystick_node.object_store.storage import Storage, StorageError
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, IDENTITY_DIRECTORY
 from tallystick_node.process_setup import processor_count
+from tallystick_node.salvage.survey import Scope, Start, Survey, survey
 
-_ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
 _USED_DECISION: Final = (
     "This decision has restored the same node before. If that ledger has run, clients will not "
@@ -67,6 +71,36 @@ _USED_DECISION: Final = (
 
 _Location = Annotated[
     str, typer.Argument(help="Backup directory, or s3://BUCKET/PREFIX.", metavar="BACKUP")
+]
+_Nodes = Annotated[
+    list[Path] | None,
+    typer.Argument(
+        help="Node directories to rebuild. Each must contain its keys, or have them in "
+        "`keep` next to it.",
+        metavar="[NODE]...",
+    ),
+]
+_Signed = Annotated[
+    list[Path] | None,
+    typer.Option(
+        help="Saved receipt or checkpoint file, to check whether the backup contains its "
+        "records. Repeatable."
+    ),
+]
+_Decide = Annotated[
+    bool,
+    typer.Option(
+        "--decide",
+        help="Sign, as an operator, the decision to continue the ledger from this backup and "
+        "discard all later records.",
+    ),
+]
+_Ended = Annotated[
+    list[Path] | None,
+    typer.Option(
+        help="Directory of a stopped node to retire permanently. If you pass all nodes, no "
+        "records can be lost and --decide is not needed."
+    ),
 ]
 _Members = Annotated[
     Path | None,
@@ -90,6 +124,10 @@ _Full = Annotated[
     bool,
     typer.Option("--full", help="Start an archive at the genesis, instead of a signed snapshot."),
 ]
+_Rehearse = Annotated[
+    bool,
+    typer.Option("--rehearse", help="Write nothing to the backup, not even the restore decision."),
+]
 _Yes = Annotated[
     bool,
     typer.Option(
@@ -104,85 +142,157 @@ app = typer.Typer(help="Verify a backup, or restore the ledger from it.")
 def restore(
     options: Options,
     directory: _Location,
-    nodes: Annotated[
-        list[Path] | None,
-        typer.Argument(
-            help="Node directories to rebuild. Each must contain its keys, or have them in "
-            "`keep` next to it.",
-            metavar="[NODE]...",
-        ),
-    ] = None,
-    signed: Annotated[
-        list[Path] | None,
-        typer.Option(
-            help="Saved receipt or checkpoint file, to check whether the backup contains its "
-            "records. Repeatable."
-        ),
-    ] = None,
+    nodes: _Nodes = None,
+    signed: _Signed = None,
     members: _Members = None,
-    decide: Annotated[
-        bool,
-        typer.Option(
-            "--decide",
-            help="Sign, as an operator, the decision to continue the ledger from this backup and "
-            "discard all later records.",
-        ),
-    ] = False,
-    ended: Annotated[
-        list[Path] | None,
-        typer.Option(
-            help="Directory of a stopped node to retire permanently. If you pass all nodes, no "
-            "records can be lost and --decide is not needed."
-        ),
-    ] = None,
+    decide: _Decide = False,
+    ended: _Ended = None,
     genesis: _Genesis = None,
     yes: _Yes = False,
     kept: _Kept = None,
     full: _Full = False,
+    accept_loss: AcceptLoss = False,
+    rehearse: _Rehearse = False,
 ) -> None:
     """Verify a backup and report missing records, or restore the ledger from it.
 
     Without NODE and --decide, the command only verifies. Exits with code 1 if the backup is
-    invalid, or if a key backup given with --keep would not restore its node.
+    damaged, or if a key backup given with --keep would not restore its node.
     """
-    with _failures_of(directory), ExitStack() as stack:
-        found, now_ns = Backup(open_storage(directory)), time.time_ns()
-        by_id = {NodeConfig.load(each).raft_id: each for each in ended or ()}
-        ends = append_newest_log(found, by_id, threads=processor_count()) if by_id else {}
-        stack.enter_context(found.pinned())
-        trusted = found.genesis if genesis is None else read_genesis(genesis)
+    if rehearse and ended:
+        raise InvalidArgument("--ended retires nodes permanently, so it cannot be rehearsed.")
+    if Path(directory, CONFIG_FILE).is_file() and Path(directory, DATABASE_DIRECTORY).is_dir():
+        raise InvalidArgument(
+            f"{directory} is a node's directory.",
+            advice=f"Make a backup from it first: `tallystick backup BACKUP --from {directory}`.",
+        )
+    with _failures_of(directory):
+        _Restore(
+            options=options,
+            storage=open_storage(directory),
+            nodes=nodes or (),
+            signed=signed or (),
+            kept=kept or (),
+            ended={NodeConfig.load(each).raft_id: each for each in ended or ()},
+            members=members,
+            genesis=None if genesis is None else read_genesis(genesis),
+            start=Start.GENESIS if full else Start.SIGNED_SNAPSHOT,
+            decides=decide,
+            is_sure=yes,
+            accepts_loss=accept_loss,
+            is_rehearsal=rehearse,
+            now_ns=time.time_ns(),
+        ).run()
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Restore:
+    """One run of the command, with its arguments."""
+
+    options: Options
+    storage: Storage
+    nodes: Sequence[Path]
+    signed: Sequence[Path]
+    kept: Sequence[Path]
+    ended: Mapping[int, Path]
+    members: Path | None
+    genesis: Genesis | None
+    start: Start
+    decides: bool
+    is_sure: bool
+    accepts_loss: bool
+    is_rehearsal: bool
+    now_ns: int
+
+    @property
+    def _is_check(self) -> bool:
+        return not (self.nodes or self.decides or self.ended)
+
+    def run(self) -> None:
+        ends = self._append_ended_log()
+        # Creating a node verifies the older files that it needs, so a restore reads them in
+        # advance only after it has met damage.
+        reads_ahead = self._is_check or self.accepts_loss
+        try:
+            self._attempt(needed_days(self.nodes or self.kept) if reads_ahead else 0, ends)
+        except (DamagedBackupError, ArchiveUnavailableError):
+            self._attempt(None, ends)
+
+    def _append_ended_log(self) -> dict[int, LogEnd]:
+        if not self.ended:
+            return {}
+        try:
+            return append_newest_log(Backup(self.storage), self.ended, threads=processor_count())
+        except DamagedBackupError as error:
+            advice = f"The nodes are stopped, so add --from {min(self.ended.values())} to that."
+            raise CommandFailed(f"{self.storage}: {error}.", advice=advice) from error
+
+    def _attempt(self, read_days: int | None, ends: Mapping[int, LogEnd]) -> None:
+        with ExitStack() as stack:
+            with progress("reading the backup") as advance:
+                scope = Scope(
+                    self.start,
+                    read_days,
+                    keeps_tail=not (self._is_check or self.ended),
+                    genesis=self.genesis,
+                    read_members=self._given_members,
+                    on_epoch=advance,
+                )
+                surveyed = stack.enter_context(survey(self.storage, scope))
+            if self._is_check:
+                require_intact(surveyed)
+            elif self.accepts_loss:
+                surveyed.declare_losses()
+            elif surveyed.lost_end and read_days == 0:  # ask only once all losses are known
+                raise DamagedBackupError(surveyed.lost_end)
+            else:
+                require_consent(surveyed, needed_days(self.nodes))
+            self._verify_and_restore(surveyed, ends)
+
+    def _given_members(self, genesis: Genesis) -> MembersFile | None:
+        return read_given(self.members, genesis)[0] if self.members else None
+
+    def _verify_and_restore(self, surveyed: Survey, ends: Mapping[int, LogEnd]) -> None:
+        found, now_ns, options = surveyed.backup, self.now_ns, self.options
         notes = _valid_decisions(found, now_ns)
-        if nodes and not (by_id or decide):
+        if self.nodes and not (self.ended or self.decides):
             _require_current(found, notes, now_ns)
         before = [each for each in _parse_decisions(notes) if each.size < found.contents.tree.size]
-        _, history = read_given(members, trusted) if members else read_members(found, trusted)
-        shown, _ = split_discarded(read_signed(signed or (), history), before)
-        start = Trusted() if full else start_of_audit(found, notes, history, "Pass --full")
-        # Creating nodes reads the files that they need anyway.
-        audited = _check(found, trusted, shown, start.epoch, reads_recent=not nodes)
+        members = self._given_members(found.genesis) or read_members(found, found.genesis)[0]
+        shown, _ = split_discarded(read_signed(self.signed, History.kept(members)), before)
+        audited = _check(found, shown, surveyed.start.epoch)
         lost = find_missing(found.contents.tree.size, shown)
         data, facts = _describe_data_loss(found, lost)
+        describe_damage(surveyed, data, facts)
         if found.contents.epoch is not None:
-            describe_trust(start, data, facts)
-        facts.append(("saved keys", _check_keys(found, kept or ())))
-        if by_id:
-            notes = _sign_decision(
-                found, lambda text: retire_nodes_and_sign(text, found, by_id, ends), lost, now_ns
-            )
-        elif decide:
-            sign = _operator_signer(found, audited.operators, options)
-            _confirm_data_loss(found, lost, facts, is_sure=yes, as_json=options.as_json)
-            notes = _sign_decision(found, sign, lost, now_ns, nodes or ())
+            describe_trust(surveyed.start, data, facts)
+        facts.append(("saved keys", _check_keys(found, self.kept)))
+        if self.ended:
+            retire = partial(retire_nodes_and_sign, backup=found, directories=self.ended, ends=ends)
+            notes = _sign_decision(found, retire, lost, now_ns)
+        elif self.decides:
+            sign = operator_signer(found, audited.operators, options)
+            _confirm_data_loss(found, lost, facts, is_sure=self.is_sure, as_json=options.as_json)
+            notes = _sign_decision(found, sign, lost, now_ns, self.nodes)
+        if self.ended or self.decides:
+            self._commit(surveyed)
         summary = _describe_state(found, notes, audited)
-        if nodes:
+        if self.nodes:
             _require_signed(found, notes[-1], audited)
-            facts += _rebuild_nodes(found, notes, nodes, from_snapshot=start.epoch > 0)
-            summary = (
-                f"Restored {counted(len(nodes), 'node')}. Start them once all nodes are restored."
-            )
-            data["warnings"] = warnings = _problems(found, nodes)
+            facts += _rebuild_nodes(found, notes, self.nodes, surveyed.start.epoch)
+            with suppress(OSError, StorageError):  # creating nodes needs only read access
+                self._commit(surveyed)
+            count = counted(len(self.nodes), "node")
+            summary = f"Restored {count}. Start them once all nodes are restored."
+            data["warnings"] = warnings = _problems(found, self.nodes)
             summary += f" But first: {' '.join(warnings)}" if warnings else ""
-    options.report(data, summary, facts)
+        if self.is_rehearsal:
+            facts.append(("rehearsal", "nothing was written to the backup"))
+        options.report(data, summary, facts)
+
+    def _commit(self, surveyed: Survey) -> None:
+        if not self.is_rehearsal:
+            surveyed.files.commit()
 
 
 @contextmanager
@@ -197,40 +307,22 @@ def _parse_decisions(notes: Sequence[Note]) -> list[Restoration]:
     return [Restoration.parse(note.text) for note in notes]
 
 
-def _check(
-    found: Backup,
-    genesis: Genesis,
-    shown: Sequence[SignedTreeHead],
-    start: int,
-    *,
-    reads_recent: bool,
-) -> AuditResult:
+def _check(found: Backup, shown: Sequence[SignedTreeHead], start: int) -> AuditResult:
     """Audits the backup after epoch `start`, against its own checkpoint and the given signed files.
-
-    `reads_recent` also verifies the files of the earlier epochs that a restored node would need.
 
     Raises:
         NodeError: The backup is corrupt or violates the rules.
     """
-    size = found.contents.tree.size
-    endorsed = found.signed_checkpoint(genesis)
-    if endorsed is None:
+    tree = found.contents.tree
+    if not tree.size:
         raise InvalidArgument("This backup is empty.")
-    roots = signed_roots([each for each in shown if each.size <= size])
-    roots = {size: endorsed.checkpoint.root} | roots
-    epochs = found.epochs
-    since_ns = epochs.summary(start).next_timestamp_ns - MIN_KEEP_DAYS * DAY_NS
-    recent = [x for x in range(1, start + 1) if epochs.summary(x).next_timestamp_ns >= since_ns]
-    with progress("reading the backup") as advance:
-        found.verify_checksums(())
-        for done, number in enumerate(recent if reads_recent else ()):
-            advance(done, len(recent))
-            sum(found.scrub(number))
-    first, end = epochs.summary(start).next_sequence, found.contents.next_sequence
+    found.signed_checkpoint()
+    roots = {tree.size: tree.root()} | signed_roots(x for x in shown if x.size <= tree.size)
+    first, end = found.epochs.summary(start).next_sequence, found.contents.next_sequence
     with progress("checking the log") as advance:
         return audit_backup(
             found,
-            genesis,
+            found.genesis,
             start,
             signed=roots,
             threads=processor_count(),
@@ -241,6 +333,14 @@ def _check(
 def _problems(found: Backup, directories: Sequence[Path]) -> list[str]:
     keys = LedgerKeys.from_backup(found)
     return [why for each in directories if (why := keys.problem_with(each, str(found.storage)))]
+
+
+def _need_lost_history(found: Backup, copies: Sequence[Path]) -> list[str]:
+    return [
+        f"Add an [archive] section to {each / CONFIG_FILE}: older history was declared lost."
+        for each in copies
+        if found.lost.epochs and NodeConfig.load(each).archive is None
+    ]
 
 
 def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
@@ -260,7 +360,7 @@ def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
             if not (each / CONFIG_FILE).exists() or NodeConfig.load(each).raft_id not in gone
         ]
         copies += current or [path]
-    if problems := _problems(found, copies):
+    if problems := _problems(found, copies) or _need_lost_history(found, copies):
         raise CommandFailed(
             f"The backup is valid, but some key backups cannot be used. {' '.join(problems)}"
         )
@@ -377,7 +477,7 @@ def _sign_decision(
     `directories` are the nodes that an operator's command goes on to create.
     """
     notes = _valid_decisions(found, now_ns)
-    if notes and _is_open(found, notes[-1], now_ns) and not _is_used(found, notes[-1], directories):
+    if notes and _is_open(found, notes[-1], now_ns) and not _is_used(found, notes, directories):
         *before, pending = notes
     else:
         genesis, contents, before = found.genesis, found.contents, [*notes]
@@ -395,91 +495,28 @@ def _sign_decision(
     return decided
 
 
-def _is_used(found: Backup, decision: Note, directories: Sequence[Path] | None) -> bool:
-    """Returns whether an operator starts another restore, instead of continuing this decision's."""
-    restored = restored_nodes(found, decision)
+def _is_used(found: Backup, notes: Sequence[Note], directories: Sequence[Path] | None) -> bool:
+    """Returns whether an operator starts another restore, instead of continuing the last one."""
+    restored = restored_nodes(found, notes[-1])
     if directories is None or not restored:
         return False
-    return not directories or not restored.isdisjoint(_check_directories(found, directories))
+    return not directories or not restored.isdisjoint(_check_directories(found, notes, directories))
 
 
-def _check_directories(found: Backup, directories: Sequence[Path]) -> list[int]:
+def _check_directories(
+    found: Backup, notes: Sequence[Note], directories: Sequence[Path]
+) -> list[int]:
     """Completes and checks the directories of the nodes to create, and returns their Raft IDs."""
     for directory in directories:
         if (copy := key_backup_path(directory)).is_dir():
             restore_missing_files(copy, directory)
     raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
+    used = restored_nodes(found, notes[-1])
     for directory, raft_id in zip(directories, raft_ids, strict=True):
-        check_directory(directory, found, raft_id)
+        # An interrupted run may have finished some of its nodes, but has not recorded them.
+        if raft_id in used or not is_restored(directory, notes):
+            check_directory(directory, found, raft_id)
     return raft_ids
-
-
-def _operator_signer(
-    found: Backup, operators: frozenset[PublicKey], options: Options
-) -> Callable[[str], Note]:
-    """Checks the operator's key and returns a function that signs restore decisions.
-
-    Raises:
-        ConfigurationError: No key was given.
-        InvalidArgument: The key is not an operator's, or a majority of the nodes is running.
-    """
-    path = None if options.key is None else find_key(options.key, options.profile)
-    if path is None:
-        raise ConfigurationError(
-            "--decide requires an operator's key.", advice="Pass the key with -k FILE."
-        )
-    operator = read_key_file(path).key
-    if operator.public_key not in operators:
-        raise InvalidArgument(f"{path} is not an operator key of this ledger, or it was revoked.")
-    _require_ledger_down(found, operator, options.profile)
-    return lambda text: restoration.sign(text, found.genesis, operator)
-
-
-def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
-    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running."""
-    membership = found.contents.membership(found.genesis)
-    try:
-        with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
-            configured = load_profile(profile).endpoints
-            running: set[int] = set()
-            # The nodes, their addresses and the CA may have changed. The client tries addresses in
-            # turn, and each silent one takes a timeout, so wait that long only if a node is up.
-            for timeouts in (1, len({*configured, *client.endpoints}) + 1):
-                with suppress(TallystickError):
-                    client.proofs.members(deadline_s=timeouts * _ANSWER_WITHIN_S)
-                running |= _running_nodes(client, {*configured, *client.endpoints}, found.genesis)
-                if not running:
-                    return
-            with suppress(ConfigurationError):  # the profile has no genesis
-                membership = max(membership, client.node_history.newest, key=lambda e: e.number)
-    except TallystickError:
-        return  # no profile
-    voters = running - membership.learners - membership.gone.keys()
-    if len(voters) >= membership.majority:
-        raise InvalidArgument(
-            f"Cannot restore a running ledger: it still has {counted(len(voters), 'node')}.",
-            advice="To recover individual nodes, use `tallystick node recover`. If a majority is "
-            "lost, stop the remaining nodes first. To test a backup, use another machine without "
-            "this profile.",
-        )
-
-
-def _running_nodes(client: Client, addresses: Collection[str], genesis: Genesis) -> set[int]:
-    """Returns the Raft IDs of the ledger's nodes that respond, and of their connected peers.
-
-    Peers count because the client may not reach every node: one may have just joined, be slow, or
-    be behind a load balancer.
-    """
-
-    def seen_from(address: str) -> set[int]:
-        with suppress(TallystickError):
-            status = client.status(address, deadline_s=_ANSWER_WITHIN_S)
-            if status.ledger_id == genesis.ledger_id:
-                return {status.raft_id, *(peer.raft_id for peer in status.peers if peer.connected)}
-        return set()
-
-    with ThreadPoolExecutor(len(addresses)) as threads:
-        return set().union(*threads.map(seen_from, addresses))
 
 
 def _require_current(found: Backup, notes: Sequence[Note], now_ns: int) -> None:
@@ -508,16 +545,20 @@ def _require_signed(found: Backup, note: Note, audited: AuditResult) -> None:
 
 
 def _rebuild_nodes(
-    found: Backup, notes: Sequence[Note], directories: Sequence[Path], *, from_snapshot: bool
+    found: Backup, notes: Sequence[Note], directories: Sequence[Path], snapshot: int
 ) -> list[tuple[str, str]]:
     """Rebuilds each node directory from the backup, and returns report lines for an archive.
 
     All directories are checked first, so that none is written if one is unusable.
     """
-    raft_ids = _check_directories(found, directories)
-    is_repeated = not restored_nodes(found, notes[-1]).isdisjoint(raft_ids)
+    used = restored_nodes(found, notes[-1])
+    raft_ids = _check_directories(found, notes, directories)
+    is_repeated = not used.isdisjoint(raft_ids)
     facts, end = [], found.contents.next_sequence
     for directory, raft_id in zip(directories, raft_ids, strict=True):
+        if is_restored(directory, notes):
+            facts.append((f"node {raft_id}", "was restored by an earlier run"))
+            continue
         # The node's code logs to standard output, which is for the report.
         with redirect_stdout(sys.stderr), progress(f"restoring node {raft_id}") as advance:
             epoch = restore_node(
@@ -526,7 +567,7 @@ def _rebuild_nodes(
                 raft_id,
                 notes,
                 lambda sequence: advance(sequence, end),
-                from_snapshot=from_snapshot,
+                snapshot=snapshot,
                 on_downloaded=advance,
             )
         start = f"the snapshot of epoch {epoch:,}" if epoch else "the genesis"

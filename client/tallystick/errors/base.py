@@ -115,7 +115,10 @@ class ConnectionFailed(TallystickError):  # noqa: N818 - a public name
 
 
 class ArchiveUnavailable(ConnectionFailed):
-    """A read needs log that the nodes have deleted, and they cannot reach their archive."""
+    """A read needs log that the nodes have deleted, and they cannot reach their archive.
+
+    It is not `retryable` if the operators have declared that log lost.
+    """
 
     summary = "Older records are not available at the moment."
     default_advice = "Read a more recent period, or ask the operators to check the nodes' archive."

@@ -408,6 +408,7 @@ class Reader:
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
         attempts: ReadAttempts[Answer] = ReadAttempts()
         archive_error: TallystickError | None = None  # says more than a later attempt's timeout
+        lost_count = 0  # of responses that the log is lost, which need not hold for every node
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
             left_s, started_ns = give_up_at - loop.time(), self._environment.now_ns()
@@ -431,13 +432,14 @@ class Reader:
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error
                 archive_error = failure if type(failure) is ArchiveUnavailable else archive_error
+                lost_count += failure is archive_error and not failure.retryable
             if address is None:
                 self._pool.on_failure(node)
             delay_s = backoff.next_delay_s()
             left_s = give_up_at - loop.time()
             if late_response := await attempts.wait(min(delay_s, left_s)):
                 return late_response
-            if delay_s >= left_s:
+            if delay_s >= left_s or lost_count >= len(self._pool.addresses):
                 raise archive_error or failure
 
 

@@ -55,6 +55,7 @@ from tallystick_proto.transport import wire
 Outcome = TypeVar("Outcome")
 Verdict = Receipt | TallystickError
 """An envelope's outcome according to one node: a receipt or an error."""
+_LOST: Final = "was lost from the archive"
 _ARCHIVED: Final = "is in the archive, which is unavailable"
 
 
@@ -302,9 +303,17 @@ def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
         return ProtocolError(message)
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and _TOO_LARGE in message:
         return ProtocolError(message, advice=_SIZE_ADVICE)
-    if _ARCHIVED in message:
-        return ArchiveUnavailable(message)
+    if _ARCHIVED in message or _LOST in message:
+        return _archive_error(message)
     return ConnectionFailed(message, advice=proxy_advice(address))
+
+
+def _archive_error(message: str) -> ArchiveUnavailable:
+    error = ArchiveUnavailable(message)
+    if _LOST in message:
+        error.message, error.advice = "Older records were lost.", "Read a more recent period."
+        error.retryable = False
+    return error
 
 
 def connection_error(cause: str, advice: str = "") -> ConnectionFailed:

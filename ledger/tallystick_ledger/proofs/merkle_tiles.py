@@ -28,6 +28,11 @@ def root(read: ReadHashes, size: int) -> bytes:
     return _root_of_range(read, 0, size) if size else merkle.EMPTY_ROOT
 
 
+def frontier(read: ReadHashes, size: int) -> merkle.Frontier:
+    """Returns what is needed to extend the tree of the first `size` leaves."""
+    return merkle.Frontier(size, tuple(_peaks(read, 0, size)))
+
+
 def inclusion_proof(read: ReadHashes, index: int, size: int) -> list[bytes]:
     """Returns the inclusion proof for leaf `index` in the tree of `size` leaves.
 
@@ -75,15 +80,21 @@ def _descend(
 
 def _root_of_range(read: ReadHashes, start: int, end: int) -> bytes:
     """Returns the root of the subtree over the leaves from `start` up to `end`."""
+    roots = _peaks(read, start, end)
+    value = roots.pop()
+    while roots:
+        value = merkle.node_hash(roots.pop(), value)
+    return value
+
+
+def _peaks(read: ReadHashes, start: int, end: int) -> list[bytes]:
+    """Returns the roots of the perfect subtrees that cover a range, largest first."""
     roots = []
     while start < end:
         count = merkle.left_size(end - start + 1)  # the largest power of two that fits
         roots.append(_perfect_subtree_root(read, start, count))
         start += count
-    value = roots.pop()
-    while roots:
-        value = merkle.node_hash(roots.pop(), value)
-    return value
+    return roots
 
 
 def _perfect_subtree_root(read: ReadHashes, start: int, count: int) -> bytes:

@@ -1,14 +1,11 @@
 """Starts a node's log from the archive's newest signed snapshot.
 
-`stage` verifies the note and copies the files. It changes nothing that the node uses, and a second
-call continues where the first ended. `install` then switches the store with one batch.
+`Staged.download` copies the files. It changes nothing that the node uses, and a second call
+continues where the first ended. `install` then switches the store with one batch.
 """
 
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
-from pathlib import Path
 
 import structlog
 from tallystick_core import block_header
@@ -19,9 +16,13 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import hash_of
 from tallystick_node.archive.local_files import EpochFiles, Rest
 from tallystick_node.archive.old_log import ArchivedLog, first_local_epoch
-from tallystick_node.epochs.boundaries import SnapshotRows
+from tallystick_node.epochs.boundaries import SnapshotRows, Summary
 from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.lost_history import LostHistory
 from tallystick_node.epochs.notes import SignedEpoch, read_signed
+from tallystick_node.epochs.signed_chain import SignedChain, newest_signed_chain
+from tallystick_node.epochs.table_file import DamagedFileError
+from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.object_store.storage import Storage
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.storage import Store
@@ -111,19 +112,49 @@ class Staged:
             on_progress(done, len(leaving))
 
 
+def find_chain(
+    files: EpochFiles, identity: NodeIdentity, known: History | None
+) -> SignedChain | None:
+    """Returns the archive's newest signed chain, or None if no epoch is signed yet.
+
+    Raises:
+        ProofError: No note is valid.
+        ArchiveUnavailableError: The archive is unreachable or damaged.
+    """
+    try:
+        with files.archive() as storage:
+            return newest_signed_chain(storage, identity.genesis, identity.restorations, known)
+    except DamagedFileError as error:
+        raise ArchiveUnavailableError(f"the archive's {error}") from error
+
+
 def newest_snapshot(
-    files: EpochFiles, note: VerifiedNote, identity: NodeIdentity, keep_days: int, now_ns: int
+    files: EpochFiles, chain: SignedChain, identity: NodeIdentity, keep_days: int, now_ns: int
 ) -> Staged:
-    """Returns the newest snapshot that a note covers, without downloading it."""
-    epochs = files.checked(partial(Epochs.load, files.read, note.signed.number, note.signed.name))
-    summaries = epochs.summaries[: epochs.newest_snapshot()]
-    first_local = first_local_epoch(summaries, keep_days, now_ns)
+    """Returns a chain's newest intact snapshot, without copying it.
+
+    Raises:
+        ArchiveUnavailableError: The archive is unreachable, or has no such snapshot.
+    """
+    with files.archive() as storage:
+        summaries = chain.epochs.summaries[: chain.epochs.newest_intact_snapshot()]
+        if not summaries:
+            raise ArchiveUnavailableError("each of the archive's snapshots is missing or corrupt")
+        first = first_copied_epoch(storage, summaries, keep_days, now_ns)
     is_restored = bool(identity.restorations)
-    log = ArchivedLog.ending_with(files, summaries, first_local, note.runs, is_restored=is_restored)
-    return Staged(log, note.members)
+    log = ArchivedLog.ending_with(files, summaries, first, chain.runs, is_restored=is_restored)
+    return Staged(log, chain.members)
 
 
-def may_join(note: VerifiedNote, identity: NodeIdentity) -> bool:
+def first_copied_epoch(
+    storage: Storage, summaries: Sequence[Summary], keep_days: int, now_ns: int
+) -> int:
+    """Returns the oldest epoch that a new node copies, which follows all lost history."""
+    last_lost = LostHistory.read(storage).last_before(len(summaries))
+    return max(first_local_epoch(summaries, keep_days, now_ns), last_lost + 1)
+
+
+def may_join(note: SignedChain, identity: NodeIdentity) -> bool:
     """Returns whether all voters have once signed, and so refuse to order old corrections.
 
     Raises:
@@ -142,44 +173,13 @@ def may_join(note: VerifiedNote, identity: NodeIdentity) -> bool:
     return note.signed.is_unanimous(note.history)
 
 
-def stage(
-    storage: Storage,
-    directory: Path,
-    identity: NodeIdentity,
-    keep_days: int,
-    on_progress: Callable[[int, int], None],
-    *,
-    is_restore: bool = False,
-) -> Staged | None:
-    """Copies the newest signed snapshot and its recent log for an empty store in `directory`.
-
-    Returns None if there is none that the node may use. `on_progress` gets the number of files that
-    are done, and of all files.
-
-    Raises:
-        ProofError: The note or the members file is invalid.
-        ArchiveUnavailableError: The archive is unreachable or damaged.
-        OSError: A copy cannot be written.
-    """
-    files = EpochFiles(directory, lambda: storage, always_waits=True)
-    note = VerifiedNote.read(files, identity, None)
-    if note is None or not (is_restore or may_join(note, identity)):
-        return None
-    staged = newest_snapshot(files, note, identity, keep_days, time.time_ns())
-    staged.download(on_progress, lambda: None)
-    return staged
-
-
-def install(store: Store, staged: Staged, runs: Runs | None = None) -> bool:
+def install(store: Store, staged: Staged) -> bool:
     """Makes a staged snapshot the base and the end of the log, while nothing else uses the store.
 
     Returns False, and changes nothing, if the log has the snapshot's last entry: later entries may
-    then be acknowledged. `runs` replaces the Raft terms of the note.
+    then be acknowledged.
     """
     log = staged.log
-    if runs is not None:
-        first, summaries = log.base.first_local, log.epochs.summaries
-        log = ArchivedLog.ending_with(log.files, summaries, first, runs, is_restored=True)
     if store.has_entry(log.base.index, log.runs[-1][1]):
         return False
     proofs = {int(step.sequence): step.encode() for step in staged.members.steps}

@@ -15,8 +15,9 @@ from typing import Final, TypeVar
 
 from tallystick_node.archive_jobs import idle, may_wait
 from tallystick_node.directory_sync import owner_only_opener, sync_directory
+from tallystick_node.epochs.lost_history import LostHistory
 from tallystick_node.epochs.table_file import DamagedFileError, TableFile
-from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError
+from tallystick_node.errors import ArchiveNeededError, ArchiveUnavailableError, HistoryLostError
 from tallystick_node.limits import (
     ACCOUNT_STARTS_KEPT,
     MARGIN_SHARE,
@@ -72,7 +73,13 @@ class EpochFiles:
     def read_remote(self, path: str, offset: int, size: int) -> bytes:
         with self.archive() as storage, suppress(FileNotFoundError):
             return storage.read_range(path, offset, size)
-        raise ArchiveUnavailableError(f"the archive's {path} is missing")
+        raise self._damage_error(DamagedFileError(path, "missing"))
+
+    def _damage_error(self, error: DamagedFileError) -> ArchiveUnavailableError:
+        with self.archive() as storage:
+            if LostHistory.read(storage).covers(error.path):
+                return HistoryLostError(f"the archive's {error.path} was declared lost")
+        return ArchiveUnavailableError(f"the archive's {error}")
 
     @contextmanager
     def archive(self) -> Iterator[Storage]:
@@ -92,7 +99,7 @@ class EpochFiles:
             yield
         except DamagedFileError as error:
             if not self.has(error.path):
-                raise ArchiveUnavailableError(f"the archive's {error}") from error
+                raise self._damage_error(error) from error
             self.damaged.add(error.path)
             raise ArchiveNeededError(f"this node's copy of {error}") from error
 
@@ -155,8 +162,9 @@ class EpochFiles:
         self.damaged.discard(path)
 
     def paths(self) -> list[str]:
-        """Returns the paths of all copies, oldest first."""
-        return sorted(f"{_FOLDER}/{x.name}" for x in (self._directory / _FOLDER).glob("*-*"))
+        """Returns the paths of all copies of epochs and snapshots, oldest first."""
+        files = (self._directory / _FOLDER).glob("*-*")
+        return sorted(f"{_FOLDER}/{x.name}" for x in files if x.suffix in {".epoch", ".snapshot"})
 
     def remove(self, path: str) -> None:
         (self._directory / path).unlink(missing_ok=True)

@@ -22,7 +22,15 @@ from tallystick_node import limits
 from tallystick_node.applying.applied_rows import find_block_index
 from tallystick_node.archive.citations import CitationFetcher
 from tallystick_node.archive.deletion import BaseMove, tidy
-from tallystick_node.archive.install import Staged, VerifiedNote, install, may_join, newest_snapshot
+from tallystick_node.archive.install import (
+    Staged,
+    VerifiedNote,
+    find_chain,
+    install,
+    may_join,
+    newest_snapshot,
+)
+from tallystick_node.archive.kept_evidence import KeptEvidence
 from tallystick_node.archive.old_log import ArchivedLog, attach, files_of
 from tallystick_node.archive.signing import EpochMismatchError, EpochSigner
 from tallystick_node.archive_jobs import ArchiveJob, idle
@@ -30,11 +38,11 @@ from tallystick_node.config import ArchiveSettings, NodeConfig
 from tallystick_node.consensus.actions import Alarm, AlarmKind
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.environment import Environment
-from tallystick_node.errors import ArchiveUnavailableError
+from tallystick_node.errors import ArchiveUnavailableError, WrongStoreError
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.object_store.storage import CONTENTS_FILE
-from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, RESTORED_FILE, NodeIdentity
 from tallystick_node.reading.reads import Reads
 from tallystick_node.storage import Store
 from tallystick_node.storage.archive_rows import SIGNER_PREFIX
@@ -62,6 +70,7 @@ class NodeArchive:
         self._config, self._settings, self._identity = config, settings, identity
         self._metrics, self._machine = metrics, machine
         self._files = files_of(config, always_waits=False)
+        self._evidence = KeptEvidence(config.directory / DATABASE_DIRECTORY, identity)
         self.staged: Staged | None = None
         self._signed = self._local_bytes = self._seen_index = self._warned_epoch = 0
         self._scrub_turn = -1
@@ -72,6 +81,8 @@ class NodeArchive:
     async def open(self, store: Store) -> None:
         """Opens the log before the base. An empty store first gets the newest signed snapshot."""
         self._store = store
+        if store.base and store.base.is_restored and not self._identity.restorations:
+            raise WrongStoreError(f"{RESTORED_FILE} is missing, but this ledger was restored")
         if not store.last_index:
             try:
                 _log.info("looking for a snapshot in the archive")
@@ -79,12 +90,17 @@ class NodeArchive:
                     read = partial(VerifiedNote.read, self._files, self._identity, None)
                     note = await self._run(read)
                 if note is not None:
-                    await self._run(partial(self._stage, note, 0))
+                    await self._run(partial(self._stage, None, 0))
                     await self._run(self._install_staged)
             except Exception as error:  # noqa: BLE001 - the leader may still have the whole log
                 _log.warning("starting without a snapshot from the archive", why=repr(error))
         await self._run(partial(attach, store, self._config, self._files))
         self.signer = EpochSigner(self._identity, store, self._files)
+        await self._run(self._evidence.load)
+
+    def signature(self, number: int) -> tuple[bytes, int]:
+        """Returns `EpochSigner.signature`, with the unanimous note that a new archive lacks."""
+        return self.signer.signature(number, self._evidence.unanimous)
 
     def connect(self, replica: Replica, reads: Reads) -> None:
         """Starts checking the citations of new blocks, and registers the metrics."""
@@ -144,6 +160,12 @@ class NodeArchive:
         with self._reporting():  # a node that is far behind needs the snapshot in any case
             await self._run(partial(self._sign, self._reads.applied_index))
             is_healthy = True
+        if self._replica.needs_deleted_log:
+            self._replica.needs_deleted_log = False
+            after_ns = self._reads.log_time_ns + limits.INSTALL_BEHIND_NS
+            await self._run(partial(self._stage, history(), after_ns, has_leader_deleted=True))
+            if self.staged is not None:
+                return
         note = await self._run(partial(self._read_note, history(), self._reads.log_time_ns))
         while (
             is_healthy
@@ -192,20 +214,31 @@ class NodeArchive:
             self._store.write_numbered_rows(SIGNER_PREFIX, dict.fromkeys(new, b""))
         if signed.number > self._verified():
             if signed.tree_size > self._store.tree_leaf_count():
-                self._stage(note, log_time_ns + limits.INSTALL_BEHIND_NS)
+                self._stage(known, log_time_ns + limits.INSTALL_BEHIND_NS)
             return None
         if signed.name != self.signer.summaries[signed.number - 1].name:
             raise EpochMismatchError(f"the signed epoch {signed.number} differs from this node's")
         self._find_oldest_unsigned()
+        self._evidence.update(note)
         return note
 
-    def _stage(self, note: VerifiedNote, after_ns: int) -> None:
-        """Stages the newest snapshot if it is later than `after_ns`, and the log lacks it."""
+    def _stage(
+        self, known: History | None, after_ns: int, *, has_leader_deleted: bool = False
+    ) -> None:
+        """Stages the newest snapshot if it is later than `after_ns`, and the log lacks it.
+
+        A leader deletes log only after a unanimous note, so the archive need not have that note.
+        """
+        chain = find_chain(self._files, self._identity, known)
+        if chain is None or chain.epochs.end.next_timestamp_ns <= after_ns:
+            return
+        if not (may_join(chain, self._identity) or has_leader_deleted):
+            return
         keep_days, now_ns = self._settings.keep_days, self._machine.clock_ns()
-        staged = newest_snapshot(self._files, note, self._identity, keep_days, now_ns)
+        staged = newest_snapshot(self._files, chain, self._identity, keep_days, now_ns)
         base = staged.log.base
         has_entry = partial(self._store.has_entry, base.index, staged.log.runs[-1][1])
-        if base.next_timestamp_ns > after_ns and not has_entry() and may_join(note, self._identity):
+        if base.next_timestamp_ns > after_ns and not has_entry():
             staged.download(partial(self._report, "copying epochs"), self._rest)
             progress = partial(self._report, "reading epochs back")
             staged.check_discarded_log(self._store, progress, self._rest)

@@ -13,7 +13,7 @@ from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.archive.local_files import EpochFiles
 from tallystick_node.archive_jobs import is_page_due
 from tallystick_node.config import CONFIG_FILE, NodeConfig
-from tallystick_node.epochs.boundaries import EpochRows, SnapshotRows, Summary, epoch_path
+from tallystick_node.epochs.boundaries import EpochRows, SnapshotRows, Summary
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.notes import block_of_index, index_of_block
 from tallystick_node.errors import ConfigError
@@ -71,6 +71,7 @@ class ArchivedLog:
     def __init__(self, files: EpochFiles, epochs: Epochs, base: Base, runs: Runs) -> None:
         self.files, self.epochs, self.base = files, epochs, base
         self.runs = tuple(run for run in runs if run[0] <= base.index)
+        self.first_local_ns = epochs.summary(base.first_local - 1).next_timestamp_ns
         self._tree_sizes = [each.tree_size for each in epochs.summaries]
         self._hashes = lru_cache(OLD_HASH_RANGES_KEPT)(epochs.tree_hashes)
 
@@ -94,8 +95,7 @@ class ArchivedLog:
 
     def epoch_files(self, low: int, high: int) -> list[tuple[str, bytes]]:
         """Returns the path and name of each epoch in [low, high)."""
-        names = {number: self.epochs.summary(number).name for number in range(low, high)}
-        return [(epoch_path(number, name), name) for number, name in names.items()]
+        return [*map(self.epochs.path, range(low, high))]
 
     def local_files(self) -> list[tuple[str, bytes]]:
         """Returns the path and name of each file that the node keeps. The snapshot is last."""

@@ -7,7 +7,7 @@ After a restart, it continues from the last snapshot that it has verified.
 
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Self
 
 import structlog
@@ -15,6 +15,7 @@ from tallystick_core import cited_sequences
 
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.proofs import merkle_tiles
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.archive.local_files import EpochFiles, Rest
 from tallystick_node.archive.old_log import ArchivedLog
@@ -79,13 +80,13 @@ class EpochSigner:
         self._next_index, self._lowest_cited = 1, MAX_U64
         self._unverified: tuple[Built, VerifiedEpoch] | None = None
 
-    def signature(self, number: int) -> tuple[bytes, int]:
+    def signature(self, number: int, unanimous: Note | None = None) -> tuple[bytes, int]:
         """Returns this node's note for an epoch, or b"", and its last verified epoch."""
         last, epoch = len(self.summaries), self.verified.get(number)
         if epoch is None:
             return b"", last
         note = sign_epoch(self._identity, number, epoch.summary, epoch.root, epoch.index, self.runs)
-        return note.encode(), last
+        return replace(note, unanimous=unanimous).encode(), last
 
     def catch_up(
         self, applied_index: int, archived: int, on_progress: Callable[[int, int], None], rest: Rest

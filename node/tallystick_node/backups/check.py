@@ -18,9 +18,10 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditError, AuditResult, FileBlocks, audit
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.epochs.builder import Built
-from tallystick_node.epochs.chain import Epochs
-from tallystick_node.epochs.notes import SIGNED_FILE, read_signed
+from tallystick_node.epochs.notes import SIGNED_FILE
 from tallystick_node.epochs.replay import EpochReplay
+from tallystick_node.epochs.signed_chain import newest_signed_chain
+from tallystick_node.epochs.table_file import DamagedFileError
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,29 +39,28 @@ class Trusted:
 def signed_start(
     backup: Backup, genesis: Genesis, restorations: Sequence[Note], known: History
 ) -> Trusted:
-    """Returns the newest snapshot that a majority has signed, or else the genesis.
+    """Returns the newest intact snapshot that a majority has signed, or else the genesis.
 
     Raises:
-        BackupError: The epoch note is invalid, or is about other epochs than the backup's.
+        BackupError: No epoch note is valid, or the newest is about other epochs than the backup's.
     """
+    size = backup.contents.tree.size
     try:
-        found = read_signed(backup.storage, genesis, restorations, known)
+        found = newest_signed_chain(backup.storage, genesis, restorations, known, kept_size=size)
     except ProofError as error:
         raise BackupError(f"{SIGNED_FILE} cannot be trusted: {error}") from error
+    except DamagedFileError:
+        found = None
     if found is None:
         return Trusted()
-    signed, _, members = found
-    with backup.reading():
-        chain = Epochs.load(backup.storage.read_range, signed.number, signed.name)
-    own = backup.epochs
+    signed, chain, own = found.signed, found.epochs, backup.epochs
     # The note can be newer than the manifest, if a writer is running.
     common = min(signed.number, len(own.summaries))
     if chain.summaries[:common] != own.summaries[:common]:
         raise BackupError(f"epoch {common} of the backup is not the one that nodes signed")
-    history = max(known, History.kept(members), key=lambda each: len(each.steps))
-    epoch = own.newest_snapshot(common)
+    epoch = own.newest_intact_snapshot(common)
     last_sequence = own.summary(epoch).next_sequence - 1
-    return Trusted(epoch, last_sequence, signed.signers(history)) if epoch else Trusted()
+    return Trusted(epoch, last_sequence, signed.signers(found.history)) if epoch else Trusted()
 
 
 def audit_backup(

@@ -8,6 +8,7 @@
 | open/SLOT.log.gz | in format 3: the same, for the blocks that are in no epoch yet |
 | epochs/, signed.json | in format 3: the older log, and the nodes' note (format.md section 20) |
 | backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
+| lost.json | in format 3: the epochs that were declared lost (epochs/lost_history.py) |
 | RESTORED | the ledger's restorations, if any (governance/restore.py) |
 | RESTORED_NODES | the nodes that were created from the last restoration (used_decisions.py) |
 
@@ -29,7 +30,7 @@ import secrets
 import shutil
 import tempfile
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from itertools import chain, dropwhile
@@ -42,7 +43,7 @@ from tallystick_ledger import rules
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.governance.restore import check_all, encode_all, parse_all
+from tallystick_ledger.governance.restore import Restoration, check_all, encode_all, parse_all
 from tallystick_ledger.ids import require_length, require_uint
 from tallystick_ledger.limits import HASH_BYTES, MAX_U64
 from tallystick_ledger.proofs import checkpoints
@@ -53,8 +54,10 @@ from tallystick_ledger.records import Members
 from tallystick_node.admin.audit import AuditError, FileBlocks
 from tallystick_node.backups import log_files
 from tallystick_node.backups.log_files import JoinedFiles, LogFileEntry, LogFileError
-from tallystick_node.epochs.boundaries import Summary, epoch_path
+from tallystick_node.epochs.boundaries import Summary
 from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.evidence import Evidence, FileKind, files_of_kind
+from tallystick_node.epochs.lost_history import LostHistory
 from tallystick_node.epochs.table_file import DamagedFileError, TableFile
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, Storage
@@ -73,6 +76,10 @@ _SEED_BYTES: Final = 32
 
 class BackupError(NodeError):
     """A backup is missing, corrupt or cannot be extended."""
+
+
+class LaterFormatError(BackupError):
+    """A later release wrote the backup."""
 
 
 class DamagedBackupError(BackupError):
@@ -108,6 +115,7 @@ class Manifest:
         signers: How many of `members` lead to the membership that signed the checkpoint.
         epoch: The last epoch, or None before format 3. `parts` starts at or before its end.
         retired: The slots of the log files that were last dropped, which a reader may still need.
+        restore_count: In format 3, how many restores the nodes reported with this log, if known.
     """
 
     parts: tuple[LogFileEntry, ...] = ()
@@ -120,12 +128,15 @@ class Manifest:
     signers: int = 0
     epoch: LastEpoch | None = None
     retired: tuple[int, ...] = ()
+    restore_count: int | None = None
 
     def __post_init__(self) -> None:
         require_uint("next_sequence", self.next_sequence, MAX_U64, 1)
         require_uint("next_timestamp_ns", self.next_timestamp_ns, MAX_U64)
         require_uint("rules_version", self.rules_version, rules.NEWEST, rules.FIRST)
         require_uint("signers", self.signers, len(self.members))
+        if self.restore_count is not None:
+            require_uint("restore_count", self.restore_count, MAX_U64)
 
     def membership(self, genesis: Genesis, changes: int | None = None) -> Membership:
         """Returns the membership after the first `changes` changes (default: all).
@@ -161,6 +172,7 @@ class Manifest:
         }
         if self.epoch is not None:
             content |= {"format": 3, "epoch": asdict(self.epoch), "retired": self.retired}
+            content["restore_count"] = self.restore_count
         return json.dumps(content, indent=1).encode() + b"\n"
 
     @classmethod
@@ -169,7 +181,7 @@ class Manifest:
         try:
             content: dict[str, Any] = json.loads(data)
             if content["format"] not in _FORMATS:
-                raise BackupError(
+                raise LaterFormatError(
                     f"unsupported backup format {content['format']}: it was created by a later "
                     "release"
                 )
@@ -185,6 +197,7 @@ class Manifest:
                 content["signers"],
                 LastEpoch(**content["epoch"]) if content["format"] == 3 else None,
                 tuple(map(int, content.get("retired", ()))),
+                content.get("restore_count"),
             )
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
             raise BackupError(f"{CONTENTS_FILE} is corrupt: {error}") from error
@@ -205,6 +218,7 @@ class Backup:
         self.storage = DirectoryStorage(storage) if isinstance(storage, Path) else storage
         self._digests: dict[tuple[LogFileEntry, ...], bytes] = {}
         self._epochs = Epochs(self.storage.read_range, [])
+        self._kept_evidence: dict[FileKind, Evidence] = {}
         self._copies: DirectoryStorage | None = None
         try:
             self.genesis = Genesis.decode(self._read(GENESIS_FILE))
@@ -296,15 +310,38 @@ class Backup:
         except LogFileError as error:
             raise DamagedBackupError(str(error)) from error
         except DamagedFileError as error:
+            if self.lost.covers(error.path):
+                raise BackupError(
+                    f"{error.path} was declared lost, so the log can be read only from a later "
+                    "snapshot. Audit it with --from-epoch, and give each node an [archive] section"
+                ) from error
             raise DamagedBackupError(
                 f"{error}. Run `tallystick backup {self.storage} --repair` to replace the file"
             ) from error
 
+    @property
+    def lost(self) -> LostHistory:
+        return LostHistory.read(self.storage)
+
     def scrub(self, number: int) -> Iterator[int]:
-        """Verifies an epoch's files, yielding each chunk's size. Raises `DamagedBackupError`."""
+        """Verifies an epoch's files, yielding each chunk's size.
+
+        Raises:
+            DamagedBackupError: A file is damaged, and was not declared lost.
+        """
         with self.reading():
-            for path, name in self.epochs.paths(number):
-                yield from TableFile(self.storage.read_range, path, name).scrub()
+            try:
+                for path, name in self.epochs.paths(number):
+                    yield from TableFile(self.storage.read_range, path, name).scrub()
+            except DamagedFileError as error:
+                if not self.lost.covers(error.path):
+                    raise
+
+    def keep(self, evidence: Evidence) -> None:
+        """Stores an archive's immutable copy of a small file. Call it before writing that file."""
+        if self.contents.epoch is not None and self._kept_evidence.get(evidence.kind) != evidence:
+            evidence.store(self.storage)
+            self._kept_evidence[evidence.kind] = evidence
 
     def _read(self, name: str) -> bytes:
         content = self.storage.read(name)
@@ -320,15 +357,17 @@ class Backup:
     def restorations(self) -> tuple[Note, ...]:
         """The ledger's restore decisions, oldest first. The last one may still lack signatures.
 
+        A decision is left out if the nodes have gone on without it, as after a rehearsal.
+
         Raises:
             BackupError: The restorations file is corrupt.
         """
-        content = self.storage.read(RESTORED_FILE)
-        try:
-            notes = () if content is None else parse_all(_decode_text(content))
-            check_all(notes[:-1], self.genesis)
-        except ValueError as error:
-            raise BackupError(f"{RESTORED_FILE} is corrupt: {error}") from error
+        notes = parse_decisions(self.storage.read(RESTORED_FILE), self.genesis)
+        contents, count = self.contents, self.contents.restore_count
+        if count is not None and count < len(notes):
+            first = Restoration.parse(notes[count].text)
+            if first.size < contents.tree.size and first.time_ns < contents.next_timestamp_ns:
+                return notes[:count]
         return notes
 
     def signed_checkpoint(self, genesis: Genesis | None = None) -> Endorsement | None:
@@ -375,11 +414,19 @@ class Backup:
         for part in self.contents.parts:
             if part.name not in names:
                 self.verify(part)
-        snapshots = {name.partition("-")[0] for name in names if name.endswith(".snapshot")}
-        for number, summary in enumerate(self.epochs.summaries, 1):
-            path = epoch_path(number, summary.name)
-            if path not in names or summary.has_snapshot > (path.partition("-")[0] in snapshots):
-                sum(self.scrub(number))
+        for number in self.missing_epochs(names):
+            sum(self.scrub(number))
+
+    def missing_epochs(self, paths: Collection[str]) -> set[int]:
+        """Returns the epochs of which a listing lacks a file that was not declared lost."""
+        epochs, lost = self.epochs, self.lost
+        snapshots = lost.snapshots.union(x for x, _, _ in files_of_kind(paths, FileKind.SNAPSHOT))
+        return {
+            number
+            for number, summary in enumerate(epochs.summaries, 1)
+            if epochs.path(number)[0] not in paths
+            or (summary.has_snapshot and number not in snapshots)
+        } - lost.epochs
 
     def verify(self, part: LogFileEntry) -> None:
         """Verifies one log file against its checksum.
@@ -468,6 +515,14 @@ def is_backup(directory: Path) -> bool:
     return (directory / CONTENTS_FILE).is_file()
 
 
-def _decode_text(content: bytes) -> str:
-    """Decodes a file that operators send to each other, which may change its line endings."""
-    return content.decode().replace("\r\n", "\n")
+def parse_decisions(content: bytes | None, genesis: Genesis) -> tuple[Note, ...]:
+    """Parses `RESTORED`, and verifies all decisions but the last. Raises `BackupError`."""
+    try:
+        # Operators send the file to each other, which may change its line endings.
+        notes = parse_all((content or b"").decode().replace("\r\n", "\n"))
+        check_all(notes[:-1], genesis)
+        for last in notes[-1:]:
+            Restoration.parse(last.text)
+    except ValueError as error:
+        raise BackupError(f"{RESTORED_FILE} is corrupt: {error}") from error
+    return notes

@@ -11,6 +11,7 @@ import zlib
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import accumulate
@@ -151,6 +152,31 @@ def _decompress(file: IO[bytes]) -> bytes:
 
 def unreadable_file_error(part: LogFileEntry, error: OSError) -> LogFileError:
     return LogFileError(f"failed to read {part.name}: {error.strerror}")
+
+
+class UnlistedFile:
+    """Reads the log in a file without its manifest entry, forwards, up to the first damage."""
+
+    def __init__(self, file: IO[bytes], name: str) -> None:
+        self._file, self._is_compressed = file, name.endswith(".gz")
+        self._buffer, self._position = bytearray(), 0
+
+    def seek(self, at: int) -> int:
+        self.read(at - self._position)
+        return self._position
+
+    def read(self, size: int) -> bytes:
+        while len(self._buffer) < size and (chunk := self._next_chunk()):
+            self._buffer += chunk
+        found = bytes(self._buffer[:size])
+        del self._buffer[:size]
+        self._position += len(found)
+        return found
+
+    def _next_chunk(self) -> bytes:
+        with suppress(zlib.error):
+            return _decompress(self._file) if self._is_compressed else self._file.read(CHUNK_BYTES)
+        return b""
 
 
 class _Files(Protocol):

@@ -15,39 +15,46 @@ then, they have recorded its incarnation and reject any later one. A single surv
 stopped one, thus prevents the others from being recreated.
 
 INCARNATION is renamed into place last. A directory without it cannot start, so no node runs on a
-partial log. A retry starts from scratch, but keeps the epoch files that it has downloaded.
+partial log. A retry under the same decision continues with the missing files and entries.
 """
 
 import secrets
 import shutil
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from tallystick_core import Applied, block_header
 
-from tallystick_ledger.errors import ProofError
-from tallystick_ledger.governance.members_file import History, file_name
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import keep_old_citations
-from tallystick_node.archive.install import Staged, install, stage
-from tallystick_node.archive.old_log import attach
+from tallystick_node.archive.install import Staged, first_copied_epoch, install
+from tallystick_node.archive.local_files import EpochFiles
+from tallystick_node.archive.old_log import ArchivedLog
 from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, blocks_from
 from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
-from tallystick_node.epochs.notes import RESTORED_RUNS
+from tallystick_node.epochs.notes import RESTORED_RUNS, parse_members
 from tallystick_node.epochs.replay import EpochReplay
-from tallystick_node.errors import AlreadyInitialisedError
+from tallystick_node.errors import (
+    AlreadyInitialisedError,
+    StartRefusedError,
+)
 from tallystick_node.object_store.locations import open_location
+from tallystick_node.object_store.storage import Storage
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,
@@ -101,7 +108,7 @@ def restore_node(
     restorations: Sequence[Note],
     on_written: Callable[[int], None] = lambda _: None,
     *,
-    from_snapshot: bool = False,
+    snapshot: int = 0,
     on_downloaded: Callable[[int, int], None] = lambda _, __: None,
 ) -> int:
     """Restores a node directory from a backup, with a new incarnation.
@@ -112,7 +119,7 @@ def restore_node(
         raft_id: The node's Raft id.
         restorations: All of the ledger's restorations. The last one names this backup's end.
         on_written: Called with the sequence number that the node's log has reached.
-        from_snapshot: Whether to start at the newest signed snapshot, if the node has an archive.
+        snapshot: The epoch whose trusted snapshot starts the log, if the node has an archive.
         on_downloaded: Called with the number of epoch files that are copied, and of all.
 
     Returns:
@@ -122,32 +129,24 @@ def restore_node(
         BackupError: The node's archive is not the one that the backup continues.
         OSError: A file cannot be written.
     """
-    incarnation = secrets.token_bytes(INCARNATION_BYTES)
-    (directory / _UNFINISHED).write_bytes(incarnation.hex().encode() + b"\n")
-    replace_file(directory / RESTORED_FILE, encode_all(restorations).encode())
-    name = file_name(backup.genesis.ledger_id)
-    if members := backup.storage.read(name):  # removed nodes cannot sign the changes again
-        replace_file(directory / name, members)
+    incarnation = _begin(directory, restorations)
+    members = _members_at_end(backup)
+    if members.steps:  # removed nodes cannot sign the changes again
+        replace_file(directory / file_name(backup.genesis.ledger_id), members.encode().encode())
     identity = NodeIdentity.with_incarnation(directory, raft_id, incarnation)
-    config, path = NodeConfig.load(directory), directory / DATABASE_DIRECTORY
-    files, kept = path / "epochs", directory / _KEPT_EPOCHS
-    if files.exists() and not kept.exists():
-        files.rename(kept)
-    if path.exists():
-        shutil.rmtree(path)  # incomplete, so no node has run on it
-    Store.create(path, identity)
-    if kept.exists():
-        kept.rename(files)
-    staged = _stage(config, identity, backup, on_downloaded) if from_snapshot else None
-    start = len(staged.epochs.summaries) if staged else 0
-    if staged is None:
-        shutil.rmtree(files, ignore_errors=True)
-    with closing(Store.open(path, identity)) as store, backup.blocks(start) as blocks:
-        if staged is not None:
-            install(store, staged, RESTORED_RUNS)
-            attach(store, config)
-        _write_log(store, blocks, on_written)
-        if staged is not None:
+    log = _log_before_snapshot(NodeConfig.load(directory), backup, snapshot)
+    start = log.base.number if log else 0
+    with (
+        closing(_open_unfinished_store(directory, identity, log)) as store,
+        backup.blocks(start) as blocks,
+    ):
+        if log is not None:
+            staged = Staged(log, members)
+            staged.download(on_downloaded, lambda: None)
+            install(store, staged)
+            store.old = log
+        _write_log(store, islice(blocks, store.last_index - store.base_index, None), on_written)
+        if log is not None:
             keep_old_citations(store, store.base_index + 1, store.last_index + 1)
     mark_copy(directory)
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
@@ -155,25 +154,78 @@ def restore_node(
     return start
 
 
-def _stage(
-    config: NodeConfig, identity: NodeIdentity, backup: Backup, show: Callable[[int, int], None]
-) -> Staged | None:
-    """Copies the newest signed snapshot from the node's archive, or returns None without one."""
-    if (archive := config.archive) is None:
+def is_restored(directory: Path, restorations: Sequence[Note]) -> bool:
+    """Returns whether a directory has a complete node that was created from these decisions."""
+    return (directory / INCARNATION_FILE).exists() and _has_decisions(directory, restorations)
+
+
+def _has_decisions(directory: Path, restorations: Sequence[Note]) -> bool:
+    path = directory / RESTORED_FILE
+    return path.exists() and path.read_bytes() == encode_all(restorations).encode()
+
+
+def _begin(directory: Path, restorations: Sequence[Note]) -> bytes:
+    """Returns the incarnation of an interrupted restore of the same log, or else a new one."""
+    if (directory / _UNFINISHED).exists() and _has_decisions(directory, restorations):
+        return bytes.fromhex((directory / _UNFINISHED).read_text())
+    incarnation = secrets.token_bytes(INCARNATION_BYTES)
+    replace_file(directory / _UNFINISHED, incarnation.hex().encode() + b"\n")
+    replace_file(directory / RESTORED_FILE, encode_all(restorations).encode())
+    return incarnation
+
+
+def _members_at_end(backup: Backup) -> MembersFile:
+    """Returns the backup's members file, without the changes that its log lacks."""
+    genesis, end = backup.genesis, backup.contents.next_sequence
+    file = parse_members(backup.storage.read(file_name(genesis.ledger_id)), genesis)
+    file = replace(file, steps=tuple(step for step in file.steps if step.sequence < end))
+    return replace(file, certificates=History.kept(file).named(file.certificates))
+
+
+def _open_unfinished_store(
+    directory: Path, identity: NodeIdentity, log: ArchivedLog | None
+) -> Store:
+    """Opens the store of an interrupted restore, or a new one with the epochs copied so far."""
+    path = directory / DATABASE_DIRECTORY
+    with suppress(StartRefusedError):
+        store = Store.open(path, identity)
+        if store.last_index and store.base == (log.base if log else None):
+            return store
+        store.close()
+    files, kept = path / "epochs", directory / _KEPT_EPOCHS
+    if files.exists() and not kept.exists():
+        files.rename(kept)
+    if path.exists():
+        shutil.rmtree(path)  # incomplete, so no node has run on it
+    Store.create(path, identity)
+    if log is None:
+        shutil.rmtree(kept, ignore_errors=True)
+    elif kept.exists():
+        kept.rename(files)
+    return Store.open(path, identity)
+
+
+def _log_before_snapshot(config: NodeConfig, backup: Backup, snapshot: int) -> ArchivedLog | None:
+    """Returns the backup's log up to a snapshot, or None if the node starts at the genesis."""
+    if config.archive is None or not snapshot:
         return None
-    storage = open_location(archive.url, config.directory)
-    path, why = config.directory / DATABASE_DIRECTORY, "it has no signed epoch of this backup"
-    try:
-        staged = stage(storage, path, identity, archive.keep_days, show, is_restore=True)
-        epochs = [*staged.epochs.summaries] if staged else []
-        if epochs and epochs == [*backup.epochs.summaries[: len(epochs)]]:
-            return staged
-    except ProofError as error:
-        why = str(error)
-    raise BackupError(
-        f"node {identity.raft_id} cannot start from its archive {storage}: {why}. Set `url` in the "
-        f"[archive] section of its node.toml to {backup.storage}, or pass --full"
-    )
+    summaries, source = backup.epochs.summaries[:snapshot], backup.storage
+    archive = open_location(config.archive.url, config.directory)
+    if not any(_has_file(archive, backup.epochs.path(x)[0]) for x in range(snapshot, 0, -1)):
+        raise BackupError(
+            f"node {config.raft_id} cannot start from its archive {archive}: it has no signed "
+            f"epoch of this backup. Set `url` in the [archive] section of its node.toml to "
+            f"{source}, or pass --full"
+        )
+    files = EpochFiles(config.directory / DATABASE_DIRECTORY, lambda: source, always_waits=True)
+    first = first_copied_epoch(source, summaries, config.archive.keep_days, time.time_ns())
+    return ArchivedLog.ending_with(files, summaries, first, RESTORED_RUNS, is_restored=True)
+
+
+def _has_file(storage: Storage, path: str) -> bool:
+    with suppress(FileNotFoundError):
+        return bool(storage.read_range(path, 0, 1))
+    return False
 
 
 def make_store(
@@ -197,7 +249,7 @@ def make_store(
 
 def _write_log(store: Store, blocks: Iterable[bytes], on_written: Callable[[int], None]) -> None:
     for group in _entry_batches(blocks, store.last_index + 1):
-        store.write([(group, None)])
+        store.write([(group, HardState(_TERM, 0, group[-1].index))])
         store.sync()
         on_written(block_header(group[-1].payload).first_sequence)
     store.write([((), HardState(_TERM, 0, store.last_index))])
@@ -261,18 +313,25 @@ def append_node_log(
     with suppress(BackupError):  # the node's whole log may still be available
         history = History.from_genesis(genesis)
         start = signed_start(backup, genesis, identity.restorations, history).epoch
+    if not start and store.base is not None:  # a restore checks this snapshot against a note
+        start = backup.epochs.newest_intact_snapshot()
+    writer.import_restores(identity.restorations)
     if start:
         with closing(EpochReplay(genesis, backup.epochs, start, lambda _: None)) as replay:
             run(node_blocks_after(store, backup, start, store.last_index), replay=replay)
     else:
         run(NodeBlocks(store, store.last_index))
-    if writer.tree_size > before:
+    if writer.tree_size > before or not backup.contents.checkpoint:
         keep()
 
 
 def node_blocks_after(store: Store, backup: Backup, epoch: int, last_index: int) -> Iterator[bytes]:
     """Yields a node's blocks from the end of one of the backup's epochs to a log index."""
-    sequence = backup.epochs.summary(epoch).next_sequence
+    return node_blocks_from(store, backup.epochs.summary(epoch).next_sequence, last_index)
+
+
+def node_blocks_from(store: Store, sequence: int, last_index: int) -> Iterator[bytes]:
+    """Yields a node's blocks from a sequence number to a log index."""
     entries = store.payloads(
         store.index_of_sequence(sequence) or store.base_index + 1, last_index + 1
     )

@@ -14,7 +14,7 @@ A bucket cannot append to a file. There, each commit to an archive is a file of 
 """
 
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from itertools import chain, count
@@ -39,6 +39,7 @@ from tallystick_node.backups.log_files import (
     verify,
 )
 from tallystick_node.epochs.boundaries import starts_epoch
+from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.merkle_leaves import find_members_record, leaf_hashes
 from tallystick_node.object_store.storage import CONTENTS_FILE
 
@@ -74,6 +75,7 @@ class BackupWriter:
         self._threads = threads
         self._max_part_bytes = part_bytes or backup.storage.part_bytes
         self._proofs: dict[int, Note] = {}
+        self._restore_count: int | None = None
         self._tail: LogFileAppender | None = None
         with ExitStack() as stack:
             stack.enter_context(backup.lock())
@@ -125,6 +127,12 @@ class BackupWriter:
             for step in steps
             if isinstance(decode(step.record), Members)
         }
+
+    def import_restores(self, completed: Sequence[Note]) -> None:
+        """Records in an archive the restores that the source of the next blocks reports."""
+        if self._new.epoch is not None:
+            self._backup.keep(Evidence.of_restores(completed))
+            self._restore_count = len(completed)
 
     @property
     def _has_changed(self) -> bool:
@@ -210,7 +218,11 @@ class BackupWriter:
         parts = self._new.parts
         if self._tail is not None:
             parts = self._store_log_file(self._tail, parts)
-        self.amend(replace(self._new, parts=parts, checkpoint=note.encode()))
+        self.amend(
+            replace(
+                self._new, parts=parts, checkpoint=note.encode(), restore_count=self._restore_count
+            )
+        )
         self._has_cut = False
         if self._is_long or not self._backup.storage.can_append:
             self._close_log_file()

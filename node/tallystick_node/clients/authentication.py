@@ -40,6 +40,7 @@ from tallystick_node.errors import (
     AuditLogError,
     DamagedLogError,
     DeniedError,
+    HistoryLostError,
     UnauthenticatedError,
 )
 from tallystick_node.fatal_errors import is_failure
@@ -54,6 +55,7 @@ _HINT: Final = (
 _DAMAGED: Final = "this part of the log is damaged on this node: ask another node"
 # SDKs look for "is in the archive, which is unavailable".
 _ARCHIVED: Final = "this part of the log is in the archive, which is unavailable: try again later"
+_LOST: Final = "this part of the log was lost from the archive, as the operators have declared"
 _FAILED: Final = "the read failed on this node, whose log has the reason: ask another node"
 
 _STATUS: Final[dict[type[BaseException], grpc.StatusCode]] = {
@@ -216,6 +218,8 @@ class Authenticator:
         """Ends a call with the status for `error`, unless it was aborted or cancelled already."""
         if isinstance(error, aio.BaseError) or not is_failure(error):
             raise error
+        if isinstance(error, HistoryLostError):  # another node may still have a copy
+            await abort(context, grpc.StatusCode.UNAVAILABLE, _LOST)
         if not isinstance(error, UnauthenticatedError | DeniedError):
             self.on_failure(error)
         if type(error) in _STATUS:

@@ -103,6 +103,7 @@ class Replica:
     """
 
     has_citations: Callable[[Iterable[bytes]], bool] = staticmethod(lambda _: False)
+    needs_deleted_log = False  # set whenever the leader reports that
 
     def __init__(
         self,
@@ -429,7 +430,7 @@ class Replica:
 
     def _receive_append(self, peer: int, frame: bytes) -> None:
         consensus, now_ns = self._consensus, self._machine.clock_ns()
-        if len(frame) <= MAX_EMPTY_APPEND_BYTES and self._config.archive is None:
+        if len(frame) <= MAX_EMPTY_APPEND_BYTES:
             self._check_for_probe(peer, frame)
         is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._machine.has_fast_paths
         if not (
@@ -438,7 +439,10 @@ class Replica:
             consensus.receive(peer, frame, now_ns, self.fitness.max_accepted_time_ns())
 
     def _check_for_probe(self, peer: int, frame: bytes) -> None:
-        if frame == position_probe(peer, self._config.raft_id, self.term):
+        if frame != position_probe(peer, self._config.raft_id, self.term):
+            return
+        self.needs_deleted_log = True
+        if self._config.archive is None:
             detail = (
                 "the leader has moved old log to an archive. Copy the [archive] section of "
                 "another node's node.toml into this node's, and restart it"

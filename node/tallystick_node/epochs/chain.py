@@ -7,6 +7,7 @@ raises `ValueError`: neither is ever reported as "not found".
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate, islice
@@ -72,20 +73,22 @@ class Epochs:
         self._earliest_ms = [*accumulate((x.min_id_ms for x in reversed(summaries)), min)][::-1]
 
     @classmethod
-    def load(cls, read: ReadRange, number: int, name: bytes) -> Self:
-        """Opens the chain that ends with an epoch, reading back only to the newest snapshot."""
+    def load(cls, read: ReadRange, number: int, name: bytes, *, skips_damage: bool = False) -> Self:
+        """Opens the chain that ends with an epoch, reading back only to the newest snapshot.
+
+        With `skips_damage`, it reads further back if that snapshot is damaged.
+        """
         newest_first: list[Summary] = []
         for each in range(number, 0, -1):
             header = _header(TableFile(read, epoch_path(each, name), name), each)
             newest_first.append(header.summary)
             if header.snapshot != NO_NAME:
-                file = TableFile(read, snapshot_path(each, header.snapshot), header.snapshot)
-                rows = (row for _, row in file.rows(SnapshotRows.SUMMARIES))
-                earlier = [Summary.decode(row) for row in rows if len(row) == SUMMARY_BYTES]
-                if [x.name for x in (Summary(), *earlier)][each - 1 :] != [header.previous]:
-                    raise DamagedFileError(file.path, "not a snapshot of its epoch")
-                newest_first += reversed(earlier)
-                break
+                try:
+                    newest_first += reversed(_earlier_summaries(read, each, header))
+                    break
+                except DamagedFileError:
+                    if not skips_damage:
+                        raise
             name = header.previous
         return cls(read, newest_first[::-1])
 
@@ -98,14 +101,17 @@ class Epochs:
         return self.summaries[number - 1] if number else Summary()
 
     def file(self, number: int) -> TableFile:
+        return self._open(*self.path(number))
+
+    def path(self, number: int) -> tuple[str, bytes]:
+        """Returns the path and name of an epoch's file."""
         name = self.summary(number).name
-        return self._open(epoch_path(number, name), name)
+        return epoch_path(number, name), name
 
     def paths(self, number: int) -> list[tuple[str, bytes]]:
         """Returns the path and name of an epoch's file, and then of its snapshot, if any."""
-        summary = self.summary(number)
-        found = [(epoch_path(number, summary.name), summary.name)]
-        if summary.has_snapshot:
+        found = [self.path(number)]
+        if self.summary(number).has_snapshot:
             name = _header(self.file(number), number).snapshot
             found.append((snapshot_path(number, name), name))
         return found
@@ -118,6 +124,16 @@ class Epochs:
         """Returns the last epoch with a snapshot, up to epoch `until`, or 0 if there is none."""
         numbers = range(len(self.summaries) if until is None else until, 0, -1)
         return next((each for each in numbers if self.summary(each).has_snapshot), 0)
+
+    def newest_intact_snapshot(self, until: int | None = None) -> int:
+        """Like `newest_snapshot`, but reads the epoch's files, and skips it if one is damaged."""
+        while number := self.newest_snapshot(until):
+            with suppress(DamagedFileError):
+                for path, name in self.paths(number):
+                    sum(TableFile(self._read, path, name).scrub())
+                break
+            until = number - 1
+        return number
 
     def snapshot(self, number: int) -> Snapshot:
         if not self.summary(number).has_snapshot:
@@ -239,6 +255,20 @@ class Epochs:
         file = self.file(self._number_of("tree_size", ((tile + 1) << 2 * LEVEL_BITS) - 1))
         hashes = file.get(EpochRows.TILES, index_key(tile)) or b""
         return _required(file, hashes[within * HASH_BYTES :])
+
+
+def read_summary(read: ReadRange, number: int, name: bytes) -> Summary:
+    """Returns the summary in an epoch's header, without opening its chain."""
+    return _header(TableFile(read, epoch_path(number, name), name), number).summary
+
+
+def _earlier_summaries(read: ReadRange, number: int, header: _Header) -> list[Summary]:
+    file = TableFile(read, snapshot_path(number, header.snapshot), header.snapshot)
+    rows = (row for _, row in file.rows(SnapshotRows.SUMMARIES))
+    earlier = [Summary.decode(row) for row in rows if len(row) == SUMMARY_BYTES]
+    if [each.name for each in (Summary(), *earlier)][number - 1 :] != [header.previous]:
+        raise DamagedFileError(file.path, "not a snapshot of its epoch")
+    return earlier
 
 
 def _required(file: TableFile, row: bytes | None) -> bytes:

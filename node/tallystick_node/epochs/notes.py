@@ -33,7 +33,7 @@ from tallystick_ledger.proofs.checkpoints import cosigner_key, origin_of
 from tallystick_ledger.proofs.signed_notes import Note, to_base64
 from tallystick_node.epochs.boundaries import Summary
 from tallystick_node.object_store.storage import Storage
-from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.peers.identity import RESTORED_FILE, NodeIdentity
 from tallystick_node.storage.segments import Runs
 
 SIGNED_FILE: Final = "signed.json"
@@ -124,8 +124,13 @@ class SignedEpoch:
                 return _signers(note, history) == history.at(_parse(note).tree_size).voters
         return False
 
-    def verify(self, history: History, restorations: Sequence[Note]) -> tuple[Runs, bool]:
+    def verify(
+        self, history: History, restorations: Sequence[Note], kept_size: int = 0
+    ) -> tuple[Runs, bool]:
         """Returns the ledger's runs, and whether the note was signed after its latest restore.
+
+        A restore to `kept_size` envelopes does not supersede the note. Pass that only to use the
+        epochs before that point, and then audit the log up to there.
 
         Raises:
             ProofError: The note lacks a majority, or is not about this ledger's current log.
@@ -141,8 +146,11 @@ class SignedEpoch:
         if text.restoration not in chain:
             raise ProofError(f"epoch {text.number} was signed after an unknown restore")
         later = restorations[chain.index(text.restoration) :]
-        if any(text.tree_size >= Restoration.parse(each.text).size for each in later):
-            raise ProofError(f"epoch {text.number} does not end before a later restore point")
+        sizes = {Restoration.parse(each.text).size for each in later} - {kept_size}
+        if any(text.tree_size >= size for size in sizes):
+            raise ProofError(
+                f"epoch {text.number} does not end before a later restore point in {RESTORED_FILE}"
+            )
         return (RESTORED_RUNS, False) if later else (self.runs, True)
 
 
@@ -174,17 +182,29 @@ def read_signed(
     content = storage.read(SIGNED_FILE)
     if content is None:
         return None
-    signed, members = SignedEpoch.decode(content), storage.read(file_name(genesis.ledger_id))
+    signed = SignedEpoch.decode(content)
+    file = parse_members(storage.read(file_name(genesis.ledger_id)), genesis)
+    history = longest_history(History.kept(file), known)
+    return signed, signed.verify(history, restorations)[0], file
+
+
+def parse_members(content: bytes | None, genesis: Genesis) -> MembersFile:
+    """Returns a verified members file, which is empty for None. Raises `ProofError`."""
     try:
-        file = MembersFile(genesis) if members is None else MembersFile.parse(decode_text(members))
-        history = file.verify(genesis)
+        file = MembersFile(genesis) if content is None else MembersFile.parse(decode_text(content))
+        file.verify(genesis)
     except LedgerError as error:
         raise ProofError(f"invalid members file: {error}") from error
-    if known is not None and not history.continues(known):
-        if not known.continues(history):
-            raise ProofError("the archive's members file conflicts with the known membership")
-        history = known
-    return signed, signed.verify(history, restorations)[0], file
+    return file
+
+
+def longest_history(stored: History, known: History | None) -> History:
+    """Returns the history that continues the other, or raises `ProofError` if they conflict."""
+    if known is None or stored.continues(known):
+        return stored
+    if not known.continues(stored):
+        raise ProofError("the archive's members file conflicts with the known membership")
+    return known
 
 
 def index_of_block(number: int, runs: Runs, *, is_restored: bool) -> int:

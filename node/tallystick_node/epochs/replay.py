@@ -15,6 +15,7 @@ from tallystick_core import Applied, CheckpointError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_ledger.proofs import merkle_tiles
+from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.epochs.boundaries import SnapshotRows
@@ -87,6 +88,11 @@ class EpochReplay:
             return None
         return merkle_tiles.root(self._tree_hashes, size)
 
+    def first_tree(self) -> Frontier:
+        """Returns the log tree at the start, without reading an epoch."""
+        size = self._snapshot.summary.tree_size if self._snapshot else 0
+        return merkle_tiles.frontier(self._tree_hashes, size)
+
     def close(self) -> None:
         with self._recent:
             self.builder.close()
@@ -114,11 +120,13 @@ class EpochReplay:
 
     def _tree_hashes(self, level: int, first: int, count: int) -> bytes:
         """Reads hashes within one tile. The snapshot has those that no epoch has."""
-        if level and self._snapshot is not None:
+        if self._snapshot is not None:
             file, width = self._snapshot.file, merkle_tiles.LEVEL_WIDTH
             if level > 1:
                 keys = (bytes([level]) + index_key(at) for at in range(first, first + count))
                 return b"".join(file.get(SnapshotRows.TREE, key) or b"" for key in keys)
-            if tile := file.get(SnapshotRows.TREE, b"\x01" + index_key(first - first % width)):
+            if tile := file.get(
+                SnapshotRows.TREE, bytes([level]) + index_key(first - first % width)
+            ):
                 return tile[first % width * HASH_BYTES :][: count * HASH_BYTES]
         return self.epochs.tree_hashes(level, first, count)

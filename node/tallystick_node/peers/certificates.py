@@ -26,6 +26,7 @@ import structlog
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
+from tallystick_node.errors import WrongStoreError
 from tallystick_node.limits import CERTIFICATE_CHECK_S, CERTIFICATE_WARNING_DAYS
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
@@ -123,11 +124,16 @@ class TlsContexts:
         """Builds the initial contexts.
 
         Raises:
-            OSError, ssl.SSLError: The certificate or its key cannot be read.
+            OSError: The certificate or its key cannot be read.
+            WrongStoreError: A certificate or the key is corrupt.
         """
         self._identity = identity
         self._served = current_certificate(identity), trusted_authorities(identity)
-        self._contexts = _build_tls_contexts(identity, *self._served)
+        try:
+            self._contexts = _build_tls_contexts(identity, *self._served)
+        except (ssl.SSLError, ValueError) as error:
+            folder = identity.certificate_path.parent
+            raise WrongStoreError(f"a .pem file in {folder} is corrupt: {error}") from error
 
     def for_inbound_peers(self) -> ssl.SSLContext:
         """Returns the context for accepting peers, which requires a client certificate."""

@@ -268,6 +268,8 @@ def _translate_errors(path: Path) -> Iterator[None]:
     except Exception as error:
         if "orrupt" in str(error):
             raise DamagedLogError(f"the store in {path} is corrupt: {error}") from error
+        if "No such file" in str(error):
+            raise DamagedLogError(f"the store in {path} lacks a file: {error}") from error
         is_temporary = any(text in str(error) for text in _TEMPORARY_ERRORS)
         error_type = TemporaryStartError if is_temporary else StartRefusedError
         raise error_type(f"cannot open the store in {path}: {error}") from error

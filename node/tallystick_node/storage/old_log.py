@@ -68,6 +68,7 @@ class OldLog(Protocol):
     """The log up to `base`, with the methods of `Store` (archive/old_log.py)."""
 
     base: Base
+    first_local_ns: int  # the time at which the log before the local epochs ends
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[LogEntry]: ...
     def applied_rows(self, index: int) -> bytes | None: ...

@@ -7,6 +7,8 @@ another copy of that envelope. Two things ensure that:
 - The *horizon*, the first record that may be cited, depends only on the applied log. It therefore
   never moves back, even under a later leader.
 - While a copy may have passed an earlier horizon, the client is asked to retry.
+
+If recent history was declared lost, the local log starts after the gap, and so does the horizon.
 """
 
 import asyncio
@@ -83,6 +85,8 @@ class OldCorrections:
     def _find_horizon(self) -> int:
         step_ns = limits.HORIZON_STEP_NS
         cutoff_ns = self.reads.log_time_ns // step_ns * step_ns - limits.CITATION_HORIZON_NS
+        if (old := self.store.old) is not None and cutoff_ns < old.first_local_ns:
+            return old.base.first_local_sequence
         if cutoff_ns != self._cutoff_ns:
             try:
                 self._horizon = max(

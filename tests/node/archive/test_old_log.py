@@ -346,7 +346,7 @@ async def test_a_hanging_archive_takes_few_threads_and_delays_no_other_read(monk
 def test_a_members_file_that_ends_before_the_invitation_revives_no_retired_keys(monkeypatch):
     history = History.from_genesis(members.Ledger().genesis)
     signed = SimpleNamespace(tree_size=9, signers=lambda _: {1, 2}, is_unanimous=lambda _: True)
-    note = install.VerifiedNote(signed, (), None, history)
+    note = install.SignedChain(signed, (), None, history, None)
     identity = SimpleNamespace(genesis=history.genesis, nodes=b"")
     invited = replace(history.newest, number=4)
     monkeypatch.setattr(install.Membership, "from_rows", lambda *_: invited)

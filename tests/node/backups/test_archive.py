@@ -83,6 +83,11 @@ def damage(path, pattern):
     return f"epochs/{file.name}"
 
 
+def remove_notes(path):
+    for file in path.glob("epochs/*.note"):
+        file.unlink()
+
+
 def test_manifest_files_and_work_do_not_grow(tmp_path):
     ledger, storage, sizes, calls = FakeLedger(0), Faulty(tmp_path), [], []
     Backup.create(tmp_path, ledger.genesis)
@@ -95,7 +100,8 @@ def test_manifest_files_and_work_do_not_grow(tmp_path):
             calls.append(storage.calls - before)
     assert (size_of(tmp_path, ledger), backup.contents.epoch.number) == (48, 12)
     assert (max(sizes), len([*tmp_path.glob("open/*")]), calls[12:24]) == (1, 3, calls[36:])
-    assert backup.contents.epoch.size_bytes == sum(x.stat().st_size for x in tmp_path.glob("ep*/*"))
+    tables = [*tmp_path.glob("epochs/*.epoch"), *tmp_path.glob("epochs/*.snapshot")]
+    assert backup.contents.epoch.size_bytes == sum(each.stat().st_size for each in tables)
 
 
 @pytest.mark.parametrize("old_format", [1, 2])
@@ -223,6 +229,8 @@ def test_overtaken_writer_keeps_the_newer_note(ledger, path):
 def test_malformed_note_of_a_node_or_the_storage_is_ignored(ledger, path, note):
     wrong, honest = json.dumps({"note": note, "runs": []}).encode(), ledger.epoch_signature
     (path / SIGNED_FILE).write_bytes(wrong)
+    assert "signed.json is corrupt" in run("restore", path)
+    remove_notes(path)
     assert "signed.json cannot be trusted" in run("restore", path)
     ledger.epoch_signature = lambda x, endpoint: (
         (wrong, 5) if endpoint == "1" else honest(x, endpoint=endpoint)
@@ -303,6 +311,7 @@ def test_audit_and_check_say_what_they_trusted(ledger, path, tmp_path):
     assert f"{damaged} is corrupt" in run("restore", path)
     assert f"{damaged} is corrupt" in run("audit", path)
     (path / SIGNED_FILE).unlink()
+    remove_notes(path)
     assert f"{damaged} is corrupt" in run("audit", path, "--from-epoch")
 
 
@@ -337,6 +346,7 @@ def test_forged_snapshot_is_refused(ledger, path, tmp_path, monkeypatch):
     shutil.copy(path / SIGNED_FILE, forged)
     shutil.copytree(path / "epochs", forged / "epochs", dirs_exist_ok=True)
     assert "is not the one that nodes signed" in run("restore", forged)
+    remove_notes(forged)
     (forged / SIGNED_FILE).write_bytes(liars.sign(1, liars.built[4]).encode())
     assert "1 of the voters signed epoch 5" in run("audit", forged, "--from-epoch")
     archive_once(liars, Backup(forged))
@@ -352,9 +362,24 @@ def test_scrub_finds_damage_within_30_days_and_after_a_restart(ledger, path, mon
         (scrubber := Scrubber(backup)).work(math.inf)
         found.append(damaged in str(scrubber.damage))
     assert found == [False] * 18 + [True] * 12
-    assert repair(ledger, backup, FAST) == [damaged]
+    assert repair(ledger, backup.storage, FAST) == [damaged]
     for _ in range(100):
         scrubber.work(0)
+    assert scrubber.damage is None
+
+
+def test_scrub_goes_on_past_damage_and_lists_missing_files(path, monkeypatch):
+    damage(path, "*01-*.epoch")
+    damage(path, "*02-*.epoch")
+    next(path.glob("epochs/*03-*.epoch")).unlink()
+    now_ns, scrubber, found = time.time_ns(), Scrubber(Backup(path)), []
+    for day in (0, 7):
+        monkeypatch.setattr(time, "time_ns", lambda day=day: now_ns + day * 86_400 * 10**9)
+        scrubber.work(math.inf)
+        found.append(json.loads((path / "scrub.json").read_text())["damaged"])
+    assert found == [[1, 3], [1, 2, 3]]
+    (path / "lost.json").write_text('{"epochs": [1, 2, 3], "snapshots": []}')
+    scrubber.work(math.inf)
     assert scrubber.damage is None
 
 
@@ -384,17 +409,16 @@ def test_follow_survives_errors_and_reports_only_good_rounds(ledger, path, monke
 
 def test_repair_takes_files_from_a_copy_or_builds_them_again(ledger, path, tmp_path):
     copy = shutil.copytree(path, tmp_path / "copy")
-    damage(copy, "*02-*.epoch")
+    next(copy.glob("epochs/*02-*.epoch")).unlink()
     files = {file.name for file in path.glob("epochs/*")}
     shutil.rmtree(path / "epochs")
     with pytest.raises(DamagedBackupError, match="is missing"):
         Backup(path).require_files()
     ledger.size = 0  # the nodes have deleted their log
-    with pytest.raises(BackupError, match=r"no node provided epochs/0+2-.* still damaged: 1\."):
-        repair(ledger, Backup(path), FAST, DirectoryStorage(copy))
-    assert len([*path.glob("epochs/*")]) == len(files) - 1
+    with pytest.raises(BackupError, match="no file or node has the history of records 4 to 7"):
+        repair(ledger, DirectoryStorage(path), FAST, [DirectoryStorage(copy)])
+    assert not (path / "epochs").exists()
     ledger.size = 22
-    shutil.rmtree(path / "epochs")
     (path / Backup(path).contents.parts[0].name).write_bytes(b"")
-    assert len(repair(ledger, Backup(path), FAST)) == len(files) + 1
+    repair(ledger, DirectoryStorage(path), FAST)
     assert ({file.name for file in path.glob("epochs/*")}, size_of(path, ledger)) == (files, 22)

@@ -82,9 +82,9 @@ async def test_damage_is_located_and_repaired(world: World, tmp_path: Path) -> N
         with reading(world, world.auditor) as client, pytest.MonkeyPatch.context() as patch:
             if not is_honest:
                 patch.setattr(client.proofs, "blocks", lambda *_, **__: [(one, b"")])
-            return repair(client, backup, Throttle(1 << 30))
+            return repair(client, backup.storage, Throttle(1 << 30))
 
-    with pytest.raises(BackupError, match="does not match the file's checksum"):
+    with pytest.raises(BackupError, match="no file or node has records"):
         await asyncio.to_thread(work, is_honest=False)
     assert path.read_bytes() == damaged
     assert await asyncio.to_thread(work, is_honest=True) == [first.name, last.name]

@@ -7,15 +7,12 @@ import json
 import random
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.node.backup_tools import SignedLog
 
 from tallystick import InvalidArgument
 from tallystick_admin.backup_locations import open_storage
-from tallystick_admin.commands.backup import _adopt_members_file
-from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.backups.files import Backup, DamagedBackupError
 from tallystick_node.backups.log_files import (
     CHUNK_BYTES,
@@ -90,16 +87,6 @@ def test_missing_log_file_is_reported_as_damage(
     (tmp_path / first.name).unlink()
     with pytest.raises(DamagedBackupError, match="--repair"):
         backup.require_files()
-
-
-def test_damaged_members_files_do_not_stop_a_backup_from_a_node(
-    log: SignedLog, tmp_path: Path
-) -> None:
-    backup, writer = Backup.create(tmp_path / "backup", log.genesis), Mock()
-    for each in (tmp_path, tmp_path / "backup"):
-        (each / file_name(log.genesis.ledger_id)).write_text("{")
-    _adopt_members_file(tmp_path, backup, writer)
-    writer.import_proofs.assert_called_once_with(())
 
 
 def test_waiting_for_a_repair_starts_an_attempt() -> None:

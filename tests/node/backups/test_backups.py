@@ -510,21 +510,6 @@ async def test_interrupted_restore_blocks_startup_and_can_be_repeated(
     assert NodeIdentity.load(home, 1).restorations
 
 
-async def test_restore_from_a_snapshot_refuses_a_node_whose_archive_lacks_it(
-    world: World, backup: Backup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await run(world, backup)
-    home, notes = kept(world, tmp_path / "node-1"), [decided(world.operator, backup)]
-    check_directory(home, backup, 1)
-    (tmp_path / "signed.json").write_text("{}")
-    for url, why in ((tmp_path / "not-mounted", "no signed epoch"), (tmp_path, "invalid epoch")):
-        monkeypatch.setenv("TALLYSTICK_ARCHIVE__URL", str(url))
-        with pytest.raises(BackupError, match=f"{url}: .*{why}.* Set `url`.* or pass --full"):
-            restore_node(home, backup, 1, notes, from_snapshot=True)
-    check_directory(home, backup, 1)
-    assert restore_node(home, backup, 1, notes) == 0
-
-
 async def test_restore_does_not_overwrite_store_missing_incarnation_file(
     world: World, backup: Backup, tmp_path: Path
 ) -> None:

@@ -25,6 +25,8 @@ DAY_NS = 86_400 * 10**9
 class Log:
     """The position of the applied log, and the first record of the last 91 days."""
 
+    old = None
+
     def __init__(self, rig: Rig, horizon: int) -> None:
         self.horizon, self.asked = horizon, []
         self.reads = SimpleNamespace(log_time_ns=rig.now_ns, next_sequence=10**6)

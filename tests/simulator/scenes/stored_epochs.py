@@ -29,7 +29,7 @@ from tallystick_ledger.governance import restore
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.records import CorrectionReason, Refund, Transfer
 from tallystick_ledger.time_zones import DAY_NS
-from tallystick_node.archive.install import install, stage
+from tallystick_node.archive.install import install
 from tallystick_node.archive_jobs import may_wait
 from tallystick_node.backups.restore import make_store
 from tallystick_node.epochs.notes import SIGNED_FILE, sign_epoch
@@ -269,9 +269,9 @@ async def a_voter_has_the_snapshots_entry(simulation: Simulation) -> None:
     archive.repair()
 
     def try_to_install(node: SimNode) -> None:
-        store, directory = _open(node), node.directory / DATABASE_DIRECTORY
+        store = _open(node)
         last = store.last_index
-        install(store, stage(archive, directory, node.identity, 100_000, lambda *_: None))
+        install(store, archive.stage(node, node.identity))
         if store.last_index != last:
             simulation.checks.fail(f"{node} forgot entries that it has acknowledged")
         store.close()
@@ -370,7 +370,7 @@ async def a_node_joins_a_restored_ledger(simulation: Simulation) -> None:
     def stage_beyond_the_restore_point(node: SimNode) -> None:
         identity = replace(node.identity, restorations=decision(5, bytes(32), 5))
         try:
-            stage(archive, node.directory / "other", identity, 100, lambda *_: None)
+            archive.stage(node, identity)
         except ProofError:
             return
         simulation.checks.fail("a note beyond the restore point was used")
@@ -476,7 +476,7 @@ async def no_note_is_unanimous(simulation: Simulation) -> None:
 
 
 async def a_node_recovers_without_the_archive_section(simulation: Simulation) -> None:
-    """It raises an alarm itself, and catches up once it has the section."""
+    """It raises an alarm, and catches up once it has the section, without a unanimous note."""
     archive = await _begin(simulation)
     await _age(simulation)
     await _has_deleted(simulation)
@@ -489,6 +489,7 @@ async def a_node_recovers_without_the_archive_section(simulation: Simulation) ->
     read = node.running.metrics.registry.get_sample_value
     if not read("tallystick_alarms_total", {"kind": "archive"}):
         simulation.checks.fail(f"{node} does not say that it needs the archive")
+    archive.files[SIGNED_FILE] = replace(archive.collect_signatures(), unanimous=None).encode()
     archive.configure(node)
     _restart(node)
     await until_it_votes(node)

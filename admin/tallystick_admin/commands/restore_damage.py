@@ -1,0 +1,86 @@
+"""What `tallystick restore` says about damaged files, and when it needs consent to go on."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tallystick.cli.support.output import CommandFailed
+from tallystick_ledger.governance.restore import check
+from tallystick_node.admin.key_backup import key_backup_path
+from tallystick_node.backups.files import Backup
+from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.errors import ConfigError
+from tallystick_node.salvage.survey import Survey, first_needed_epoch
+
+# Enough to show a pattern, such as the work of a lifecycle rule.
+_SHOWN_FILES: Final = 10
+
+
+def needed_days(paths: Sequence[Path]) -> int | None:
+    """Returns the days of log before its snapshot that any of these nodes needs, or None for all.
+
+    Each path is a node's directory, a key backup, or a directory of key backups.
+    """
+    files = []
+    for path in paths:
+        found = [*path.glob(CONFIG_FILE)] or [*path.glob(f"*/{CONFIG_FILE}")]
+        files += found or [key_backup_path(path) / CONFIG_FILE]
+    try:
+        archives = [NodeConfig.load(each.parent).archive for each in files]
+    except ConfigError:  # which the check of the keys reports
+        return None
+    days = [each.keep_days for each in archives if each is not None]
+    return max(days) if days and len(days) == len(archives) else None
+
+
+def require_intact(surveyed: Survey) -> None:
+    """Raises `CommandFailed` if any file is damaged, even if a restore could do without it."""
+    damage, backup = _shortened(surveyed.damage), surveyed.backup
+    if not damage and not _is_signed(backup):
+        damage = ["neither nodes nor operators have signed the end of its log"]
+    if not damage and not surveyed.losses:
+        return
+    outcome = f"reach record {backup.contents.next_sequence - 1:,}"
+    if surveyed.losses:
+        outcome = f"lose {', and '.join(surveyed.losses)}"
+    raise CommandFailed(
+        f"{backup.storage} is damaged: {'; '.join(damage)}. A restore would {outcome}.",
+        advice=f"While the ledger is running, run `tallystick backup {backup.storage} --repair`.",
+    )
+
+
+def require_consent(surveyed: Survey, keep_days: int | None) -> None:
+    """Raises `CommandFailed` if nodes that keep this much log would lack any of it."""
+    backup = surveyed.backup
+    first = first_needed_epoch(backup.epochs, surveyed.start.epoch, keep_days)
+    gaps = surveyed.lost.epochs - surveyed.declared.epochs
+    if surveyed.lost_end or max(gaps, default=0) >= first:
+        raise CommandFailed(
+            f"{backup.storage} is damaged: {'; '.join(_shortened(surveyed.damage))}. A restore "
+            f"would lose {', and '.join(surveyed.losses)}.",
+            advice="If a second copy has these files, put them back. If a node survives, run "
+            f"`tallystick backup {backup.storage} --repair --from NODE`. Otherwise add "
+            "--accept-loss.",
+        )
+
+
+def describe_damage(
+    surveyed: Survey, data: dict[str, object], facts: list[tuple[str, str]]
+) -> None:
+    """Adds the damage that a restore works around, and its losses, to a report."""
+    data |= {"damage": surveyed.damage, "losses": surveyed.losses}
+    facts += [("damaged", each) for each in _shortened(surveyed.damage)]
+    facts += [("lost", each) for each in surveyed.losses]
+
+
+def _is_signed(backup: Backup) -> bool:
+    tree = backup.contents.tree
+    if backup.contents.checkpoint or not tree.size:
+        return True
+    decisions = (check(each, backup.genesis) for each in backup.restorations)
+    return any(each.operators and each.restoration.root == tree.root() for each in decisions)
+
+
+def _shortened(damage: list[str]) -> list[str]:
+    more = len(damage) - _SHOWN_FILES
+    return [*damage[:_SHOWN_FILES], f"and {more:,} more"] if more > 0 else damage

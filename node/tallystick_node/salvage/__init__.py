@@ -1,0 +1,1 @@
+"""Makes a consistent backup out of the files that survive. Start at survey.py."""

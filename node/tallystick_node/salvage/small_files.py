@@ -1,0 +1,148 @@
+"""Recovers a backup's genesis, members file, restore decisions and note from their copies."""
+
+import io
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import reduce
+
+from tallystick_ledger.config.text_files import decode_text
+from tallystick_ledger.errors import LedgerError, ProofError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
+from tallystick_ledger.governance.restore import check, check_all, encode_all, parse_all
+from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_node.backups.files import BackupError, Manifest, parse_decisions
+from tallystick_node.epochs.evidence import Evidence, FileKind, files_of_kind, read_evidence
+from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, parse_members
+from tallystick_node.epochs.signed_chain import later_members, newest_members, stored_notes
+from tallystick_node.object_store.storage import CONTENTS_FILE
+from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
+from tallystick_node.salvage.surviving_files import SurvivingFiles
+
+
+def recover_genesis(files: SurvivingFiles, given: Genesis | None) -> Genesis:
+    """Returns the genesis of the ledger that the backup's signed files name.
+
+    Raises:
+        BackupError: No copy of the genesis survives, or the backup is not of the ledger `given`.
+    """
+    original = files.original
+    members = [each.content for each in read_evidence(original, files.listed, FileKind.MEMBERS)]
+    members += [original.read(x) or b"" for x in files.listed if x.startswith("members-")]
+    candidates = []
+    for content in members:
+        with suppress(LedgerError):
+            candidates.append(MembersFile.parse(decode_text(content)).genesis)
+    with suppress(LedgerError):
+        candidates.append(Genesis.decode(original.read(GENESIS_FILE) or b""))
+    candidates += [given] if given else []
+    if not candidates:
+        raise BackupError(
+            f"{GENESIS_FILE} is missing or corrupt. Pass the one in a key backup with --genesis"
+        )
+    # A genesis with a wrong bit may be the valid genesis of a ledger that nobody has signed for.
+    signed = b"".join(original.read(each) or b"" for each in (CONTENTS_FILE, SIGNED_FILE))
+    genesis = max(candidates, key=lambda each: each.ledger_id.hex().encode() in signed)
+    if given not in (None, genesis):
+        raise BackupError("this is a backup of another ledger")
+    _replace(files, GENESIS_FILE, genesis.encode())
+    return genesis
+
+
+def recover_members(files: SurvivingFiles, given: MembersFile) -> MembersFile:
+    """Returns the newest members file. `given` is a verified file from elsewhere."""
+    genesis, name = given.genesis, file_name(given.genesis.ledger_id)
+    others = [newest_members(copy, (), genesis) for copy in files.copies]
+    own = newest_members(files, files.names(), genesis)
+    newest = reduce(later_members, [*others, given], own)
+    try:
+        stored = parse_members(files.read(name), genesis)
+    except ProofError:
+        stored = None
+    if stored is None or (own.steps and not stored.steps):
+        _replace(files, name, newest.encode().encode())
+    elif stored != newest:
+        files.write(name, newest.encode().encode())
+    return newest
+
+
+def recover_decisions(
+    files: SurvivingFiles, genesis: Genesis, manifest: Manifest | None, given: Sequence[Note] | None
+) -> tuple[Note, ...]:
+    """Makes `RESTORED` start with the completed restores, and returns those.
+
+    `given` are the restores that a node reports, or None if no node was asked.
+
+    Raises:
+        BackupError: A decision is lost.
+    """
+    completed = tuple(given or ())
+    for evidence in read_evidence(files, files.names(), FileKind.RESTORED):
+        with suppress(ValueError):
+            notes = parse_all(evidence.content.decode())
+            check_all(notes, genesis)
+            completed = max(completed, notes, key=len)
+    advice = "Copy the file from a node's directory, or from the operator who signed it"
+    try:
+        stored = parse_decisions(files.read(RESTORED_FILE), genesis)
+        check_all(stored[: len(completed)], genesis)
+        for pending in stored[-1:]:
+            check(pending, genesis)
+    except (BackupError, ProofError) as error:
+        if given is None and not _has_evidence(files):
+            raise BackupError(f"cannot use {RESTORED_FILE}: {error}. {advice}") from error
+        stored = None
+    if stored is None or [x.text for x in stored[: len(completed)]] != [x.text for x in completed]:
+        stored = completed
+        _replace(files, RESTORED_FILE, encode_all(completed).encode())
+    count = (manifest.restore_count or 0) if manifest else 0
+    if count > len(stored):
+        raise BackupError(f"{RESTORED_FILE} lacks restore {count} of {CONTENTS_FILE}. {advice}")
+    return stored[: max(count, len(completed))]
+
+
+def recover_note(
+    files: SurvivingFiles, history: History, decisions: Sequence[Note], kept_size: int
+) -> SignedEpoch | None:
+    """Puts the newest valid note into `signed.json`, and returns it."""
+
+    def is_valid(signed: SignedEpoch) -> bool:
+        with suppress(ProofError):
+            return bool(signed.verify(history, decisions, kept_size))
+        return False
+
+    sources = [stored_notes(files, files.names()), *(stored_notes(x, ()) for x in files.copies)]
+    valid = filter(None, (next(filter(is_valid, notes), None) for notes in sources))
+    newest = max(valid, key=lambda each: each.number, default=None)
+    stored = next(filter(is_valid, stored_notes(files, ())), None)
+    if newest is not None and stored is None:
+        _replace(files, SIGNED_FILE, newest.encode())
+    elif newest is not None and newest != stored:  # the writer stores the copy first
+        files.write(SIGNED_FILE, newest.encode())
+    return newest
+
+
+def recover_evidence(
+    files: SurvivingFiles, members: MembersFile, completed: Sequence[Note], note: SignedEpoch | None
+) -> None:
+    """Stores the immutable copies that an archive lacks. Earlier releases wrote none."""
+    wanted = [Evidence.of_restores(completed)] if completed else []
+    wanted += [Evidence.of_note(note)] if note else []
+    if not any(read_evidence(files.original, files.listed, FileKind.MEMBERS)):
+        wanted.append(Evidence.of_members(members, len(completed)))
+    for evidence in wanted:
+        if not evidence.is_in(files.original):
+            files.put_file(evidence.path, io.BytesIO(evidence.content))
+            if _has_evidence(files):
+                files.damage[evidence.path] = f"{evidence.path} is missing or corrupt"
+
+
+def _has_evidence(files: SurvivingFiles) -> bool:
+    return any(files_of_kind(files.listed, kind) for kind in (FileKind.MEMBERS, FileKind.NOTE))
+
+
+def _replace(files: SurvivingFiles, name: str, content: bytes) -> None:
+    """Reports a small file as damaged and replaces it, unless it has this content."""
+    if (stored := files.read(name)) != content:
+        files.damage[name] = f"{name} is {'missing' if stored is None else 'corrupt or outdated'}"
+        files.write(name, content)

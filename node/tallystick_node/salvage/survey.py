@@ -1,0 +1,366 @@
+"""Finds the most complete backup that the surviving files allow, and what it lacks.
+
+The nightly check, a restore, a repair and a new archive all start with `survey`, so they agree on
+what is damaged. It recovers the small files, then the end of the log, and then older epochs.
+
+Invariants:
+
+1. Nothing is written to the backup before `SurvivingFiles.commit`, which deletes no block.
+2. The same files give the same log, so operators with separate copies sign the same decision.
+3. A survey makes nothing trusted. A restore still audits the log from `Survey.start`.
+"""
+
+import tempfile
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from enum import Enum, auto
+from pathlib import Path
+
+from tallystick_core import block_header
+
+from tallystick_ledger.errors import ProofError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_ledger.time_zones import DAY_NS
+from tallystick_node.admin.audit import FileBlocks
+from tallystick_node.archive.old_log import first_local_epoch
+from tallystick_node.backups.check import Trusted, signed_start
+from tallystick_node.backups.files import (
+    Backup,
+    BackupError,
+    DamagedBackupError,
+    LastEpoch,
+    LaterFormatError,
+    Manifest,
+    parse_decisions,
+)
+from tallystick_node.backups.log_files import JoinedFiles
+from tallystick_node.epochs.chain import Epochs
+from tallystick_node.epochs.lost_history import LOST_FILE, LostHistory
+from tallystick_node.epochs.signed_chain import newest_signed_chain, stored_notes
+from tallystick_node.epochs.table_file import DamagedFileError
+from tallystick_node.object_store.storage import CONTENTS_FILE, Storage
+from tallystick_node.peers.identity import RESTORED_FILE
+from tallystick_node.salvage import small_files
+from tallystick_node.salvage.rebuild import rebuild_epochs, rebuild_manifest
+from tallystick_node.salvage.surviving_files import SurvivingFiles
+from tallystick_node.salvage.surviving_log import Fetch, SurvivingLog, next_sequence
+
+
+class Start(Enum):
+    """The point from which the log must have no gap."""
+
+    GENESIS = auto()
+    SIGNED_SNAPSHOT = auto()
+    ANY_SNAPSHOT = auto()
+    """Enough to continue a backup: nodes sign later epochs only if the snapshot was right."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """What a survey looks for, and what it may use besides the backup.
+
+    Attributes:
+        read_days: The days before the start whose files are read, or None for all. Older files
+            only have to exist.
+        keeps_tail: Whether to look for blocks beyond an intact manifest.
+        genesis: From a trusted source.
+        read_members: Returns a verified members file from elsewhere, if there is one.
+        restores: The restores that a node reports.
+        copies: Other places that have an `epochs/` directory.
+        on_epoch: Called with the number of each checked epoch, and of the last.
+    """
+
+    start: Start = Start.SIGNED_SNAPSHOT
+    read_days: int | None = 0
+    keeps_tail: bool = False
+    genesis: Genesis | None = None
+    read_members: Callable[[Genesis], MembersFile | None] = lambda _: None
+    restores: Sequence[Note] | None = None
+    copies: Sequence[Storage] = ()
+    nodes: Sequence[Fetch] = ()
+    on_epoch: Callable[[int, int], None] = lambda _, __: None
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """A consistent `backup`, whose storage is `files`.
+
+    Attributes:
+        declared: The history that an operator has declared lost.
+        lost: The history that is lost, whether declared or not.
+        lost_end: What is lost at the end of the log, or "".
+    """
+
+    backup: Backup
+    files: SurvivingFiles
+    start: Trusted
+    declared: LostHistory
+    lost: LostHistory
+    lost_end: str
+
+    @property
+    def damage(self) -> list[str]:
+        """What is wrong with the stored files, apart from the declared losses."""
+        found = sorted(self.files.damage.items())
+        return [text for path, text in found if not self.declared.covers(path)]
+
+    @property
+    def losses(self) -> list[str]:
+        """What cannot be recovered, and has not been declared lost."""
+        new = LostHistory(self.lost.epochs - self.declared.epochs)
+        history = [new.describe(self.backup.epochs)] if new.epochs else []
+        return [*history, self.lost_end] if self.lost_end else history
+
+    def declare_losses(self) -> None:
+        """Makes the declaration name exactly the lost files, with the next commit."""
+        if self.lost != self.declared:
+            self.files.write(LOST_FILE, self.lost.encode())
+
+
+def has_backup_files(storage: Storage) -> bool:
+    return any(x.startswith((CONTENTS_FILE, "epochs/", "log/", "open/")) for x in storage.names())
+
+
+@contextmanager
+def survey(storage: Storage, scope: Scope) -> Iterator[Survey]:
+    """Opens whatever survives of a backup, even while a writer extends it.
+
+    Raises:
+        BackupError: Nothing can be recovered, or the files contradict what nodes have signed.
+        StorageError, OSError: The storage is unreachable, which is never taken for damage.
+    """
+    with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
+        files = SurvivingFiles(storage, scope.copies, Path(scratch))
+        if not has_backup_files(files):
+            raise BackupError(f"no backup found in {storage}")
+        yield _Surveyor(files, scope, stack).run()
+
+
+def first_needed_epoch(chain: Epochs, start: int, keep_days: int | None) -> int:
+    """Returns the oldest epoch that a node copies if it starts at a snapshot. None keeps all."""
+    if not start or keep_days is None:
+        return 1
+    return min(start, first_local_epoch(chain.summaries[:start], keep_days, time.time_ns()))
+
+
+class _Surveyor:
+    _backup: Backup
+
+    def __init__(self, files: SurvivingFiles, scope: Scope, stack: ExitStack) -> None:
+        self._files, self._scope, self._stack = files, scope, stack
+        self._lost_end = self._lost_signature = ""
+        self._genesis = genesis = small_files.recover_genesis(files, scope.genesis)
+        given = scope.read_members(genesis) or MembersFile(genesis)
+        self._known = History.kept(given)
+        self._members = small_files.recover_members(files, given)
+        # Before the manifest, so that a running writer cannot make the manifest look outdated.
+        self._first_note = next(stored_notes(files, ()), None)
+        self._stored = self._open_manifest()
+        manifest = self._stored.contents if self._stored else None
+        self._completed = small_files.recover_decisions(files, genesis, manifest, scope.restores)
+        if manifest is not None and self._is_superseded(manifest):
+            files.damage[CONTENTS_FILE] = f"{CONTENTS_FILE} is from before the last restore"
+            self._stored = None
+        self._decisions = self._stored.restorations if self._stored else self._completed
+        restores = [Restoration.parse(each.text) for each in self._decisions]
+        self._log = SurvivingLog(files, genesis, restores, scope.nodes)
+        self._declared = LostHistory.read(files)
+        self._signed_size = 0
+
+    def run(self) -> Survey:
+        files, stored = self._files, self._stored
+        decisions = parse_decisions(files.read(RESTORED_FILE), self._genesis)
+        decisions = self._decisions if stored else decisions
+        history, size = History.kept(self._members), stored.contents.tree.size if stored else 0
+        note = small_files.recover_note(files, history, decisions, size)
+        with suppress(ProofError):
+            if self._first_note and self._first_note.verify(history, decisions):
+                self._signed_size = self._first_note.tree_size
+        if stored is not None and self._is_intact(stored) and not self._has_later_log(stored):
+            self._backup = stored
+        else:
+            self._rebuild_end(self._signed_snapshot(decisions))
+        start, lost, has_damage = self._recover_history()
+        # Later blocks may follow a gap, or cite an epoch that is lost or has just been rebuilt.
+        has_gap = lost.epochs - self._declared.epochs or max(lost.epochs, default=0) > start.epoch
+        if has_gap or (has_damage and self._lost_end):
+            self._rebuild_end(start.epoch)
+            start, lost, _ = self._recover_history()
+        if self._backup.contents.epoch is not None:
+            small_files.recover_evidence(files, self._members, self._completed, note)
+        lost_end = self._lost_end or self._lost_signature
+        return Survey(self._backup, files, start, self._declared, lost, lost_end)
+
+    # -- the end of the log ----------------------------------------------------------------------
+
+    def _open_manifest(self) -> Backup | None:
+        files, backup = self._files, None
+        try:
+            backup = Backup(files)
+            backup.signed_checkpoint()
+        except LaterFormatError:
+            raise
+        except BackupError as error:
+            is_there = CONTENTS_FILE in files.listed
+            files.damage[CONTENTS_FILE] = str(error) if is_there else f"{CONTENTS_FILE} is missing"
+            if backup is not None and not self._scope.nodes:
+                self._lost_signature = "the nodes' signatures on the newest records"
+            return None
+        return backup
+
+    def _is_superseded(self, manifest: Manifest) -> bool:
+        """Returns whether a manifest describes log that a completed restore has discarded."""
+        later = () if manifest.restore_count is None else self._completed[manifest.restore_count :]
+        return any(Restoration.parse(each.text).size < manifest.tree.size for each in later)
+
+    def _is_intact(self, stored: Backup) -> bool:
+        """Returns whether the manifest is current, and agrees with intact log files."""
+        damage = self._files.damage
+        try:
+            self._stack.enter_context(stored.pinned())
+            stored.verify_checksums(())
+        except DamagedBackupError as error:
+            if isinstance(cause := error.__cause__, DamagedFileError):
+                damage[cause.path] = str(cause)
+            else:
+                damage["log"] = str(error)
+            return False
+        if self._signed_size > stored.contents.tree.size or not _describes_its_log(stored):
+            damage[CONTENTS_FILE] = f"{CONTENTS_FILE} is corrupt or outdated"
+        return CONTENTS_FILE not in damage
+
+    def _has_later_log(self, stored: Backup) -> bool:
+        scope, contents = self._scope, stored.contents
+        takes_epochs = (scope.keeps_tail or scope.copies) and (contents.epoch or not contents.parts)
+        if takes_epochs and self._log.end_of_epochs() > contents.next_sequence:
+            return True
+        return scope.keeps_tail and self._log.end_of_log_files() > contents.next_sequence
+
+    def _signed_snapshot(self, decisions: Sequence[Note]) -> int | None:
+        """Prefers the files of the signed chain, and returns the latest start that it allows."""
+        with suppress(ProofError, DamagedFileError):
+            if chain := newest_signed_chain(self._files, self._genesis, decisions, self._known):
+                numbers = range(1, chain.signed.number + 1)
+                self._log.preferred |= {chain.epochs.path(each)[0] for each in numbers}
+                if self._scope.start is not Start.ANY_SNAPSHOT:
+                    return chain.epochs.newest_snapshot()
+        return None
+
+    def _rebuild_end(self, latest_start: int | None) -> None:
+        """Replaces the manifest by one for all blocks that follow the newest usable snapshot."""
+        log, old = self._log, self._old_manifest()
+        known_end = max(log.end_of_log_files(), log.end_of_epochs() if old.epoch else 1)
+        new = self._longest_manifest(old, latest_start, max(known_end, old.next_sequence))
+        if new.tree.size < old.tree.size:
+            known_end = max(known_end, old.next_sequence)
+        known_end = max(known_end, new.next_sequence + self._signed_size - new.tree.size)
+        if not new.tree.size and known_end > 1:
+            cause = min(self._files.damage.values(), default="files are missing")
+            raise BackupError(
+                f"{cause}. These files alone cannot be restored: the log lacks its start, and "
+                "no signed snapshot can be used instead. Add a stopped node's files with "
+                f"`tallystick backup {self._files} --from NODE`, or a running node's with "
+                "`--copy NODE/db`"
+            )
+        if not new.checkpoint and new.next_timestamp_ns > time.time_ns() + DAY_NS:
+            raise BackupError(
+                f"record {new.next_sequence - 1:,} is unsigned and dated in the future. Check this "
+                "machine's clock, and who can write to the backup"
+            )
+        self._lost_end = _describe_lost_end(new, known_end) if known_end > new.next_sequence else ""
+        self._files.write(CONTENTS_FILE, new.encode())
+        self._backup = Backup(self._files)
+
+    def _old_manifest(self) -> Manifest:
+        """Returns the stored manifest or an empty one, in the format that the files have."""
+        old = self._stored.contents if self._stored else Manifest()
+        paths = self._files.listed if old.parts else self._files.names()
+        if old.epoch is None and any(each.startswith("epochs/") for each in paths):
+            old = replace(old, epoch=LastEpoch())
+        return (
+            old if old.restore_count is None else replace(old, restore_count=len(self._completed))
+        )
+
+    def _longest_manifest(self, old: Manifest, latest_start: int | None, until: int) -> Manifest:
+        limit = latest_start if old.epoch else 0
+        starts = (x for x in self._log.starts() if limit is None or len(x.summaries) <= limit)
+        new = rebuild_manifest(self._log, next(starts), old, self._members, until)
+        # An epoch ends only with the next block. A restored ledger may add to it instead.
+        is_for_restore = self._scope.start is not Start.ANY_SNAPSHOT
+        if is_for_restore and not new.parts and (earlier := next(starts, None)):
+            reopened = rebuild_manifest(self._log, earlier, old, self._members, until)
+            return reopened if reopened.tree == new.tree else new
+        return new
+
+    # -- older epochs ----------------------------------------------------------------------------
+
+    def _recover_history(self) -> tuple[Trusted, LostHistory, bool]:
+        """Returns the start, what is lost, and whether any epoch was damaged."""
+        chain, start, files = self._backup.epochs, self._start(), self._files
+        damaged = self._damaged_epochs(chain, start.epoch)
+
+        def has_log(number: int) -> bool:
+            return files.find_intact(*chain.path(number))
+
+        if self._scope.start is Start.ANY_SNAPSHOT:
+            wanted = damaged
+        else:  # a restore skips older snapshots, and does not search for a declared loss again
+            old = (x for x in damaged if not has_log(x) and x not in self._declared.epochs)
+            wanted = {*old, *(each for each in damaged if each > start.epoch)}
+        rebuild_epochs(self._log, chain, wanted)
+        self._backup.epochs = chain = Epochs(files.read_range, chain.summaries)
+        epochs = frozenset(each for each in damaged if not has_log(each))
+        snapshots = frozenset(x for x in damaged - epochs if not self._log.has_files(chain, x))
+        return self._start() if wanted else start, LostHistory(epochs, snapshots), bool(damaged)
+
+    def _start(self) -> Trusted:
+        backup = self._backup
+        if self._scope.start is Start.GENESIS or backup.contents.epoch is None:
+            return Trusted()
+        if self._scope.start is Start.ANY_SNAPSHOT:
+            return Trusted(backup.epochs.newest_intact_snapshot())
+        try:
+            return signed_start(backup, self._genesis, backup.restorations, self._known)
+        except BackupError as error:
+            raise BackupError(f"{error}. Pass --full to verify the log from the genesis") from error
+
+    def _damaged_epochs(self, chain: Epochs, start: int) -> set[int]:
+        count, damaged = len(chain.summaries), set()
+        first_read = first_needed_epoch(chain, start, self._scope.read_days)
+        suspects = self._backup.missing_epochs(self._files.listed)
+        suspects |= self._declared.epochs | self._declared.snapshots
+        for number in range(1, count + 1):
+            must_read = number >= first_read or number in suspects
+            if must_read and not self._log.has_files(chain, number):
+                damaged.add(number)
+            self._scope.on_epoch(number, count)
+        return damaged
+
+
+def _describes_its_log(backup: Backup) -> bool:
+    """Returns whether the manifest's unsigned numbers agree with its intact log files."""
+    contents, first = backup.contents, backup.epochs.end.next_sequence
+    if not contents.parts:
+        return contents.next_sequence == first
+    with backup.reading(), closing(JoinedFiles(backup, contents.parts[-1:])) as joined:
+        last = deque(FileBlocks(joined), maxlen=1)
+    if not last or contents.parts[0].first_sequence > first:
+        return False
+    header = block_header(last[0])
+    end = (next_sequence(last[0]), header.timestamp_ns + header.record_count, header.rules_version)
+    return end == (contents.next_sequence, contents.next_timestamp_ns, contents.rules_version)
+
+
+def _describe_lost_end(kept: Manifest, known_end: int) -> str:
+    since = datetime.fromtimestamp(kept.next_timestamp_ns // 10**9, UTC)
+    return (
+        f"records {kept.next_sequence:,} to {known_end - 1:,}, with all payments after "
+        f"{since:%Y-%m-%d %H:%M:%S} UTC"
+    )

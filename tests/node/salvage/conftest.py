@@ -1,0 +1,50 @@
+"""Gives each test its own copy of one prepared ledger, as the working directory."""
+
+import shutil
+import time
+from contextlib import chdir
+from pathlib import Path
+
+import pytest
+from structlog.testing import capture_logs
+from tests.earlier_clock import earlier_clock
+from tests.node.salvage.small_ledger import DAYS, Site
+
+from tallystick import ArchiveUnavailable
+from tallystick_cluster.layout import create_cluster
+from tallystick_node.writing.tick_proposer import Ticker
+
+DAY_S = 86_400
+
+
+def _set_environment(patch):
+    patch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
+    patch.delenv("TALLYSTICK_PROFILE", raising=False)
+    patch.setattr(Ticker, "is_tick_due", lambda *_: False)  # so that each record is a known one
+    patch.setattr("os.fsync", lambda _: None)
+
+
+@pytest.fixture(scope="session")
+def prepared(tmp_path_factory):
+    """Its last record is from yesterday at noon, UTC."""
+    made = Site(tmp_path_factory.mktemp("site"), tmp_path_factory.mktemp("older"))
+    behind_s = sum(DAYS) * DAY_S + int(time.time()) % DAY_S + DAY_S // 2
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        chdir(made.folder),
+        earlier_clock(behind_s) as behind_ns,
+        capture_logs(),
+    ):
+        _set_environment(patch)
+        create_cluster(Path("cluster").resolve(), node_count=1, now_ns=time.time_ns())
+        made.prepare(behind_ns)
+    return made
+
+
+@pytest.fixture
+def site(prepared, tmp_path, monkeypatch):
+    _set_environment(monkeypatch)
+    monkeypatch.setattr(ArchiveUnavailable, "retryable", False)  # saves waiting for deadlines
+    monkeypatch.chdir(shutil.copytree(prepared.folder, tmp_path / "site"))
+    with capture_logs():  # or the node's log would mix with the commands' output
+        yield prepared
