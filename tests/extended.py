@@ -16,6 +16,7 @@ _FULL_SIZES: Final = (
     "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
     "cluster/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
     "differential/rules/test_check_order.py::test_two_violations*[spec-",
+    "operations/test_shop_hosts.py",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
     "faults/test_failing_calls.py::*[fdatasync ENOSPC]",
     "faults/test_failing_calls.py::test_leader*[pwrite EIO]",
@@ -24,6 +25,7 @@ _FULL_SIZES: Final = (
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )
 _FURTHER_SEEDS: Final = (
+    "cluster/test_shop_losses.py::test_further_pairs",
     "core/test_raft_chaos.py",
     "differential/machines/",
     "released/test_key_migration.py::*[120]",

@@ -93,6 +93,8 @@ MAX_FULL_ANSWERS: Final = 5
 # timeout.
 MEMBERS_EVERY_S: Final = 600.0
 MEMBERS_TIMEOUT_S: Final = 5.0
+# How often a server's client reads its profile again while nodes fail.
+RELOAD_PROFILE_EVERY_S: Final = 2.0
 # How often a client asks every address for the membership after meeting an unknown CA. A read's
 # default deadline allows a second fetch.
 UNVERIFIED_FETCH_EVERY_S: Final = 10.0

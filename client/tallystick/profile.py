@@ -51,6 +51,8 @@ CLUSTER_FILE: Final = "cluster.json"
 CLUSTER_DIRECTORY: Final = "tallystick-cluster"
 # The directory of key files, next to the profile.
 KEYS_DIRECTORY: Final = "keys"
+# The profile to hand out, next to an operator's. It has the addresses for other machines.
+CLIENT_DIRECTORY: Final = "client"
 PATH_VARIABLE: Final = f"{PREFIX}PROFILE"
 _USER_DIRECTORY: Final = Path("~/.config/tallystick")
 _PEM: Final = "-----BEGIN CERTIFICATE-----"

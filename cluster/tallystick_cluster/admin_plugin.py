@@ -61,7 +61,8 @@ class Plugin(LocalCluster):
 
     def catch_up(self, raft_id: int, on_copied: Callable[[int, int], None]) -> CatchUpResult:
         layout = ClusterLayout.open(self.directory)
-        start_node(layout, raft_id)
+        if process_of(layout, raft_id) is None:  # a running shop restarts its nodes
+            start_node(layout, raft_id)
         directory = layout.node_directory(raft_id)
         while process_of(layout, raft_id) is not None:
             may_vote = may_vote_again(directory)  # first, so that the statuses are not older

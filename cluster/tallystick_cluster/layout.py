@@ -24,10 +24,12 @@ from typing import Final
 
 import tomlkit
 
+from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
-from tallystick.profile import KEYS_DIRECTORY
-from tallystick.texts.text_files import write_text
+from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.texts.text_files import read_toml, write_text
 from tallystick_admin import pki
+from tallystick_admin.commands.addresses import is_loopback, parse_host
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
 from tallystick_admin.genesis_parameters import DEFAULT_ORIGIN, GenesisParameters
@@ -122,6 +124,24 @@ class ClusterLayout:
         """Returns the local cluster that a node directory belongs to, or None."""
         directory = node.resolve().parent
         return cls.open(directory) if (directory / CLUSTER_FILE).exists() else None
+
+
+def public_address(layout: ClusterLayout, node: NodeAddress) -> str | None:
+    """Returns the client address of a node that listens for other machines, or None."""
+    with suppress(ConfigurationError, LookupError, TypeError):  # a lost node has no settings
+        settings = read_toml(layout.node_directory(node.raft_id) / "node.toml")
+        if not is_loopback(parse_host(str(settings["listen_client"]))):
+            return str(settings["nodes"][str(node.raft_id)]["client"])
+    return None
+
+
+def write_client_profile(layout: ClusterLayout) -> None:
+    """Writes a profile without secrets, to hand out."""
+    (client := layout.directory / CLIENT_DIRECTORY).mkdir(exist_ok=True)
+    (client / CA_CERTIFICATE_FILE).write_bytes(layout.ca_pem)
+    (client / GENESIS_FILE).write_bytes(layout.genesis)
+    endpoints = tuple(public_address(layout, node) or node.client for node in layout.nodes)
+    write_profile(client / FILE_NAME, endpoints=endpoints)
 
 
 def free_addresses(count: int) -> list[str]:

@@ -24,8 +24,9 @@ from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin import pki
 from tallystick_admin.agreed_membership import agreed_restorations, newest_status
+from tallystick_admin.commands.addresses import local_address
 from tallystick_admin.errors import ClusterError, NodeFailedError, NotReadyError
-from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_admin.file_names import find_authority
 from tallystick_admin.node_status import POLL_S
 from tallystick_cluster.errors import AdditionCancelledError
 from tallystick_cluster.layout import (
@@ -34,6 +35,7 @@ from tallystick_cluster.layout import (
     free_addresses,
     node_toml,
     prepare_node,
+    write_client_profile,
 )
 from tallystick_cluster.manage import (
     ask_status,
@@ -169,6 +171,7 @@ def sync_after_move(layout: ClusterLayout, raft_id: int) -> None:
     moved = _read_node_address(layout.node_directory(raft_id))
     nodes = tuple(moved if node.raft_id == raft_id else node for node in layout.nodes)
     _save(layout, now := replace(layout, nodes=nodes))
+    write_client_profile(now)
     if stop_nodes(now, [raft_id]):
         start_node(now, raft_id)
         wait_answer(now, raft_id, STEP_TIMEOUT_S)
@@ -177,7 +180,8 @@ def sync_after_move(layout: ClusterLayout, raft_id: int) -> None:
 def _read_node_address(directory: Path) -> NodeAddress:
     found = NodeConfig.load(directory)
     metrics = found.listen_metrics or ""
-    return NodeAddress(found.raft_id, found.listen_client, found.listen_peer, metrics)
+    client, peer = map(local_address, (found.listen_client, found.listen_peer))
+    return NodeAddress(found.raft_id, client, peer, metrics)
 
 
 def _add_node_lock(layout: ClusterLayout) -> AbstractContextManager[None]:
@@ -267,9 +271,7 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
         shutil.rmtree(directory / IDENTITY_DIRECTORY)  # the ledger does not know these keys yet
     address = NodeAddress(raft_id, *free_addresses(3))
     larger = replace(layout, nodes=(*others, address))
-    prepare_node(
-        layout, pki.read_ca(layout.directory / AUTHORITY_DIRECTORY), raft_id, time.time_ns()
-    )
+    prepare_node(layout, pki.read_ca(find_authority(layout.directory)), raft_id, time.time_ns())
     write_text(directory / CONFIG_FILE, node_toml(larger, address) + _archive_section(layout))
     return larger, address
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import write_text
-from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
+from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses, public_address
 from tallystick_cluster.manage import process_of
 from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.config import CONFIG_FILE
@@ -18,7 +18,8 @@ _ADDRESSES: Final = ("client", "peer", "metrics")
 def reassign_taken_ports(layout: ClusterLayout) -> dict[str, str]:
     """Replaces occupied ports in a stopped cluster, and maps old addresses to new.
 
-    Does nothing while any node is running, because that node would not see the change.
+    Does nothing while any node is running, because that node would not see the change. A node
+    that other machines use keeps its ports.
 
     Raises:
         ClusterError: There are not enough free ports.
@@ -26,7 +27,8 @@ def reassign_taken_ports(layout: ClusterLayout) -> dict[str, str]:
     """
     if any(process_of(layout, node.raft_id) is not None for node in layout.nodes):
         return {}
-    used = [asdict(node)[name] for node in layout.nodes for name in _ADDRESSES]
+    private = [node for node in layout.nodes if public_address(layout, node) is None]
+    used = [asdict(node)[name] for node in private for name in _ADDRESSES]
     taken = [address for address in used if is_taken(address)]
     moved = dict(zip(taken, free_addresses(len(taken)), strict=True))
     directories = [layout.node_directory(node.raft_id) for node in layout.nodes]

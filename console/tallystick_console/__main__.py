@@ -18,6 +18,7 @@ from tallystick_console.web.text import compile_templates
 from tallystick_gateway import background
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.ledger_health import follow_profile
 from tallystick_gateway.customers.sign_up import open_kinds
 from tallystick_gateway.runtime.supervisor import notify_ready, run_child
 from tallystick_gateway.settings import Settings
@@ -35,6 +36,8 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
     )
     ledger = Client.from_profile(profile, key=key, read_deadline_s=deadline_s)
     async_ledger = AsyncClient.from_profile(profile, key=key, read_deadline_s=deadline_s)
+    for client in (ledger, async_ledger):
+        follow_profile(client, profile)
     console = ConsoleContext(settings, keys, ledger, async_ledger)
     site = Site(
         own.title,

@@ -1,186 +1,89 @@
-"""`tallystick shop` goes from a URL to a shop that runs without its OWNER keys, and can grow."""
+"""`tallystick shop` does what its guide says: it opens, sells, is restored and grows."""
 
 import json
 import re
 import shutil
-import subprocess
 import time
-from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
 
-import httpx
 import pytest
-from anyio.from_thread import start_blocking_portal
+from tests.cluster.shop_guide import Guide, Host, invoke, model, run, running_shop  # noqa: F401
 from tests.console.browsing import Visitor, tile
 from tests.console.conftest import eventually
-from tests.gateway import fake_model
-from tests.gateway.conftest import HELLO
-from tests.gateway.processes import TALLYSTICK
 
 from tallystick import ConfigurationError
-from tallystick_cluster.dev import shop as setup
-from tallystick_cluster.dev.directory import DevMarket, running_nodes
-from tallystick_cluster.dev.shop import back_up_node_keys
 from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses
-from tallystick_cluster.manage import kill_node, process_of
-from tallystick_gateway import Route, Settings
+from tallystick_cluster.manage import kill_node, process_of, start_all, stop_nodes
+from tallystick_cluster.shop import setup
+from tallystick_cluster.shop.directory import Shop
+from tallystick_gateway import Route
 from tallystick_gateway.settings import Console
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
-def run(directory, *words):
-    return subprocess.run(
-        [TALLYSTICK, *words], cwd=directory, capture_output=True, text=True, check=False
-    )
+def manage_in_console(guide, host, link):
+    """Doubles the prices, and takes a provider, while the keys are offline."""
+    seller, cost = Visitor(guide.origin, link), guide.cost(host)
+    assert tile(seller.page("/codes"), "In the float") == "9,990.00 USD"
+    form = {"model": guide.model, "before": "input=0.15,output=0.60", "input": "0.3"}
+    wrong = seller.post("/own-prices", **form, output="1,2")
+    assert (wrong.status_code, "output: expected" in wrong.text) == (400, True)
+    assert 'value="1,2"' in wrong.text
+    assert seller.post("/own-prices", **form, output="1.2", cache_read="0.1").status_code == 303
+    assert seller.post("/own-prices", **form, output="9").status_code == 409
+    eventually(lambda: guide.cost(host) == 2 * cost)
+    guide.take_provider(host, seller, Host(host.home / "lab"))
+    assert seller.post("/providers/invite", name="lab").status_code == 400
 
 
-@contextmanager
-def running_shop(directory, *words):
-    """Yields what the command has printed, and the seller's link."""
-    command = [TALLYSTICK, "shop", *words]
-    with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            said = ""
-            while "Ctrl-C" not in said:
-                said += (line := process.stdout.readline())
-                assert line, said
-            yield said, re.search(r"http\S+#\w+", said)[0]
-        finally:
-            process.terminate()
-    assert process.returncode == 0
-
-
-@pytest.fixture
-def model():
-    with (
-        start_blocking_portal() as portal,
-        portal.wrap_async_context_manager(fake_model.running()) as it,
-    ):
-        yield it
-
-
-def test_a_shop_runs_without_its_keys_keeps_its_prices_and_grows(tmp_path, model):
-    (listen,), home = free_addresses(1), tmp_path / "shop"
-    words = model.url, "--listen", listen, "--price", "input=1,output=4"
-    words += "--time-zone", "Asia/Shanghai"
-    origin, safe = f"http://{listen}", tmp_path / "safe"
-    with running_shop(tmp_path, *words) as (said, _):
-        assert re.findall(r"^  shop/(\w+)", said, re.MULTILINE) == ["keys", "authority", "keep"]
+@pytest.mark.timeout(600)
+def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model):  # noqa: F811
+    first, second = Host(tmp_path / "first"), Host(tmp_path / "second")
+    guide = Guide(tmp_path, model.url, str(tmp_path / "backup"))
+    with guide.open(first) as (said, link):
         assert "which everybody on the ledger can read" in said
-    safe.mkdir()
-    for name in ("keys", "authority", "keep"):
-        shutil.move(home / name, safe)
-    assert not [x for x in home.rglob("*.key") if x.parent.name not in {"gateway", "identity"}]
-    (name,) = Settings.load(home / "gateway").routes
+        assert "already running" in invoke(first.home, "shop")[1]
+        logged = json.loads(first.succeed("gateway audit-log --json"))["entries"]
+        assert logged[-1]["actor"].startswith("command:")
+        for command in ("status", "bill", "account list", "cluster status"):
+            first.succeed(command)
+        manage_in_console(guide, first, link)
+        guide.lose_under_load(first, second)
 
-    def cost():
-        headers, body = {"x-api-key": key}, {"model": name, "messages": HELLO}
-        reply = httpx.post(
-            f"{origin}/v1/chat/completions", json=body, headers=headers, trust_env=False, timeout=60
-        )
-        return reply.headers.get("x-tallystick-cost")
-
-    with running_shop(tmp_path, *words) as (said, link):
-        assert "off this machine" not in said
-        assert "already running" in run(tmp_path, "shop").stderr
-        logged = json.loads(run(home, "gateway", "audit-log", "--json").stdout)["entries"]
-        assert {each["actor"].partition(":")[0] for each in logged} == {"command"}
-        added = run(
-            home, "gateway", "add-customer", "ann", "--managed", "--monthly", "5 USD", "--json"
-        )
-        key, seller = json.loads(added.stdout or added.stderr)["api_key"], Visitor(origin, link)
-        assert run(home, "top-up", "credit", "ann", "10 USD", "--id", "1").returncode == 0
-        assert (cost(), tile(seller.page("/codes"), "In the float")) == (
-            "0.000027 USD",
-            "9,990.00 USD",
-        )
-
-        form = {"model": name, "before": "input=1,output=4", "input": "2", "cache_read": "0.5"}
-        wrong = seller.post("/own-prices", **form, output="8,5")
-        assert (wrong.status_code, "output: expected" in wrong.text) == (400, True)
-        assert 'value="8,5"' in wrong.text
-        assert seller.post("/own-prices", **form, output="8").status_code == 303
-        assert seller.post("/own-prices", **form, output="9").status_code == 409
-        eventually(lambda: cost() == "0.000054 USD")
-
-        (lab := tmp_path / "lab").mkdir()
-        (lab / "invitation.json").write_bytes(seller.post("/providers/invite", name="lab").content)
-        assert seller.post("/providers/invite", name="lab").status_code == 400
-        offer = "--upstream", model.url, "--model", "other", "--price", "input=1,output=1"
-        joined = run(lab, "gateway", "join", "invitation.json", *offer)
-        assert joined.returncode == 0, joined.stderr
-        shown = seller.post("/providers/accept", file=(lab / "lab.provider.json").read_text())
-        assert "The offer of lab" in shown.text
-
-    for each in safe.iterdir():
-        shutil.move(each, home)
-    with running_shop(tmp_path, *words) as (said, _):
-        assert "input 2, output 8, cache_read 0.5" in said
+    with guide.restore(second) as (said, link):
+        assert "input 0.3, output 1.2, cache_read 0.1" in said
+        assert "lab" in second.succeed("gateway providers")
+        guide.check_that_the_original_does_not_sell(first)
         for _ in range(2):
-            grown = run(tmp_path, "cluster", "add", "--dir", "shop")
-            assert grown.returncode == 0, grown.stderr
-        layout = ClusterLayout.open(home)
+            second.succeed("cluster add")
+        layout = ClusterLayout.open(second.shop)
         kill_node(layout, 1)
-        eventually(lambda: cost() == "0.000054 USD")
-        eventually(lambda: process_of(layout, 1))
+        shutil.rmtree(layout.node_directory(1))
+        eventually(lambda: guide.cost(second))
     assert not any(process_of(layout, each) for each in (1, 2, 3))
 
-
-def test_what_the_guide_says_to_keep_restores_an_older_shop(tmp_path, model, repository_root):
-    guide = (repository_root / "docs/guides/shop.md").read_text()
-    guide = guide.replace(" /backup/", " ../backup/").replace("--decide", "--decide --yes")
-    home, safe = tmp_path / "shop", tmp_path / "safe"
-
-    def succeed(*words):
-        done = run(home, *words)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
-
-    def follow_guide(commands):
-        for line in re.findall(rf"^tallystick ((?:{commands}) .*)", guide, re.MULTILINE):
-            succeed(*line.split())
-
-    with running_shop(tmp_path, model.url, "--listen", *free_addresses(1)):
-        succeed("gateway", "add-customer", "ann", "--managed")
-    shutil.rmtree(home / "keep")  # as release 0.5.0 left a shop
-    (home / "shop.json").write_text('{"api_key": "", "is_ready": true}')
-    with running_shop(tmp_path) as (said, _):
-        assert "shop/keep" in said
-        succeed("top-up", "credit", "ann", "10 USD", "--id", "1")
-        follow_guide("key add|backup|gateway backup")
-
-    for folder in re.findall(r"^\| `(\w+)/`", guide, re.MULTILINE):
-        shutil.copytree(home / folder, safe / folder)
-    (safe / "gateway").mkdir()
-    for pattern in ("*", "gateway/gateway.toml", "gateway/secret", "gateway/*.key"):
-        for path in filter(Path.is_file, home.glob(pattern)):
-            shutil.copy(path, safe / path.relative_to(home))
-    shutil.rmtree(home)
-    safe.rename(home)
-    follow_guide("restore|gateway restore")
-    with running_shop(home, "--dir", "."):
-        succeed("top-up", "credit", "ann", "5 USD", "--id", "2")
-        assert "can spend 9985.00 USD" in succeed("account", "show", "float.USD")
+    with running_shop(second.home) as (_, link):
+        eventually(lambda: guide.cost(second))
+        seller = Visitor(guide.origin, link)
+        eventually(lambda: "tallystick node recover shop/node-1" in seller.get("/revenue").text)
+        assert "3 nodes vote again" in run(second.home, "node", "recover", "shop/node-1").stdout
 
 
 def test_keys_of_a_node_on_another_disk_are_saved_in_the_shop(tmp_path):
     home = tmp_path / "shop"
     create_cluster(home, node_count=1, now_ns=time.time_ns())
     (home / "node-1").symlink_to((home / "node-1").rename(tmp_path / "data"))
-    back_up_node_keys(DevMarket(home, "shop"))
+    setup.back_up_node_keys(Shop(home))
     assert (home / "keep/node-1/node.toml").is_file()
     assert not (tmp_path / "keep").exists()
 
 
 def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
     (tmp_path / "authority").mkdir()
-    place = DevMarket(tmp_path, "shop")
-    with pytest.raises(ConfigurationError, match="was lost") as caught, running_nodes(place):
-        pass
-    assert caught.value.advice.startswith("Keep the directory")
-    assert not place.notes.exists()
+    _, said = invoke(tmp_path, "shop", "--dir", ".")
+    assert re.search("was lost.*Keep the directory.*--restore", said, re.DOTALL)
+    assert [each.name for each in tmp_path.iterdir()] == ["authority"]
 
 
 @pytest.mark.parametrize(
@@ -192,31 +95,35 @@ def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
         (("URL", "--time-zone", "Mars"), "time_zone"),
         (("URL", "--unit", "U S"), "unit|symbol"),
         (("URL", "--model", "m" * 300), "model|name"),
+        (("URL", "--host", "a b"), "Invalid host"),
+        (("URL", "--backup", "shop/backup"), "lost together"),
+        (("URL", "--backup", "ftp://a"), "Invalid backup location"),
+        (("--restore", "backup"), "needs shop/keys/operator.key"),
     ],
 )
-def test_bad_options_create_nothing(tmp_path, model, words, message):
+def test_bad_options_create_nothing(tmp_path, model, words, message):  # noqa: F811
     urls = {"URL": model.url, "closed": f"http://{free_addresses(1)[0]}/v1"}
-    done = run(tmp_path, "shop", *(urls.get(each, each) for each in words))
-    assert (done.returncode > 0, bool(re.search(message, done.stderr))) == (True, True), done.stderr
+    code, said = invoke(tmp_path, "shop", *(urls.get(each, each) for each in words))
+    assert (code > 0, bool(re.search(message, said))) == (True, True), said
     assert not [*tmp_path.iterdir()]
 
 
-def test_an_interrupted_set_up_continues_and_funds_the_float_once(tmp_path, monkeypatch):
+def test_an_interrupted_set_up_continues_and_funds_the_float_once(tmp_path, monkeypatch, request):
     route = Route(
         upstream="http://127.0.0.1:1/v1", max_output=9, prices={"input": "1", "output": "1"}
     )
-    place, plan = (
-        DevMarket(tmp_path, "shop"),
-        setup.ShopPlan("EUR", {"m": route}, "127.0.0.1:0", Console(), 7),
-    )
-    with running_nodes(place), place.client() as client:
+    place, plan = Shop(tmp_path), setup.ShopPlan("EUR", {"m": route}, "127.0.0.1:0", Console(), 7)
+    setup.create_ledger(place)
+    request.addfinalizer(lambda: stop_nodes(place.layout))
+    start_all(place.layout, 120)
+    with place.client() as client:
         for step in ("open_gateway", "write_text", "open_float", "note_account"):
             with monkeypatch.context() as patch:
                 real = getattr(setup, step)
                 patch.setattr(setup, step, lambda *x, real=real, **y: (real(*x, **y), 1 / 0))
                 with pytest.raises(ZeroDivisionError):
                     setup.set_up(place, plan)
-            assert not setup.is_ready(place)
+            assert not place.state.is_ready
         with pytest.raises(ConfigurationError, match="begun a shop in EUR"):
             setup.set_up(place, replace(plan, unit="USD"))
         setup.set_up(place, plan)

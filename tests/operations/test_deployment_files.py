@@ -17,7 +17,7 @@ from tallystick_gateway import Settings, limits
 pytestmark = pytest.mark.operations
 
 
-@pytest.mark.parametrize("service", ["gateway", "bridge"])
+@pytest.mark.parametrize("service", ["gateway", "bridge", "shop"])
 def test_systemd_unit_is_valid_and_uses_the_expected_settings_path(
     repository_root: Path, tmp_path: Path, service: str
 ) -> None:
@@ -32,7 +32,8 @@ def test_systemd_unit_is_valid_and_uses_the_expected_settings_path(
     (command,) = re.findall(r"ExecStart=(.+)", text.replace("/var/lib", str(tmp_path)))
     command = Template(command).substitute(dict(re.findall(r"Environment=(\w+)=(.+)", text)))
     done = subprocess.run(shlex.split(command), capture_output=True, text=True, check=False)
-    assert f"{tmp_path}/tallystick-{service}/{service}.toml" in done.stderr
+    missing = "shop has no shop" if service == "shop" else f"{service}.toml"
+    assert f"{tmp_path}/tallystick-{service}/{missing}" in done.stderr
 
 
 def test_the_workflows_are_valid(repository_root: Path) -> None:

@@ -8,7 +8,7 @@ from decimal import Decimal
 import httpx
 import pytest
 from tests.browser.tour import chromium, click, log_in, new_page, submit
-from tests.cluster.test_shop import run, running_shop
+from tests.cluster.shop_guide import run, running_shop
 from tests.console.browsing import steps
 from tests.real import identity_provider as idp
 from tests.real.llama import wait_for

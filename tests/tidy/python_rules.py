@@ -95,7 +95,7 @@ FOLDER_LAYERS: Final = {
         object_store epochs archive backups salvage app process __main__
     """,
     "tallystick_admin": "* cross_ledger_audit commands",
-    "tallystick_cluster": "* dev commands admin_plugin",
+    "tallystick_cluster": "* dev shop commands admin_plugin",
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """
         * distance drivers session concurrency report history growth swarm run rate_sweep baselines

@@ -111,7 +111,7 @@ def settings(
 ) -> str:
     """Returns the contents of `node.toml` for one node, in which every port is fixed."""
     ports = node_ports(places)[raft_id]
-    everywhere = "[::]" if places[raft_id].peer.startswith("[") else "0.0.0.0"  # noqa: S104
+    everywhere = all_interfaces(places[raft_id].peer)
     values = {
         "raft_id": raft_id,
         "listen_client": f"{everywhere}:{ports.client}",
@@ -124,6 +124,17 @@ def settings(
         },
     }
     return tomlkit.dumps(values)
+
+
+def all_interfaces(address: str) -> str:
+    """Returns the host on which a node listens to be reached at an address, also behind NAT."""
+    return "[::]" if address.startswith("[") else "0.0.0.0"  # noqa: S104
+
+
+def local_address(listen: str) -> str:
+    """Returns the address at which a program on the same machine reaches a listener."""
+    host, _, port = listen.rpartition(":")
+    return f"127.0.0.1:{port}" if host == all_interfaces(listen) else listen
 
 
 def parse_host(address: str) -> str:

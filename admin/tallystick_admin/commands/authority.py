@@ -27,7 +27,7 @@ from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes, parse_ca_bundle
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.errors import ClusterError
-from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_admin.file_names import find_authority
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
 from tallystick_ledger.records import Authority, AuthorityOperation, decode
@@ -53,7 +53,7 @@ def renew(
 ) -> None:
     """Renew the TLS certificates of all nodes remotely, without restarting them."""
     with command_errors(), options.session() as opened:
-        authority = pki.read_ca(directory or opened.directory / AUTHORITY_DIRECTORY)
+        authority = pki.read_ca(directory or find_authority(opened.directory))
         nodes = _nodes(options, opened)
         _warn_if_recent(opened, parse_ca_bundle(authority.certificate_pem))
         # Send the CA to all nodes first: a node rejects certificates from an unknown CA.

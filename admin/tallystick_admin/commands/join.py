@@ -40,7 +40,7 @@ from tallystick_admin.commands.addresses import (
 )
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.errors import ClusterError
-from tallystick_admin.file_names import AUTHORITY_DIRECTORY
+from tallystick_admin.file_names import find_authority
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.ids import TimestampNs
@@ -281,7 +281,7 @@ def sign(
         extra = _extra_names(found, member, authorities)
         _check(found, fingerprint, membership, rekey or move, extra, shared_host=shared_host)
         _check_move(found, membership, is_meant=move is not None)
-        directory = authority or opened.directory / AUTHORITY_DIRECTORY
+        directory = authority or find_authority(opened.directory)
         is_recorded = is_listed = _is_listed(found, membership)
         certificate = _ensure_certificate(found, directory, authorities, extra, is_listed=is_listed)
         # First, because the node's old keys stop working once the change is in the ledger.

@@ -20,7 +20,14 @@ from tallystick.cli.support.output import Report
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.agreed_membership import has_recorded_address
-from tallystick_admin.commands.addresses import NodeAddresses, is_loopback, node_ports, parse_host
+from tallystick_admin.commands.addresses import (
+    NodeAddresses,
+    all_interfaces,
+    is_loopback,
+    local_address,
+    node_ports,
+    parse_host,
+)
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
 from tallystick_admin.local_cluster import find_local_cluster
@@ -59,11 +66,6 @@ def move(
     local = find_local_cluster(directory)
     place = require_place(host)
     path = directory / MOVE_FILE
-    if local is not None and not is_loopback(parse_host(place.client)):
-        raise InvalidArgument(
-            f"Invalid host for a node of a local cluster: {host!r}.",
-            advice="Expected a loopback address and two ports, such as 127.0.0.1:7402:7502.",
-        )
     with command_errors(directory):
         config = NodeConfig.load(directory)
         identity = NodeIdentity.load(directory, config.raft_id)
@@ -129,10 +131,11 @@ def _await_record(file: JoinFile, identity: NodeIdentity, config: NodeConfig) ->
     recorded = {each.raft_id: each.client_address for each in members}
     # The ledger's addresses are all outdated if the whole cluster has moved.
     listed = recorded | {x: place.client for x, place in config.nodes.items() if x in recorded}
+    nearby = listed | {config.raft_id: local_address(config.listen_client)}
     addresses, deadline_s = file.details.addresses, time.monotonic() + _RECORDED_WITHIN_S
     while not any(
         has_recorded_address(file.genesis, identity.ca_pem, endpoints, file.raft_id, addresses)
-        for endpoints in ([*listed.values()], [*recorded.values()])
+        for endpoints in dict.fromkeys(tuple(each.values()) for each in (nearby, listed, recorded))
     ):
         if time.monotonic() > deadline_s:
             raise JoiningError(
@@ -178,4 +181,6 @@ def _listen_address(listen: str, before: str, after: str) -> str:
     if port != before.rpartition(":")[2]:
         return listen
     new_host, _, new_port = after.rpartition(":")
+    if listen == before and is_loopback(parse_host(before)) and not is_loopback(parse_host(after)):
+        new_host = all_interfaces(after)  # programs on the node's machine keep using loopback
     return f"{new_host if listen == before else host}:{new_port}"

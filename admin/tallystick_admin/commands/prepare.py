@@ -27,7 +27,7 @@ from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import existing_or_new
-from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest
@@ -57,7 +57,6 @@ from tallystick_node.peers.identity import GENESIS_FILE
 app = typer.Typer()
 
 _PORTS_FILE: Final = "ports.txt"
-_CLIENT_DIRECTORY: Final = "client"
 _WITH_PORT: Final = re.compile(r"(?P<host>.+):(?P<port>[0-9]+)")
 _OPEN_TO: Final = {
     "client": "clients",
@@ -278,8 +277,30 @@ def _certificate_names(plan: _ValidatedOptions, raft_id: int) -> list[str]:
     ]
 
 
+def create_one_node_ledger(
+    directory: Path, place: NodeAddresses, terms: GenesisParameters
+) -> Bundle:
+    """Writes the operator's files of a ledger with one node, and returns that node's bundle."""
+    plan = _ValidatedOptions({1: place}, {1: place.client}, {}, METRICS_HOST, terms)
+    return _create_ledger(directory, plan)[1]
+
+
 def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
     """Writes all files and returns the bundles. Raises `LedgerError` for an invalid genesis."""
+    bundles = _create_ledger(directory, plan)
+    for raft_id, bundle in bundles.items():
+        replace_file(_bundle_path(directory, raft_id), bundle.encode(), is_private=True)
+    client = directory / CLIENT_DIRECTORY
+    client.mkdir()
+    for name in (GENESIS_FILE, pki.CA_CERTIFICATE_FILE):
+        replace_file(client / name, (directory / name).read_bytes())
+    write_profile(client / FILE_NAME, endpoints=tuple(dict.fromkeys(plan.public.values())))
+    write_text(directory / _PORTS_FILE, _port_list(plan))
+    return bundles
+
+
+def _create_ledger(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
+    """Writes the operator's key and profile, the CA and the key backups. Returns the bundles."""
     now_ns = time.time_ns()
     backups = {each: directory / KEEP_DIRECTORY / pki.node_name(each) for each in plan.places}
     requests = {
@@ -313,16 +334,10 @@ def _write(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle]:
             paths = {name: backups[raft_id] / name for name in KEPT_FILES}
             files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
         bundles[raft_id] = Bundle(files)
-        replace_file(_bundle_path(directory, raft_id), bundles[raft_id].encode(), is_private=True)
-    client = directory / _CLIENT_DIRECTORY
-    client.mkdir()
-    for each in (directory, client):
-        replace_file(each / GENESIS_FILE, genesis)
-        replace_file(each / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
+    replace_file(directory / GENESIS_FILE, genesis)
+    replace_file(directory / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
     inside = tuple(place.client for place in plan.places.values())
     write_profile(directory / FILE_NAME, endpoints=inside, key=key_file)
-    write_profile(client / FILE_NAME, endpoints=tuple(dict.fromkeys(plan.public.values())))
-    write_text(directory / _PORTS_FILE, _port_list(plan))
     return bundles
 
 
@@ -372,7 +387,7 @@ def _build_report(
         | operator_data(genesis),
         f"Open the ports in {directory / _PORTS_FILE}. Move each bundle to its host over a secure "
         "channel, and run `tallystick node install BUNDLE DIRECTORY` there. Keep everything in "
-        f"{directory} secret except {_CLIENT_DIRECTORY}/, which is the profile for clients.",
+        f"{directory} secret except {CLIENT_DIRECTORY}/, which is the profile for clients.",
         [("ledger", ledger_id), *operator_facts(genesis, notes)],
         table=Table(("node", "host", "bundle", "fingerprint"), rows),
     )

@@ -93,7 +93,7 @@ def recover(
             config = NodeConfig.load(directory if (directory / "node.toml").exists() else copy)
             operator = _operator_key(local, key)
             table = _node_table(local, profile)
-            work = _recover_node(directory, copy, config, frozenset(lost or ()), operator, table)
+            work = recover_node(directory, copy, config, frozenset(lost or ()), operator, table)
             missing = asyncio.run(work)
             if missing:
                 _await_operators(directory / RECOVERY_FILE, missing).print(as_json=as_json)
@@ -152,7 +152,7 @@ def approve(
     ).print(as_json=as_json)
 
 
-async def _recover_node(
+async def recover_node(
     directory: Path,
     copy: Path,
     config: NodeConfig,

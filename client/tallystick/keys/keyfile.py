@@ -215,7 +215,11 @@ def read_key_file(path: Path | str) -> KeyFile:
     except SavedTextError as error:
         raise ConfigurationError(f"{path} is not a key file: {error}.") from error
     except OSError as error:
-        raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
+        is_offline = isinstance(error, FileNotFoundError) and not path.parent.exists()
+        advice = f"Correct the path, or bring {path.parent} back if you keep it offline."
+        raise ConfigurationError(
+            f"{path} cannot be read: {error.strerror}.", advice=advice if is_offline else ""
+        ) from error
     return KeyFile.decode(text, str(path))
 
 

@@ -87,6 +87,7 @@ class MembershipTracker:
         self._environment = surroundings
         self._path = path
         self._looked_s = -math.inf
+        self._reloaded_s = -math.inf
         self._fetched_s = -math.inf  # the last unverified fetch
         self._unreached: set[str] = set()  # addresses that failed despite the full timeout
         self._configured_tls = pool.tls or b""
@@ -138,6 +139,29 @@ class MembershipTracker:
             )
             self._looked_s, self._pool.has_news = now_s, False
             finisher.start(refresh, "Refreshing the membership")
+
+    def reload_after_failures(
+        self, read_endpoints: Callable[[], Sequence[str]], finisher: BackgroundTasks
+    ) -> None:
+        """From now on, looks for new nodes in the profile and in the cache when a node fails."""
+
+        def start_reload() -> None:
+            now_s = asyncio.get_running_loop().time()
+            if now_s - self._reloaded_s >= limits.RELOAD_PROFILE_EVERY_S:
+                self._reloaded_s = now_s
+                finisher.start(self._reload(read_endpoints), "Reading the profile again")
+
+        self._pool.on_node_failure = start_reload
+
+    async def _reload(self, read_endpoints: Callable[[], Sequence[str]]) -> None:
+        with suppress(ConfigurationError):
+            self._pool.add_endpoints(await asyncio.to_thread(read_endpoints))
+            if self._path is not None and self._genesis is not None:
+                file = await asyncio.to_thread(read_kept, self._path, self._genesis)
+                history = History.kept(file)
+                if len(file.steps) > len(self.file.steps) and history.continues(self.history):
+                    self._known = _MembershipUpdate(file, history)
+                    self._prefer()
 
     def start_ca_search(self, finisher: BackgroundTasks) -> None:
         """Starts a background search for a new CA after a failed handshake, if one is due."""

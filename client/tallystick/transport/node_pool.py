@@ -23,7 +23,7 @@ node is much faster. The slow handshake continues in the background.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from tallystick import limits
@@ -43,6 +43,7 @@ class NodePool:
         is_lone: Whether there is only one such node, so that nothing can be confirmed.
         has_news: Whether a leader hint named an unknown node, which may have just joined.
         on_unknown_ca: See `Node`. Set it before the first connection.
+        on_node_failure: Called on the event loop whenever a node has failed a request.
     """
 
     def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
@@ -73,6 +74,7 @@ class NodePool:
         self._target = 0
         self.has_news = False
         self.on_unknown_ca: Callable[[], None] = lambda: None
+        self.on_node_failure: Callable[[], None] = lambda: None
         self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
 
     @property
@@ -207,6 +209,14 @@ class NodePool:
         self.witnesses = tuple(places)
         self.is_lone = len(places) == 1
 
+    def add_endpoints(self, addresses: Iterable[str]) -> None:
+        """Adds configured addresses to the round robin."""
+        for address in filter(_is_address, addresses):
+            if address not in self._addresses and len(self._addresses) < limits.MAX_ENDPOINTS:
+                self._addresses.append(address)
+                self.configured |= {address}
+                self.has_news = True
+
     def update_cas(self, tls: Callable[[bytes], bytes]) -> None:
         """Updates the trusted CA certificates by calling `tls`, and reconnects if they have
         changed.
@@ -239,6 +249,7 @@ class NodePool:
 
     def on_failure(self, node: Node) -> None:
         """Switches to the next node if `node` is the presumed leader."""
+        self.on_node_failure()
         addresses, address = self._addresses, node.address
         if addresses[self._target] != address:
             return

@@ -25,7 +25,12 @@ from tallystick_admin.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, 
 from tallystick_admin.node_status import STATUS_TIMEOUT_S
 from tallystick_cluster import manage
 from tallystick_cluster.errors import NodeStateError
-from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
+from tallystick_cluster.layout import (
+    CLUSTER_FILE,
+    ClusterLayout,
+    create_cluster,
+    write_client_profile,
+)
 from tallystick_cluster.membership import add_node, remove_node, replace_node
 from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.rolling_restart import CATCH_UP_TIMEOUT_S, restart_nodes
@@ -103,7 +108,7 @@ def up(
         directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
         kept = [back_up_keys(each) for each in directories if not key_backup_path(each).exists()]
         leader = manage.start_all(layout, timeout_s)
-        _write_client_folder(where, layout)
+        write_client_profile(layout)
     report = _status_report(layout, with_digest=False)
     count = len(layout.nodes)
     running = f"{count} nodes are running" if count > 1 else "1 node is running"
@@ -119,14 +124,6 @@ def up(
         typer.echo(backup_advice(where / KEEP_DIRECTORY))
     if not as_json:
         typer.echo(f"\n{_next_steps(where, is_new=is_new)}")
-
-
-def _write_client_folder(where: Path, layout: ClusterLayout) -> None:
-    """Writes a profile without secrets, to hand out."""
-    (client := where / "client").mkdir(exist_ok=True)
-    for name in ("ca.pem", "genesis.bin"):
-        shutil.copyfile(where / name, client / name)
-    write_profile(client / FILE_NAME, endpoints=tuple(layout.endpoints))
 
 
 def _require_same(where: Path, option: str, wanted: int | None, there: float) -> None:
@@ -303,8 +300,10 @@ def replace(node: _Node, directory: _Directory = None, as_json: _Json = False) -
 
 
 def _load_layout(directory: Path | None) -> ClusterLayout:
+    where = manage.cluster_directory(directory)
+    is_inside = directory is None and not where.exists() and Path(CLUSTER_FILE).exists()
     with command_errors():
-        return ClusterLayout.open(manage.cluster_directory(directory))
+        return ClusterLayout.open(Path() if is_inside else where)
 
 
 def _status_report(layout: ClusterLayout, *, with_digest: bool) -> Report:

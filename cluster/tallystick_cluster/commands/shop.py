@@ -3,30 +3,37 @@
 import asyncio
 import logging
 import re
+import sys
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
+import tomlkit
 import typer
 
-from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.name_validation import require_distinct, require_name_size
 from tallystick.texts.settings_files import validate_settings
-from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.errors import ClusterError
+from tallystick.texts.text_files import read_text, write_text
+from tallystick_admin.commands.error_conversion import command_errors
+from tallystick_admin.commands.join import require_place
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
-from tallystick_cluster.dev import shop as setup
-from tallystick_cluster.dev.directory import DECIMALS, DevMarket, running_nodes
+from tallystick_cluster.dev.directory import DECIMALS, lock_directory
 from tallystick_cluster.interrupts import interrupt_on_signals
+from tallystick_cluster.layout import CLUSTER_FILE
+from tallystick_cluster.shop import backup as backups
+from tallystick_cluster.shop import setup
+from tallystick_cluster.shop.directory import Shop
+from tallystick_cluster.shop.restore import restore as restore_shop
+from tallystick_cluster.shop.run import StartOptions, advising_restore, run
 from tallystick_gateway import Route, Settings
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers.logins import origin_of
-from tallystick_gateway.runtime.server import run
 from tallystick_gateway.runtime.supervisor import LOG_FORMAT
 from tallystick_gateway.settings import FILE_NAME, FREE, Console
 from tallystick_gateway.store.audit_log import acting_as
@@ -39,12 +46,12 @@ app = typer.Typer()
 _PRICE: Final = "input=0.15,output=0.60"
 _MAX_MODELS: Final = 8  # more need a price list
 _OFFLINE_FOLDERS: Final = {
-    KEYS_DIRECTORY: "the OWNER keys, the operator's key and the custody seed",
+    KEYS_DIRECTORY: "the offline folder, without which no backup can be restored",
     AUTHORITY_DIRECTORY: "the key of the nodes' certificate authority",
-    KEEP_DIRECTORY: "the nodes' key backup, without which no backup can restore the ledger",
+    KEEP_DIRECTORY: "the nodes' key backup",
 }
 _OFFLINE: Final = """
-Move these folders to a safe place off this machine, and keep them. The shop runs without them:
+The shop runs without these private keys. Move them to a safe place off this machine:
 
 {folders}
 """
@@ -58,38 +65,90 @@ Log in as the seller. The link works once, for 15 minutes:
   {link}
 
 For another link, run: tallystick console link seller --dir {gateway}
-{offline}
+{backup}{offline}
 Ctrl-C stops it, and `tallystick shop --dir {directory}` starts it again."""
+
+# The options of the first run, and what replaces each of them afterwards.
+_SETTINGS: Final = {
+    "upstream": "`upstream` of the routes in {file}",
+    "model": "`routes` in {file}",
+    "price": "the prices in the console, or `prices` of the routes in {file}",
+    "price_list": "`routes` in {file}",
+    "unit": "to another --dir: the `unit` in {file} is that of all accounts",
+    "max_output": "`max_output` of the routes in {file}",
+    "secret_variable": "`secret_variable` of the routes in {file}",
+    "daily": "the limits of float.key and meter.key with `tallystick limit set --of-key`",
+    "listen": "`listen` in {file}",
+    "url": "`console.url` in {file}",
+    "title": "`console.title` in {file}",
+    "time_zone": "`console.time_zone` in {file}",
+}
+_Upstream = Annotated[
+    str, typer.Argument(help="Your model server's base URL, such as http://127.0.0.1:8000/v1.")
+]
+_SecretVariable = Annotated[
+    str, typer.Option(help="The environment variable with your server's API key.")
+]
+_Directory = Annotated[Path, typer.Option("--dir", "-d", help="The shop's directory.")]
+_Host = Annotated[
+    str,
+    typer.Option(
+        help="The address at which providers and nodes on other machines reach the ledger, as HOST "
+        "or HOST:CLIENT_PORT:PEER_PORT."
+    ),
+]
+_Backup = Annotated[
+    str,
+    typer.Option(help="A directory or s3://BUCKET/PREFIX that keeps the whole shop from now on."),
+]
+_Restore = Annotated[
+    str,
+    typer.Option(help="The backup to get the shop back from. It needs the offline folder, keys/."),
+]
+_Release = Annotated[
+    bool,
+    typer.Option("--release", help="Start a copy of a shop whose original will never run again."),
+]
 
 
 @app.command()
 def shop(
-    upstream: Annotated[
-        str, typer.Argument(help="Your model server's base URL, such as http://127.0.0.1:8000/v1.")
-    ] = "",
+    context: typer.Context,
+    upstream: _Upstream = "",
     model: Annotated[str, typer.Option(help="The model to sell. Default: the server's.")] = "",
     price: Annotated[str, typer.Option(help=f"Per million tokens. Default: {_PRICE}")] = "",
     price_list: shared.PriceList = None,
     unit: Annotated[str, typer.Option(help="The symbol of the currency.")] = "USD",
     max_output: shared.MaxOutput = 4096,
-    secret_variable: Annotated[
-        str, typer.Option(help="The environment variable with your server's API key.")
-    ] = "",
+    secret_variable: _SecretVariable = "",
     daily: Annotated[str, typer.Option(help="The most top-ups, and refunds, in a day.")] = "1000",
     listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
     url: Annotated[str | None, typer.Option(help="The public address, behind a TLS proxy.")] = None,
     title: Annotated[str, typer.Option(help="The name on the console's pages.")] = "Tallystick",
     time_zone: Annotated[str, typer.Option(help="The zone of days and months.")] = "UTC",
-    directory: Annotated[Path, typer.Option("--dir", "-d", help="The shop's directory.")] = Path(
-        "shop"
-    ),
+    directory: _Directory = Path("shop"),
+    host: _Host = "",
+    backup: _Backup = "",
+    restore: _Restore = "",
+    release: _Release = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Restore without asking.")] = False,
 ) -> None:
     """Sell a model server's models, with a ledger, a gateway and a console, until Ctrl-C.
 
-    The first run sets up everything. Later runs start it, and take no other option than --dir.
+    The first run sets up everything. Later runs start it, and need no other option than --dir.
     """
-    place, plan = DevMarket(directory, "shop"), None
-    if not setup.is_ready(place):
+    place, plan = Shop(directory), None
+    if host:
+        require_place(host)
+    if restore:
+        restore = backups.resolve_location(place, restore)
+        place.operator_key("--restore")
+    elif not _is_set_up(place):
+        if not upstream:
+            raise InvalidArgument(
+                "Missing the URL of your model server, such as http://HOST:PORT/v1.",
+                advice=f"It is needed because {directory} has no shop yet.",
+            )
         routes = _routes(upstream, secret_variable, model, price, price_list, unit, max_output)
         pages = {"url": url, "title": title, "time_zone": time_zone}
         given = {"unit": unit, "routes": routes, "listen": listen, "console": pages}
@@ -98,30 +157,90 @@ def shop(
         _check_names(unit, routes)
         limit = _amount(daily, unit, "--daily")
         plan = setup.ShopPlan(unit, routes, listen, checked.console or Console(), limit)
-    elif upstream:
-        note = f"{directory} is already set up, so {place.gateway / FILE_NAME} applies."
-        typer.echo(note, err=True)
     logging.basicConfig(format=LOG_FORMAT, level=logging.WARNING)
-    try:
-        with suppress(KeyboardInterrupt), interrupt_on_signals(), running_nodes(place):
-            setup.back_up_node_keys(place)
-            if plan is not None:
-                with acting_as(command_actor()):
-                    setup.set_up(place, plan)
-            settings = Settings.load(place.gateway)
-            with setup.restarting_nodes(directory):
-                run(settings, ready=lambda _: typer.echo(_ready_message(place, settings)))
-    except (ClusterError, OSError) as error:
-        advice = "" if isinstance(error, OSError) else f"See node.log in {directory / 'node-1'}."
-        raise CommandFailed(f"{error_text(error)}.", advice=advice) from error
+    with command_errors(), suppress(KeyboardInterrupt), interrupt_on_signals():
+        backup = backup and backups.resolve_location(place, backup)
+        if backup and backup != (restore or place.state.backup):
+            backups.require_usable(place, backup)
+        with lock_directory(place):
+            if restore:
+                restore_shop(place, restore, partial(_confirm_restore, is_sure=yes))
+            if plan is None:
+                _apply_later_options(place, context)
+            options = StartOptions(plan, backup, host, release)
+            run(place, options, lambda settings: typer.echo(_ready_message(place, settings)))
+
+
+def _is_set_up(place: Shop) -> bool:
+    """Returns False if a shop can be created or completed here. Raises for the remains of one."""
+    directory = place.directory
+    with advising_restore(place):
+        if place.restore_marker.exists():
+            raise ConfigurationError(
+                f"The restore of {directory} was interrupted.", advice="Repeat it."
+            )
+        if place.state.is_ready:
+            return True
+        has_ledger = (directory / CLUSTER_FILE).exists()
+        remains = place.operator_key_file, directory / AUTHORITY_DIRECTORY, directory / "node-1"
+        if has_ledger and not place.notes.exists():
+            raise ConfigurationError(
+                f"{place.notes} is lost, or the ledger was not created by `tallystick shop`.",
+                advice="Keep the directory. For a new shop, choose another --dir.",
+            )
+        if not has_ledger and any(each.exists() for each in remains):
+            raise ConfigurationError(
+                f"{directory} has keys, but its shop was lost, or its set-up was interrupted.",
+                advice="Keep the directory. For a new shop, choose another --dir.",
+            )
+    return False
+
+
+def _confirm_restore(description: str, *, is_sure: bool) -> None:
+    for line in description.splitlines():
+        typer.echo(for_terminal(line))
+    if not is_sure:
+        if not sys.stdin.isatty():
+            raise InvalidArgument("Nothing was restored.", advice="To confirm, add --yes.")
+        typer.confirm("Restore the shop, and start it?", abort=True)
+
+
+def _apply_later_options(place: Shop, context: typer.Context) -> None:
+    """Applies a first --url, and the addresses of a restored shop. Warns about other options.
+
+    Otherwise the settings win, because a service may repeat the first command for years.
+    """
+    with advising_restore(place):
+        settings = Settings.load(place.gateway)
+    path, console = place.gateway / FILE_NAME, settings.console
+    current = {"unit": settings.unit, "listen": settings.listen, **dict(console or {})}
+    for option in context.command.params:
+        name = option.name or ""
+        value, source = context.params.get(name), context.get_parameter_source(name)
+        is_given = source is not None and source.name == "COMMANDLINE"
+        if name not in _SETTINGS or not is_given or value == current.get(name):
+            continue
+        is_restored, file = context.params["restore"], tomlkit.parse(read_text(path))
+        if name == "url" and console and (is_restored or console.url is None):
+            file.setdefault("console", {})["url"] = value
+        elif name == "listen" and is_restored:
+            file["listen"] = value
+        else:
+            shown = "the server's URL" if name == "upstream" else option.opts[0]
+            typer.echo(
+                f"Warning: {shown} is ignored, because {place.directory} is already set up. "
+                f"Change {_SETTINGS[name].format(file=path)}.",
+                err=True,
+            )
+            continue
+        validate_settings(Settings, file.unwrap() | {"directory": place.gateway}, "The options")
+        write_text(path, file.as_string())
 
 
 def _routes(
     upstream: str, variable: str, model: str, price: str, file: Path | None, unit: str, most: int
 ) -> dict[str, Route]:
     """Checks the server, and all else that could fail once the ledger exists."""
-    if not upstream:
-        raise InvalidArgument("Missing the URL of your model server, such as http://HOST:PORT/v1.")
     server = {"upstream": upstream, "max_output": 0, "secret_variable": variable}
     route = validate_settings(Route, server, "The options")
     status = asyncio.run(read_status(route))
@@ -174,8 +293,8 @@ def _offline_advice(directory: Path) -> str:
     return _OFFLINE.format(folders="\n".join(folders)) if folders else ""
 
 
-def _ready_message(place: DevMarket, settings: Settings) -> str:
-    origin = origin_of(settings)
+def _ready_message(place: Shop, settings: Settings) -> str:
+    origin, location = origin_of(settings), place.state.backup
     with (
         closing(Database(place.gateway, settings.database)) as database,
         acting_as(command_actor()),
@@ -191,6 +310,7 @@ def _ready_message(place: DevMarket, settings: Settings) -> str:
         prices="\n".join(prices) + shared.public_prices_notice(settings),
         link=link,
         gateway=place.gateway,
+        backup=f"\nIt is backed up to {location}\n" if location else "",
         offline=_offline_advice(place.directory),
         directory=place.directory,
     )

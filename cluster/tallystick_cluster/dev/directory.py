@@ -1,4 +1,4 @@
-"""The directory and one-node ledger of `tallystick dev` and `tallystick shop`.
+"""The directory and one-node ledger of `tallystick dev`. A shop's directory extends it.
 
 The directory is an ordinary cluster, so it can be restarted and managed with `tallystick cluster`.
 `dev.json` or `shop.json` says which command created it; other clusters are never modified.
@@ -144,27 +144,18 @@ def running_ledger(directory: Path) -> Iterator[DevMarket]:
         ClusterError: The node failed to start.
     """
     place = DevMarket(directory)
-    with running_nodes(place):
-        with session(directory, sends=True) as opened:
-            apply_plan(opened, _PLAN, directory / PLAN_FILE)
-        yield place
-
-
-@contextmanager
-def running_nodes(place: DevMarket) -> Iterator[None]:
-    """Like `running_ledger`, without any parties."""
-    directory = place.directory
     if (directory / CLUSTER_FILE).exists() and not place.notes.exists():
         raise ConfigurationError(
             f"{directory} contains a ledger that was not created by `tallystick {place.command}`.",
             advice="Choose another directory with --dir.",
         )
-    directory.mkdir(parents=True, exist_ok=True)
-    with _lock_directory(place):
+    with lock_directory(place):
         layout = _layout(place)
         try:
             manage.start_all(layout)
-            yield
+            with session(directory, sends=True) as opened:
+                apply_plan(opened, _PLAN, directory / PLAN_FILE)
+            yield place
         finally:
             # reopen the layout: nodes may have been added
             manage.stop_nodes(ClusterLayout.open(directory))
@@ -189,11 +180,12 @@ def _layout(place: DevMarket) -> ClusterLayout:
 
 
 @contextmanager
-def _lock_directory(place: DevMarket) -> Iterator[None]:
-    """Locks the directory, failing if another instance is using it.
+def lock_directory(place: DevMarket) -> Iterator[None]:
+    """Creates and locks the directory, failing if another instance is using it.
 
     A second instance would otherwise stop the first one's nodes on exit.
     """
+    place.directory.mkdir(parents=True, exist_ok=True)
     with place.notes.with_name(f".{place.notes.name}.lock").open("a") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -8,7 +8,7 @@ from typing import Final
 from starlette.responses import Response
 
 from tallystick import ConfigurationError, InvalidArgument, SigningKey
-from tallystick.cli.support.invitations import SUFFIX, HubTerms, blank_invitation
+from tallystick.cli.support.invitations import SUFFIX, HubTerms, blank_invitation, public_endpoints
 from tallystick.environment import MACHINE
 from tallystick.profile import find_profile, load_signer
 from tallystick.texts.address_book import AddressBook, load_book
@@ -47,7 +47,7 @@ def providers(
         file=json.dumps(_json_of(visit)) if offer else visit.field("file").replace("\r", ""),
         problems=[each for each in problems if each.startswith("The provider ")],
         may_invite=settings.register_key is not None,
-        endpoints=", ".join(console.ledger.endpoints),
+        endpoints=", ".join(public_endpoints(console.ledger, settings.profile)),
         commission=settings.commission or "0",
     )
 

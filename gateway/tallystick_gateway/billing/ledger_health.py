@@ -7,10 +7,12 @@ import asyncio
 import logging
 from contextlib import suppress
 from math import inf
+from pathlib import Path
 from typing import Final
 
 from tallystick import (
     AsyncClient,
+    Client,
     ConnectionFailed,
     NoLeader,
     OutcomeUnknown,
@@ -18,11 +20,20 @@ from tallystick import (
     StorageFull,
     TallystickError,
 )
+from tallystick.profile import load_profile
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.errors import Throttled
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+
+
+def follow_profile(client: AsyncClient | Client, profile: Path | None) -> None:
+    """Makes a client read its profile again when a node fails, because nodes join and move."""
+    connection = client._connection  # noqa: SLF001 - not public
+    connection.members.reload_after_failures(
+        lambda: load_profile(profile).endpoints, connection.finisher
+    )
 
 
 class LedgerHealth:

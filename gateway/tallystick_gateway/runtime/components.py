@@ -15,6 +15,7 @@ from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold
 from tallystick_gateway.billing.holds import Holds
+from tallystick_gateway.billing.ledger_health import follow_profile
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.calls.failure_log import FailureLog
 from tallystick_gateway.calls.funds import HoldSizer
@@ -278,6 +279,7 @@ async def _connect(
             surroundings=environment,
         )
     )
+    follow_profile(client, settings.profile)
     providers = await ProviderRegistry.open(client, settings)
     await asyncio.to_thread(database.bind, providers.own.payee.account.hex())
     if os.environ.get(SECRET_VARIABLE) and (directory / SECRET_FILE).exists():

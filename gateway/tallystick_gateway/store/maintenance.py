@@ -1,12 +1,13 @@
 """Backs up and restores a gateway's database, and rotates its secret."""
 
+import hashlib
 import shutil
 import tempfile
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from sqlalchemy import select
+from sqlalchemy import func, select
 
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store import audit_log, encryption
@@ -16,10 +17,15 @@ from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE, Ci
 from tallystick_gateway.store.engine import SQLITE_FILE, DatabaseEngine
 from tallystick_gateway.store.schema import (
     API_KEYS,
+    AUDIT_CURSORS,
+    AUDIT_LOG,
     BOUND,
     CODE_BATCHES,
     CODES,
     CREDITS,
+    FLOAT_PROGRESS,
+    FLOAT_TRANSFERS,
+    LOGINS,
     PROVIDERS,
     STATE,
     UNCHARGED_CALLS,
@@ -29,6 +35,15 @@ from tallystick_gateway.store.schema import (
 from tallystick_gateway.store.upgrade import MARKER_SUFFIX
 
 _TOP_UPS: Final = (CREDITS, CODE_BATCHES, CODES)
+# Caches and leases, and the large tables that change only with the audit log's last number.
+_NOT_FINGERPRINTED: Final = (
+    LOGINS,
+    FLOAT_TRANSFERS,
+    FLOAT_PROGRESS,
+    AUDIT_CURSORS,
+    AUDIT_LOG,
+    CODES,
+)
 
 
 def back_up(database: DatabaseEngine, path: Path) -> None:
@@ -46,6 +61,29 @@ def back_up(database: DatabaseEngine, path: Path) -> None:
         else:
             source.exec_driver_sql("BEGIN")
         write_backup(database, source, path)
+
+
+def fingerprint(database: Database) -> bytes:
+    """Returns a hash that changes whenever the database needs a new backup."""
+    digest = hashlib.sha256(b"%d " % audit_log.last_number(database))
+    with database.connect(is_bulk=True) as connection:
+        uncharged = connection.scalar(select(func.count()).select_from(UNCHARGED_CALLS))
+        digest.update(f"{uncharged} ".encode())
+        for table in (each for each in BOUND if each not in _NOT_FINGERPRINTED):
+            for mac in connection.scalars(select(table.c.mac).order_by(*table.primary_key)):
+                digest.update(mac if isinstance(mac, bytes) else b"forged")
+    return digest.digest()
+
+
+def check_integrity(database: Database) -> None:
+    """Raises `ConfigurationError` if the secret is wrong, or a SQLite file is damaged."""
+    with database.connect(is_bulk=True) as connection:
+        if check := connection.scalar(select(STATE.c.secret_check)):
+            database.cipher_for(check)
+        if database.is_remote:
+            return
+        if connection.exec_driver_sql("PRAGMA quick_check(1)").scalar() != "ok":
+            raise ConfigurationError(f"{database.path} is damaged.")
 
 
 def restore(database: Database, path: Path) -> None:

@@ -148,13 +148,10 @@ def delete_worker(database: Database, index: int) -> None:
         )
 
 
-def write_problems(database: Database, problems: list[str]) -> None:
-    _write(
-        database,
-        PROBLEMS,
-        {"replica": replica_id(database.directory), "problems": problems},
-        _PROBLEMS_LIFE_S,
-    )
+def write_problems(database: Database, problems: list[str], reporter: str = "") -> None:
+    """Replaces the problems of this replica, or those of another `reporter` beside it."""
+    row = {"replica": replica_id(database.directory) + reporter, "problems": problems}
+    _write(database, PROBLEMS, row, _PROBLEMS_LIFE_S)
 
 
 def write_removal(database: Database, name: str, reason: str) -> None:

@@ -10,9 +10,10 @@ INCARNATION is deliberately excluded. Peers reject a node that does not present 
 the backup can sign as the node but cannot vote or receive the log.
 
 The backup is written to `keep/`, next to the node's directory, and is readable only by its owner.
-Operators must move it to another disk.
+Operators must move it to another disk. A shop has `keep/` in its offline folder, `keys/`.
 """
 
+import os
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +31,7 @@ from tallystick_node.peers.identity import (
 )
 
 KEEP_DIRECTORY: Final = "keep"
+_OFFLINE_KEEP: Final = f"keys/{KEEP_DIRECTORY}"
 KEPT_FILES: Final = (
     CONFIG_FILE,
     GENESIS_FILE,
@@ -49,7 +51,9 @@ KEPT_FILES: Final = (
 
 def key_backup_path(directory: Path) -> Path:
     directory = directory.resolve()
-    return directory.parent / KEEP_DIRECTORY / directory.name
+    beside, offline = directory.parent / KEEP_DIRECTORY, directory.parent / _OFFLINE_KEEP
+    is_offline = os.path.isdir(offline)  # noqa: PTH112 - False if only the operator may look
+    return (offline if is_offline else beside) / directory.name
 
 
 def back_up_keys(directory: Path, copy: Path | None = None) -> Path:

@@ -6,7 +6,7 @@ and the invitee takes it over: see `client.principals.take_over`. The file is se
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
@@ -22,6 +22,7 @@ from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError, InvalidArgument, KeyRefused
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, read_key_file, write_key_file
 from tallystick.profile import (
+    CLIENT_DIRECTORY,
     FILE_NAME,
     KEYS_DIRECTORY,
     find_key,
@@ -37,6 +38,7 @@ from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.records import PrincipalType
 from tallystick_ledger.signing.keys import SigningKey
 
+_LOOPBACK: Final = "127.0.0.1:"
 SUFFIX: Final = ".invitation.json"
 _FORMAT: Final = "tallystick-invitation/1"
 _REACHABLE_WITHIN_S: Final = 10.0
@@ -119,6 +121,19 @@ def registering() -> Iterator[None]:
         ) from error
 
 
+def public_endpoints(client: Client, profile: Path | None) -> tuple[str, ...]:
+    """Returns the nodes' addresses for another party.
+
+    A client on a node's own machine uses loopback, so the profile to hand out knows them better.
+    """
+    file = find_profile(profile)
+    if file and all(each.startswith(_LOOPBACK) for each in client.endpoints):
+        with suppress(ConfigurationError):
+            listed = load_profile(file.parent / CLIENT_DIRECTORY).endpoints
+            return tuple(x for x in listed if not x.startswith(_LOOPBACK)) or client.endpoints
+    return client.endpoints
+
+
 def blank_invitation(
     client: Client,
     profile: Path | None,
@@ -134,7 +149,7 @@ def blank_invitation(
     content = {
         "format": _FORMAT,
         "name": name,
-        "endpoints": endpoints.replace(",", " ").split() or client.endpoints,
+        "endpoints": endpoints.replace(",", " ").split() or public_endpoints(client, profile),
         "ca": ca and ca.decode(),
         "genesis": client.genesis.encode().hex(),
         "units": [each.id.hex() for each in book.units.values()],

@@ -5,6 +5,7 @@ A command gets these options by declaring `options: Options` as its first parame
 it is stored next to the profile.
 """
 
+import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -31,6 +32,7 @@ from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId
 from tallystick_ledger.signing.keys import ExternalKey
 
 _REACHABLE_WITHIN_S = 10.0
+_GATEWAY_KEY: Final = "gateway/meter.key"
 _NAMED_KEYS = 10
 _ANSWER_WITHIN_S: Final = 5.0
 # Matches the principal in a node's access-denied message.
@@ -187,7 +189,7 @@ def session(
     directory = Path() if found is None else found.parent
     book = load_book(directory)
     with ExitStack() as stack:
-        client = stack.enter_context(_open(profile, key))
+        client = stack.enter_context(_open(profile, key or _stand_in(profile, sends=sends)))
         if sends:
             client.status(deadline_s=_REACHABLE_WITHIN_S)
         opened = Session(client, book, directory, asks=not (yes or as_json))
@@ -231,6 +233,15 @@ def approval_message(missing: int, done: str) -> str:
         return done
     operators = f"{counted(missing, 'more operator')} {'has' if missing == 1 else 'have'}"
     return f"Not in force yet: {operators} to sign it. `tallystick proposal list` shows it to them."
+
+
+def _stand_in(profile: Path | None, *, sends: bool) -> Path | None:
+    """Returns the key of a shop's gateway, for reads while the profile's own key is offline."""
+    found = find_profile(profile)
+    if sends or found is None or not os.access(found.parent / _GATEWAY_KEY, os.R_OK):
+        return None
+    own = load_profile(profile).key
+    return found.parent / _GATEWAY_KEY if own and not own.exists() else None
 
 
 def _open(profile: Path | None, key: Path | None) -> Client:

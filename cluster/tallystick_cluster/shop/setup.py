@@ -1,13 +1,12 @@
 """Sets up the lasting shop of `tallystick shop`. Each step can be repeated after an interruption.
 
 The running shop needs nothing from `keys/`, which has the operator's key, the OWNER keys of the
-issuer, the seller and the float, and the copy of the custody seed.
+issuer, the seller and the float, the custody seed, the CA and the nodes' key backup.
 """
 
-import threading
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -28,10 +27,12 @@ from tallystick.texts import zone_tables
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick.texts.text_files import write_text
 from tallystick.texts.timestamps import in_zone
-from tallystick_admin.errors import ClusterError
-from tallystick_cluster import manage
+from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.commands.prepare import create_one_node_ledger
+from tallystick_admin.genesis_parameters import GenesisParameters
 from tallystick_cluster.dev.directory import DECIMALS, SHOP, DevMarket
-from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.layout import ClusterLayout, NodeAddress, free_addresses, node_toml
+from tallystick_cluster.shop.directory import CUSTODY_SEED, Shop
 from tallystick_gateway import Route, Settings
 from tallystick_gateway.customers import custody
 from tallystick_gateway.settings import FILE_NAME, Console, as_toml
@@ -39,12 +40,11 @@ from tallystick_gateway.setup import note_account, open_gateway
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import open_float
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, back_up_keys
+from tallystick_node.config import CONFIG_FILE
 
-CUSTODY_SEED: Final = "custody.seed"
 _FLOAT: Final = "float"
 _FLOAT_DAYS: Final = 10  # the float starts with this many daily limits
 _ZONE_YEARS: Final = 20
-_NODE_CHECK_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,17 +58,28 @@ class ShopPlan:
     daily: int
 
 
-def is_ready(place: DevMarket) -> bool:
-    return bool(place.load_state().get("is_ready"))
+def create_ledger(shop: Shop) -> None:
+    """Prepares and installs a ledger as for production, with one node that listens on loopback."""
+    shop.save_state(is_ready=False)
+    terms, node = GenesisParameters(), NodeAddress(1, *free_addresses(3))
+    layout = ClusterLayout(shop.directory, terms.origin, (node,))
+    directory = layout.node_directory(node.raft_id)
+    bundle = create_one_node_ledger(shop.directory, NodeAddresses(node.client, node.peer), terms)
+    bundle.install(directory)
+    write_text(directory / CONFIG_FILE, node_toml(layout, node))
+    back_up_keys(directory)
+    shop.gather_offline_folders()
+    shop.save_state(has_key_backup=True)
+    layout.save()
 
 
-def back_up_node_keys(place: DevMarket) -> None:
+def back_up_node_keys(place: Shop) -> None:
     """Writes the key backup only once, because the seller moves it off the machine.
 
     A node that is added later gets its key backup when it joins.
     """
-    if not place.load_state().get("has_key_backup"):
-        layout = ClusterLayout.open(place.directory)
+    if not place.state.has_key_backup:
+        layout = place.layout
         for node in layout.nodes:
             directory = layout.node_directory(node.raft_id)  # possibly a link to another disk
             back_up_keys(directory, place.directory / KEEP_DIRECTORY / directory.name)
@@ -142,27 +153,3 @@ def _publish_zone(client: Client, name: str) -> None:
         year = in_zone(time.time_ns()).year
         span = (datetime(each, 1, 1, tzinfo=UTC) for each in (year - 1, year + _ZONE_YEARS))
         client.zones.publish(name, 1, zone_tables.make(name, *span))
-
-
-@contextmanager
-def restarting_nodes(directory: Path) -> Iterator[None]:
-    """Restarts each node that is down at two checks in a row. A planned restart is faster."""
-    stop = threading.Event()
-
-    def watch() -> None:
-        was_down: set[int] = set()
-        while not stop.wait(_NODE_CHECK_S):
-            with suppress(ClusterError, OSError):
-                layout = ClusterLayout.open(directory)
-                down = {x.raft_id for x in layout.nodes if not manage.process_of(layout, x.raft_id)}
-                again, was_down = down & was_down, down - was_down
-                for raft_id in again:
-                    manage.start_node(layout, raft_id)
-
-    thread = threading.Thread(target=watch)
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()

@@ -1,0 +1,209 @@
+"""The shop's side of its backup: turns it on, runs it, and obeys what it finds there.
+
+Two shops must never sell from one backup. A restore refuses while the heartbeat is fresh, and a
+shop stops when it finds a later restore. A backup that cannot be reached decides nothing.
+"""
+
+import socket
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tallystick import (
+    ConfigurationError,
+    InvalidArgument,
+    Scope,
+    TallystickError,
+    new_key_file,
+    write_key_file,
+)
+from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.output import CommandFailed
+from tallystick.environment import MACHINE
+from tallystick.texts.address_book import load_book
+from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.errors import ClusterError
+from tallystick_cluster.shop import limits
+from tallystick_cluster.shop.backup_files import BackupFiles, Heartbeat
+from tallystick_cluster.shop.directory import Progress, Shop
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis
+from tallystick_node.backups.files import Backup
+from tallystick_node.errors import NodeError
+from tallystick_node.object_store.storage import DirectoryStorage
+from tallystick_node.peers.identity import GENESIS_FILE
+
+# What an unreachable or damaged backup, or a damaged shop, can raise.
+ERRORS: Final = (ClusterError, LedgerError, NodeError, OSError)
+
+
+class ShopReplacedError(CommandFailed):
+    """Another shop has taken this one's place. `restore_ns` is 0 if that shop is a copy."""
+
+    def __init__(self, shop: Shop, restore_ns: int) -> None:
+        if restore_ns:
+            what = f"This shop was restored elsewhere at {moment(restore_ns)}"
+        else:
+            what = "A copy of this shop was started with --release"
+        super().__init__(
+            f"{what}, so {shop.directory} no longer sells.",
+            advice=f"Keep the directory, and use the other shop. {shop.restore_advice()}",
+        )
+        self.restore_ns = restore_ns
+
+
+def describe_error(error: Exception) -> str:
+    return error.details if isinstance(error, TallystickError) else f"{error_text(error)}."
+
+
+def resolve_location(shop: Shop, location: str) -> str:
+    """Returns a backup's location in a form that does not depend on the working directory."""
+    storage = open_storage(location)
+    if not isinstance(storage, DirectoryStorage):
+        return str(storage)
+    path, home = storage.path.expanduser().resolve(), shop.directory.resolve()
+    if path.is_relative_to(home) or home.is_relative_to(path):
+        raise InvalidArgument(
+            f"Invalid backup location: {location} would be lost together with {shop.directory}.",
+            advice="Choose a directory on another disk, or s3://BUCKET/PREFIX.",
+        )
+    return str(path)
+
+
+def require_usable(shop: Shop, location: str) -> None:
+    """Raises unless a location is empty, or has a backup of this shop's ledger."""
+    storage, own = open_storage(location), shop.directory / GENESIS_FILE
+    is_own = own.exists() and storage.read(GENESIS_FILE) == own.read_bytes()
+    if not is_own and any(storage.names()):
+        raise InvalidArgument(
+            f"{location} is not empty, and is not a backup of {shop.directory}.",
+            advice="Choose an empty location. To get a shop back from there, pass --restore.",
+        )
+
+
+def create_archive(shop: Shop, location: str) -> None:
+    """Starts a backup in a location, if that is empty."""
+    storage = open_storage(location)
+    if all(name == GENESIS_FILE for name in storage.names()):
+        Backup.create(storage, Genesis.decode(shop.layout.genesis))
+
+
+def turn_on(shop: Shop, location: str) -> None:
+    """Makes a location the shop's backup. The first time, this needs the operator's key."""
+    if not (shop.state.encryption_key and shop.auditor_key_file.exists()):
+        operator = shop.operator_key("The first --backup")
+        if operator.public_key not in Genesis.decode(shop.layout.genesis).operators:
+            raise ConfigurationError(
+                f"{shop.operator_key_file} is not the key that has created this shop's ledger.",
+                advice="Use the shop's own offline folder: no other key could restore it.",
+            )
+        if not shop.auditor_key_file.exists():
+            with shop.client() as client:
+                auditor = new_key_file(MACHINE.random_bytes(32), "auditor", client.principal)
+                client.keys.add(auditor.key, Scope.AUDIT)
+            write_key_file(shop.auditor_key_file, auditor)
+        files = BackupFiles.of_operator(location, operator)
+        shop.gather_offline_folders()
+        shop.save_state(
+            encryption_key=files.encryption_key.hex(),
+            authentication_key=files.authentication_key.hex(),
+        )
+    create_archive(shop, location)
+    load_book(shop.directory).save()  # in case it was lost, because each copy needs it
+    shop.save_progress(Progress())
+    shop.save_state(backup=location)
+
+
+def require_not_replaced(shop: Shop, files: BackupFiles) -> Heartbeat | None:
+    """Returns the last heartbeat of this shop or of its original.
+
+    Raises:
+        ShopReplacedError: The backup has a later restore, or the heartbeat of a later shop.
+    """
+    state = shop.state
+    restore_ns = files.last_restore_ns(Genesis.decode(shop.layout.genesis))
+    if restore_ns > state.restored_ns:
+        raise ShopReplacedError(shop, restore_ns)
+    heartbeat = files.read_heartbeat()
+    if heartbeat is None or heartbeat.restored_ns != state.restored_ns:
+        return None
+    if heartbeat.released_ns > state.released_ns:
+        raise ShopReplacedError(shop, 0)
+    return heartbeat
+
+
+def require_stopped(heartbeat: Heartbeat | None) -> None:
+    """Raises `CommandFailed` if the shop that wrote a heartbeat may still sell."""
+    if heartbeat and (left_s := heartbeat.fresh_for_s(time.time_ns())):
+        raise CommandFailed(
+            f"The shop still runs on {heartbeat.host}: its last heartbeat is from "
+            f"{moment(heartbeat.time_ns)}.",
+            advice=f"Stop that shop. If it has just failed, try again in {left_s:,} s.",
+        )
+
+
+def write_heartbeat(shop: Shop, files: BackupFiles, *, is_running: bool) -> None:
+    """Raises `ShopReplacedError` instead, if another shop has taken over."""
+    require_not_replaced(shop, files)
+    state = shop.state
+    heartbeat = Heartbeat(
+        time_ns=time.time_ns(),
+        host=socket.gethostname(),
+        is_running=is_running,
+        restored_ns=state.restored_ns,
+        released_ns=state.released_ns,
+        progress=shop.progress.model_copy(update={"error": ""}),  # an error may quote a setting
+    )
+    if files.exists():
+        files.write_heartbeat(heartbeat)
+
+
+def find_problem(shop: Shop, started_ns: int) -> str:
+    """Describes a missing or stale backup of a shop that runs since `started_ns`, or returns ""."""
+    location, progress = shop.state.backup, shop.progress
+    if not location:
+        return (
+            "The shop has no backup, so a lost disk would lose every balance. Start it once with "
+            f"{shop.command_line('--backup', 'DIRECTORY_OR_S3')}."
+        )
+    since_ns = progress.complete_ns if progress.error else max(progress.complete_ns, started_ns)
+    if time.time_ns() - since_ns <= limits.BACKUP_STALE_S * 10**9:
+        return ""
+    extent = f"ends at {moment(progress.complete_ns)}" if progress.complete_ns else "is incomplete"
+    return (
+        f"The shop's backup in {location} {extent}: {progress.error or 'it is slow or stuck.'} "
+        "If that backup is lost, start the shop with --backup and an empty location."
+    )
+
+
+class BackupProcess:
+    """The process of backup_process.py."""
+
+    def __init__(self, directory: Path) -> None:
+        module = "tallystick_cluster.shop.backup_process"
+        self._command = [sys.executable, "-P", "-m", module, str(directory.resolve())]
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def ensure_running(self) -> None:
+        if self._process is None or self._process.poll() is not None:
+            self.stop()
+            self._process = subprocess.Popen(
+                self._command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                start_new_session=True,  # Ctrl-C must leave it time for the last calls
+            )
+
+    def stop(self) -> None:
+        """Waits for a last round."""
+        if process := self._process:
+            self._process = None
+            try:
+                with suppress(subprocess.TimeoutExpired):
+                    process.communicate(timeout=limits.LAST_ROUND_S)
+            finally:
+                process.kill()

@@ -1,0 +1,154 @@
+"""The process that keeps a shop's backup current. It ends when its standard input closes.
+
+It is not a thread, because it audits the log, which would slow the gateway's calls. Each round
+copies the ledger first and the database second. The database is then the newer of the two, and a
+restored gateway repeats on the ledger what that has lost.
+"""
+
+import select
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from tallystick import Client, TallystickError
+from tallystick.cli.support.options import Options
+from tallystick.texts.text_files import locked
+from tallystick_admin.backup import MIB
+from tallystick_admin.commands.backup_follow import Follower
+from tallystick_cluster.shop import contents, limits
+from tallystick_cluster.shop.backup import ERRORS, describe_error, require_not_replaced
+from tallystick_cluster.shop.backup_files import BackupFiles, CopyHeader
+from tallystick_cluster.shop.directory import Shop
+from tallystick_gateway.store import maintenance
+from tallystick_node.backups.files import Backup, BackupError
+from tallystick_node.throttle import Throttle
+
+_COPY_BYTES_PER_S: Final = 32 * MIB
+
+
+class _LedgerFollower(Follower):
+    """`tallystick backup --follow`, one round at a time."""
+
+    def run_round(self, client: Client) -> None:
+        self._round(client)
+        if self._scrubber.damage:
+            raise BackupError(str(self._scrubber.damage))
+
+    def close(self) -> None:
+        self._archiver.close()
+
+
+class BackupWriter:
+    """Brings a shop's backup up to date, and saves the `Progress` in the shop."""
+
+    def __init__(self, shop: Shop) -> None:
+        self._shop = shop
+        self._files = BackupFiles.of_shop(shop.state)
+        self._progress = shop.progress
+        self._follower: _LedgerFollower | None = None
+        self._newest: CopyHeader | None = None
+        self._verified_s = 0.0
+        self._node_files: dict[str, bytes] = {}  # also those of a node that has since been lost
+
+    def close(self) -> None:
+        if self._follower:
+            self._follower.close()
+
+    def run_round(self) -> None:
+        started_ns = time.time_ns()
+        self._update(error="")
+        with self._noting_errors():
+            require_not_replaced(self._shop, self._files)
+            if not self._files.exists():
+                raise BackupError(f"no backup found in {self._files.storage}")
+            with self._noting_errors():  # revocations must be saved while the ledger is down
+                self._copy_ledger()
+            self._copy_files()
+        if not self._progress.error:
+            self._update(complete_ns=started_ns)
+        with suppress(OSError):  # the shop then reports the backup as stale
+            self._shop.save_progress(self._progress)
+
+    def _update(self, **values: object) -> None:
+        self._progress = self._progress.model_copy(update=values)
+
+    @contextmanager
+    def _noting_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (*ERRORS, TallystickError) as error:
+            self._update(error=self._progress.error or describe_error(error))
+
+    def _copy_ledger(self) -> None:
+        if self._follower is None:
+            archive, pace = Backup(self._files.storage), Throttle(_COPY_BYTES_PER_S)
+            self._follower = _LedgerFollower(Options(), archive, pace, None, limits.BACKUP_EVERY_S)
+        with self._shop.auditor() as client:  # a new one, because nodes may have moved
+            self._follower.run_round(client)
+        self._update(last_sequence=self._follower.backup.contents.next_sequence - 1)
+
+    def _copy_files(self) -> None:
+        """Writes an encrypted copy if the database or a file differs from the newest copy."""
+        files, newest = self._read_files(), self._newest_header()
+        with contents.open_database(self._shop, self._progress.audit_entry) as database:
+            # Both are read before the rows, so a change in between is copied again next time.
+            audit_entry = contents.last_audit_entry(database)
+            fingerprint = self._fingerprint(files, maintenance.fingerprint(database))
+            if newest is None or newest.fingerprint != fingerprint:
+                newest = CopyHeader(
+                    number=max(self._progress.copy_number, newest.number if newest else 0) + 1,
+                    time_ns=time.time_ns(),
+                    fingerprint=fingerprint,
+                    audit_entry=audit_entry,
+                )
+                with tempfile.TemporaryDirectory() as folder:
+                    maintenance.back_up(database, path := Path(folder, "database"))
+                    self._files.write_copy(newest, files | {contents.DATABASE: path.read_bytes()})
+                if not self._is_stored(newest):
+                    raise BackupError("the copy of the database cannot be read back")
+        self._newest = newest
+        self._update(copy_number=newest.number, audit_entry=newest.audit_entry)
+
+    def _read_files(self) -> dict[str, bytes]:
+        files, layout = contents.read_files(self._shop), self._shop.layout
+        for node in layout.nodes:
+            self._node_files |= contents.read_node_files(layout.node_directory(node.raft_id))
+        return files | self._node_files
+
+    def _fingerprint(self, files: dict[str, bytes], of_database: bytes) -> str:
+        macs = (self._files.mac(f"file {name}", files[name]) for name in sorted(files))
+        return self._files.mac("fingerprint", of_database + b"".join(macs)).hex()
+
+    def _newest_header(self) -> CopyHeader | None:
+        if self._newest is None:
+            copy = self._files.newest_copy()
+            self._verified_s = time.monotonic()
+            return copy.header if copy else None
+        is_due = time.monotonic() - self._verified_s >= limits.VERIFY_COPY_EVERY_S
+        if is_due and not self._is_stored(self._newest):
+            self._newest = None
+        return self._newest
+
+    def _is_stored(self, header: CopyHeader) -> bool:
+        copy = self._files.read_copy(header.number)
+        self._verified_s = time.monotonic()
+        return copy is not None and copy.header == header
+
+
+def main(directory: str) -> None:
+    shop = Shop(Path(directory))
+    # The process of a shop that was killed may still be in its last round.
+    with locked(shop.progress_file), closing(BackupWriter(shop)) as writer:
+        is_stopping = False
+        writer.run_round()
+        while not is_stopping:
+            is_stopping = any(select.select([sys.stdin], [], [], limits.BACKUP_EVERY_S))
+            writer.run_round()
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,153 @@
+"""The files of a shop, which is also an ordinary local cluster.
+
+DIR/shop.json             the `ShopState`; mode 0600
+DIR/keys/                 the offline folder, with the CA in authority/ and the nodes' keep/
+DIR/auditor.key           the AUDIT key with which the backup reads the ledger
+DIR/backup-progress.json  the `Progress` of the backup
+DIR/RESTORING             exists from the start of a restore to its end
+DIR/replaced-TIME/        what a restore has replaced. Nothing is ever deleted
+"""
+
+import shlex
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
+
+from pydantic import BaseModel, Field, ValidationError
+
+from tallystick import Client, ConfigurationError, SigningKey, read_key_file
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick.texts.text_files import read_json, write_text
+from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_cluster.dev.directory import DevMarket
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY
+
+CUSTODY_SEED: Final = "custody.seed"
+_HexKey = Annotated[str, Field(pattern="^([0-9a-f]{64})?$")]
+
+
+class ShopState(BaseModel, frozen=True):
+    """What a shop remembers between starts.
+
+    Attributes:
+        is_ready: Whether the set-up has finished.
+        has_key_backup: Whether the key backup of the first nodes was written.
+        backup: The backup's location, or "".
+        encryption_key: The public key to which the backup's copies are encrypted.
+        authentication_key: The key of the copies' and the heartbeat's MACs.
+        restored_ns: The time of the last restore that this shop continues.
+        released_ns: When this shop last took the place of its original, with --release.
+        replaced_ns: The time of a restore that has replaced this shop, which then never sells.
+        is_just_restored: Whether the shop has not sold since its restore.
+    """
+
+    is_ready: bool = False
+    has_key_backup: bool = False
+    backup: str = ""
+    encryption_key: _HexKey = ""
+    authentication_key: _HexKey = Field(default="", repr=False)
+    restored_ns: int = 0
+    released_ns: int = 0
+    replaced_ns: int = 0
+    is_just_restored: bool = False
+
+
+class Progress(BaseModel, frozen=True):
+    """How far the backup has got.
+
+    Attributes:
+        complete_ns: The backup has everything from before this time.
+        last_sequence: The last record of the ledger that it has.
+        copy_number: The number of the newest encrypted copy.
+        audit_entry: The number and ID of the last entry of the audit log in that copy.
+        error: Why the last round has failed, or "".
+    """
+
+    complete_ns: int = 0
+    last_sequence: int = 0
+    copy_number: int = 0
+    audit_entry: tuple[int, str] = (0, "")
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Shop(DevMarket):
+    command: str = "shop"
+
+    @property
+    def state(self) -> ShopState:
+        """The saved state, or the defaults if there is none. Raises `ConfigurationError`."""
+        try:
+            return ShopState.model_validate(read_json(self.notes) if self.notes.exists() else {})
+        except ValidationError:  # whose text would contain a key
+            raise ConfigurationError(f"{self.notes} is damaged.") from None
+
+    @property
+    def layout(self) -> ClusterLayout:
+        return ClusterLayout.open(self.directory)
+
+    @property
+    def offline_folder(self) -> Path:
+        return self.directory / KEYS_DIRECTORY
+
+    @property
+    def operator_key_file(self) -> Path:
+        return self.offline_folder / OPERATOR_KEY_FILE
+
+    @property
+    def auditor_key_file(self) -> Path:
+        return self.directory / "auditor.key"
+
+    @property
+    def restore_marker(self) -> Path:
+        return self.directory / "RESTORING"
+
+    @property
+    def progress_file(self) -> Path:
+        return self.directory / "backup-progress.json"
+
+    @property
+    def progress(self) -> Progress:
+        with suppress(OSError, ValueError):
+            return Progress.model_validate_json(self.progress_file.read_bytes())
+        return Progress()
+
+    def save_progress(self, progress: Progress) -> None:
+        write_text(self.progress_file, progress.model_dump_json() + "\n")
+
+    def operator_key(self, needed_by: str) -> SigningKey:
+        """Reads the operator's key, or raises `ConfigurationError` if it is offline."""
+        if not self.operator_key_file.exists():
+            raise ConfigurationError(
+                f"{needed_by} needs {self.operator_key_file}.",
+                advice=f"Copy the offline folder to {self.offline_folder}, and try again.",
+            )
+        return read_key_file(self.operator_key_file).key
+
+    def auditor(self) -> Client:
+        """Creates a client that can read the whole ledger."""
+        return Client.from_profile(self.directory, key=self.auditor_key_file.absolute())
+
+    def gather_offline_folders(self) -> None:
+        """Moves the CA and the nodes' key backups into the offline folder, unless it has them."""
+        for name in (AUTHORITY_DIRECTORY, KEEP_DIRECTORY):
+            source, target = self.directory / name, self.offline_folder / name
+            if source.is_dir() and not source.is_symlink() and not target.exists():
+                with suppress(OSError):  # on another disk; the start then lists both folders
+                    source.rename(target)
+
+    def command_line(self, *words: str) -> str:
+        """Returns a `shop` command for this directory, for a message."""
+        return f"`{shlex.join(['tallystick', 'shop', '--dir', str(self.directory), *words])}`"
+
+    def restore_advice(self) -> str:
+        location = ""
+        with suppress(ConfigurationError):
+            location = self.state.backup
+        condition = "To replace lost or outdated files" if location else "If the shop has a backup"
+        return (
+            f"{condition}, copy the offline folder to {self.offline_folder}, and run "
+            f"{self.command_line('--restore', location or 'BACKUP')}, which deletes nothing."
+        )

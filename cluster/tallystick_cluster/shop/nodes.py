@@ -1,0 +1,157 @@
+"""Starts, moves and restarts a shop's nodes on this machine. Others may run on other hosts."""
+
+import sys
+import time
+from contextlib import redirect_stdout, suppress
+from pathlib import Path
+
+import typer
+
+from tallystick import Client, ConfigurationError, InvalidArgument, TallystickError
+from tallystick.texts.members_files import read_kept
+from tallystick_admin.commands.addresses import parse_port
+from tallystick_admin.commands.join import require_place
+from tallystick_admin.commands.move import move
+from tallystick_admin.errors import ClusterError, NodeFailedError
+from tallystick_admin.node_status import POLL_S, all_statuses
+from tallystick_cluster import manage
+from tallystick_cluster.errors import NodeStateError
+from tallystick_cluster.layout import HOST, ClusterLayout
+from tallystick_cluster.port_reassignment import is_taken, reassign_taken_ports
+from tallystick_cluster.shop import limits
+from tallystick_cluster.shop.directory import Shop
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
+from tallystick_ledger.governance.restore import Restoration, parse_all
+from tallystick_node.config import NodeConfig
+from tallystick_node.errors import NodeError
+from tallystick_node.peers.identity import INCARNATION_FILE, RESTORED_FILE
+from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
+
+
+def start_nodes(shop: Shop) -> None:
+    """Starts the nodes that have a directory and do not run."""
+    with suppress(UnicodeError):  # a node with damaged settings reports them itself
+        reassign_taken_ports(shop.layout)
+    layout = shop.layout
+    for node in layout.nodes:
+        with suppress(NodeStateError):
+            manage.start_node(layout, node.raft_id)
+
+
+def wait_for_leader(shop: Shop, timeout_s: float = float("inf")) -> None:
+    """Waits until the ledger has a leader, on any host.
+
+    Raises:
+        NodeFailedError: So many nodes have exited that no majority is possible, or time is up.
+    """
+    layout, members = shop.layout, _known_members(shop.layout)
+    voters = History.kept(members).newest.voters | {node.raft_id for node in layout.nodes}
+    started_s, has_explained = time.monotonic(), False
+    while not any(each.role == "leader" for each in statuses(layout, members)):
+        down, waited_s = _down(layout), time.monotonic() - started_s
+        if 2 * len(down) >= len(voters) or waited_s > timeout_s:
+            reasons = (f"node {x} has exited: {manage.log_tail(layout, x)}" for x in sorted(down))
+            raise NodeFailedError("\n".join(reasons) or "the ledger has no leader")
+        if waited_s > limits.SLOW_START_S and not has_explained:
+            has_explained = True
+            typer.echo(
+                f"Waiting for a majority of the nodes {sorted(voters)}, or for all of them after a "
+                f"copy or a restore. See {manage.LOG_FILE} in their directories.",
+                err=True,
+            )
+        time.sleep(20 * POLL_S if has_explained else 2 * POLL_S)
+
+
+def statuses(layout: ClusterLayout, members: MembersFile) -> list[GetStatusResponse]:
+    """Returns the status of each node of the ledger that responds, on any host."""
+    addresses = {each for text in members.addresses.values() for each in text.split(" ")[1:]}
+    found = all_statuses(layout.ca_pem, [*addresses.union(layout.endpoints)])
+    return [each for each in found if each.ledger_id == members.genesis.ledger_id]
+
+
+def _known_members(layout: ClusterLayout) -> MembersFile:
+    """Reads the profile's cache of the membership, and discards a damaged one."""
+    genesis = Genesis.decode(layout.genesis)
+    try:
+        return read_kept(members_cache(layout), genesis)
+    except ConfigurationError:
+        members_cache(layout).unlink()
+        return MembersFile(genesis)
+
+
+def members_cache(layout: ClusterLayout) -> Path:
+    return layout.directory / file_name(layout.ledger_id)
+
+
+def refresh_members(shop: Shop) -> None:
+    """Saves the addresses of new nodes, where the gateway looks once its own node fails."""
+    layout = shop.layout
+    with (
+        suppress(TallystickError),
+        Client(
+            layout.endpoints, layout.genesis, tls=layout.ca_pem, members=members_cache(layout)
+        ) as client,
+    ):
+        client.proofs.members(deadline_s=limits.NODE_CHECK_EVERY_S)
+
+
+def last_restore_ns(directory: Path) -> int:
+    """Returns the time of the last restore decision that a node continues, or 0."""
+    with suppress(OSError, ValueError, IndexError):
+        notes = parse_all((directory / RESTORED_FILE).read_text())
+        return Restoration.parse(notes[-1].text).time_ns
+    return 0
+
+
+def set_host(shop: Shop, host: str) -> None:
+    """Gives the first node an address for other machines, unless it has that address."""
+    layout, place = shop.layout, require_place(host)
+    node = layout.nodes[0]
+    directory = layout.node_directory(node.raft_id)
+    try:
+        current = NodeConfig.load(directory).nodes[node.raft_id]
+    except NodeError:  # it is lost, which must not keep the shop from selling
+        return
+    if (current.client, current.peer) == (place.client, place.peer):
+        return
+    shop.operator_key("A new --host")
+    own_ports = {parse_port(node.client), parse_port(node.peer)}
+    for port in {parse_port(place.client), parse_port(place.peer)} - own_ports:
+        if is_taken(f"{HOST}:{port}"):
+            raise InvalidArgument(
+                f"Another program uses port {port}.",
+                advice="Choose other ports with --host HOST:CLIENT_PORT:PEER_PORT.",
+            )
+    with redirect_stdout(sys.stderr):
+        move(directory, host)
+    wait_for_leader(shop)
+
+
+def _down(layout: ClusterLayout) -> set[int]:
+    return {x.raft_id for x in layout.nodes if manage.process_of(layout, x.raft_id) is None}
+
+
+class NodeRestarter:
+    """Restarts each node that is down at two checks in a row. A planned restart is faster."""
+
+    def __init__(self, shop: Shop) -> None:
+        self._shop = shop
+        self._was_down: set[int] = set()
+
+    def check(self) -> list[str]:
+        """Returns a problem for each node that has stayed down."""
+        layout, problems = self._shop.layout, []
+        down = _down(layout)
+        for raft_id in sorted(down & self._was_down):
+            directory = layout.node_directory(raft_id)
+            problems.append(
+                f"Node {raft_id} is down: see {directory / manage.LOG_FILE}. If its data is lost, "
+                f"move {directory} aside, copy the offline folder to {self._shop.offline_folder}, "
+                f"and run `tallystick node recover {directory}`."
+            )
+            if (directory / INCARNATION_FILE).exists():  # else a recovery may be at work
+                with suppress(ClusterError, OSError):
+                    manage.start_node(layout, raft_id)
+        self._was_down = down
+        return problems

@@ -1,0 +1,302 @@
+"""Gets a shop back from its backup and its offline folder, in an empty or a damaged directory.
+
+Settings and online keys always come from the newest authentic copy. A database or a ledger that has
+everything that the backup has is kept, and so is a ledger whose majority runs on other hosts.
+Whatever is replaced is moved aside. The last step signs the note that stops the original shop, and
+an interrupted restore can be repeated.
+"""
+
+import asyncio
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing, redirect_stdout, suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import typer
+
+from tallystick import ConfigurationError, TallystickError
+from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick.texts.text_files import locked, write_text
+from tallystick_admin.backup_locations import read_members
+from tallystick_admin.commands.backup import backup as back_up_ledger
+from tallystick_admin.commands.recover import recover_node
+from tallystick_admin.commands.restore import restore as restore_ledger
+from tallystick_cluster import manage
+from tallystick_cluster.port_reassignment import reassign_taken_ports
+from tallystick_cluster.shop import contents, limits, nodes
+from tallystick_cluster.shop.backup import ERRORS, describe_error, require_stopped
+from tallystick_cluster.shop.backup_files import BackupFiles
+from tallystick_cluster.shop.directory import Progress, Shop
+from tallystick_gateway.store import maintenance
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.directory import journal_path
+from tallystick_gateway.store.engine import SQLITE_FILE
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restore_missing_files
+from tallystick_node.backups.files import Backup
+from tallystick_node.config import NodeConfig
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, INCARNATION_FILE
+
+
+def restore(shop: Shop, location: str, confirm: Callable[[str], None]) -> None:
+    """Restores a shop, whose lock the caller holds, and leaves its nodes stopped.
+
+    `confirm` gets a description of what will be lost before anything is changed, and may raise.
+    """
+    with locked(shop.progress_file):  # waits for the backup process of a shop that was killed
+        job = _Restore(shop, location)
+        confirm(job.describe())
+        with redirect_stdout(sys.stderr):  # the reports of the ledger's commands
+            job.run()
+
+
+class _Restore:
+    def __init__(self, shop: Shop, location: str) -> None:
+        """Reads the backup and looks for running nodes, without changing anything."""
+        self._shop, self._location = shop, location
+        self._operator = shop.operator_key("--restore")
+        self._backup = BackupFiles.of_operator(location, self._operator)
+        self._heartbeat = self._backup.read_heartbeat()
+        require_stopped(self._heartbeat)
+        if (copy := self._backup.newest_copy()) is None:
+            raise CommandFailed(
+                f"{location} has no intact copy of a shop that belongs to {shop.offline_folder}.",
+                advice="Check the location and the folder. If the copies are lost, so are the "
+                "API keys and the settings, but `tallystick restore` gets the balances back.",
+            )
+        self._header, self._files = copy.header, copy.decrypt(self._operator)
+        self._database = self._files.pop(contents.DATABASE)
+        self._genesis = Genesis.decode(self._files[GENESIS_FILE])
+        self._archive = Backup(self._backup.storage)
+        if self._archive.genesis != self._genesis:
+            raise CommandFailed(f"The log in {location} belongs to another ledger than the shop.")
+        self._members, _ = read_members(self._archive, self._genesis)
+        self._membership = self._archive.contents.membership(self._genesis)
+        self._aside = shop.directory / f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}"
+        self._local, self._running = self._find_nodes()
+
+    def _find_nodes(self) -> tuple[set[int], set[int]]:
+        """Returns the Raft IDs of the shop's own nodes, and those of the others that run."""
+        with tempfile.TemporaryDirectory() as folder:
+            _write_files(Path(folder), self._files)
+            layout = Shop(Path(folder)).layout
+            running = {each.raft_id for each in nodes.statuses(layout, self._members)}
+        local = {node.raft_id for node in layout.nodes}
+        here = replace(layout, directory=self._shop.directory)
+        for raft_id in running & local:
+            if manage.process_of(here, raft_id) is None:
+                raise CommandFailed(
+                    f"Node {raft_id} of the original shop still runs.",
+                    advice="Stop that shop, or its nodes with `tallystick cluster down`.",
+                )
+        return local, running - local
+
+    @property
+    def _has_majority_elsewhere(self) -> bool:
+        return len(self._running & self._membership.voters) >= self._membership.majority
+
+    def describe(self) -> str:
+        reached = self._heartbeat.progress if self._heartbeat else Progress()
+        lines = [self._describe_ledger(reached)]
+        what = "customers, API keys and settings"
+        if self._header.number < reached.copy_number:
+            lines.append(
+                f"The newest copy of {what} is missing or damaged. Their changes after "
+                f"{moment(self._header.time_ns)} are lost, including revocations of API keys."
+            )
+        else:
+            until_ns = max(self._header.time_ns, reached.complete_ns)
+            lines.append(f"The backup has {what} up to {moment(until_ns)}.")
+        if self._heartbeat is None:
+            lines.append("The backup has no heartbeat: make sure that the original has stopped.")
+        if self._shop.gateway.exists() or any(self._shop.directory.glob("node-*")):
+            lines.append(f"A newer, intact database or log in {self._shop.directory} is kept.")
+        return "\n".join(lines)
+
+    def _describe_ledger(self, reached: Progress) -> str:
+        if self._has_majority_elsewhere:
+            return f"Nodes {sorted(self._running)} still run the ledger, so no call is lost."
+        manifest = self._archive.contents
+        last, until_ns = manifest.next_sequence - 1, max(0, manifest.next_timestamp_ns - 1)
+        missing = reached.last_sequence - last
+        if missing <= 0:
+            until_ns = max(until_ns, reached.complete_ns)
+        text = f"The backup has the calls up to {moment(until_ns)} (record {last:,})."
+        text += " Later calls are lost."
+        if missing > 0:
+            text += f" It once had {missing:,} more records: look for a newer copy of the backup."
+        if others := sorted(self._membership.members.keys() - self._local):
+            text += (
+                f"\nNodes {others} on other hosts have no majority. If they are only stopped or "
+                "unreachable, do not go on. Otherwise the shop waits until you have created each "
+                f"of them again, with `tallystick restore {self._location} DIRECTORY`."
+            )
+        return text
+
+    def run(self) -> None:
+        shop = self._shop
+        self._require_no_new_heartbeat()
+        write_text(shop.restore_marker, "A restore has begun. Repeat it to finish it.\n")
+        self._restore_files()
+        self._restore_database()
+        try:
+            self._restore_nodes()
+        finally:
+            manage.stop_nodes(shop.layout)
+        try:
+            contents.check_journal(shop)
+        except ConfigurationError:
+            self._set_aside(journal_path(shop.gateway, 0))
+        self._require_no_new_heartbeat()
+        earlier_ns = max(shop.state.restored_ns, self._backup.last_restore_ns(self._genesis))
+        restored_ns = max(time.time_ns(), earlier_ns + 1)
+        shop.save_progress(Progress(copy_number=self._header.number))
+        shop.save_state(
+            backup=self._location, restored_ns=restored_ns, replaced_ns=0, is_just_restored=True
+        )
+        self._backup.write_restore(restored_ns, self._genesis, self._operator)
+        shop.restore_marker.unlink()
+        if self._aside.exists():
+            typer.echo(f"The files that were replaced are in {self._aside}.")
+
+    def _require_no_new_heartbeat(self) -> None:
+        if self._backup.read_heartbeat() != self._heartbeat:
+            raise CommandFailed(
+                "The original shop has run again during the restore.",
+                advice="Use that shop, or stop it and repeat the restore.",
+            )
+
+    def _set_aside(self, *paths: Path) -> None:
+        for path in (each for each in paths if each.exists() or each.is_symlink()):
+            self._aside.mkdir(mode=0o700, exist_ok=True)
+            target = self._aside / path.relative_to(self._shop.directory)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.move(path, target)
+
+    def _restore_files(self) -> None:
+        home = self._shop.directory
+        for name, content in self._files.items():
+            if not (home / name).is_file() or (home / name).read_bytes() != content:
+                self._set_aside(home / name)
+                _write_files(home, {name: content})
+        layout = self._shop.layout
+        for directory in map(layout.node_directory, self._local):
+            # A copy lacks the keys of a node that was already lost.
+            restore_missing_files(key_backup_path(directory), directory)
+        write_text(nodes.members_cache(layout), self._members.encode())
+
+    def _restore_database(self) -> None:
+        gateway = self._shop.gateway
+        existing = [*gateway.glob(f"{SQLITE_FILE}*")]
+        with suppress(ConfigurationError):
+            contents.check_database(self._shop, self._header.audit_entry)
+            return
+        self._set_aside(*existing)
+        with tempfile.TemporaryDirectory() as folder, closing(Database(gateway)) as database:
+            path = Path(folder, f"copy-{self._header.number}")
+            path.write_bytes(self._database)
+            maintenance.restore(database, path)
+
+    def _restore_nodes(self) -> None:
+        layout = self._shop.layout
+        manage.stop_nodes(layout)
+        started = {x for x in sorted(self._local) if self._starts(x)}
+        voters = (started | self._running) & self._membership.voters
+        is_majority = len(voters) >= self._membership.majority
+        if self._has_majority_elsewhere or (is_majority and self._continues_backup()):
+            lost = self._local - started
+            while lost:
+                self._recover_node(lost.pop(), others_lost=frozenset(lost))
+        else:
+            manage.stop_nodes(layout)
+            self._restore_ledger()
+
+    def _starts(self, raft_id: int) -> bool:
+        """Starts a node that has data, and returns whether it responds."""
+        if not self._is_current(self._shop.layout.node_directory(raft_id)):
+            return False
+        reassign_taken_ports(self._shop.layout)
+        layout = self._shop.layout
+        with suppress(*ERRORS):
+            manage.start_node(layout, raft_id)
+            return manage.wait_answer(layout, raft_id, timeout_s=float("inf"))
+        return False
+
+    def _is_current(self, directory: Path) -> bool:
+        """Whether a node has data, which no later restore of the ledger has discarded."""
+        decided_ns = [Restoration.parse(x.text).time_ns for x in self._archive.restorations]
+        has_data = (directory / INCARNATION_FILE).exists()
+        return has_data and nodes.last_restore_ns(directory) >= max(decided_ns, default=0)
+
+    def _continues_backup(self) -> bool:
+        """Whether the nodes elect a leader whose log contains the backup's."""
+        with suppress(*ERRORS, TallystickError):
+            nodes.wait_for_leader(self._shop, limits.SLOW_START_S)
+            with self._shop.auditor() as client:
+                manifest = self._archive.contents
+                if client.status(linearizable=True).next_sequence >= manifest.next_sequence:
+                    client.proofs.checkpoint(since=Note.parse(manifest.checkpoint), quorum=1)
+                    return True
+        return False
+
+    def _empty_node(self, directory: Path) -> None:
+        """Leaves a node's directory with only its settings and keys."""
+        is_interrupted = any(directory.glob(f"{INCARNATION_FILE}.*"))  # it can resume
+        has_data = any((directory / x).exists() for x in (INCARNATION_FILE, DATABASE_DIRECTORY))
+        if has_data and not is_interrupted:
+            kept = {name.partition("/")[0] for name in KEPT_FILES}
+            self._set_aside(*(each for each in directory.iterdir() if each.name not in kept))
+            restore_missing_files(directory, self._aside / directory.name)
+
+    def _recover_node(self, raft_id: int, others_lost: frozenset[int]) -> None:
+        """Lets a lost node copy the log from the others. The shop can sell without it."""
+        layout = self._shop.layout
+        directory = layout.node_directory(raft_id)
+        try:
+            self._empty_node(directory)
+            table = next((each.nodes for each in nodes.statuses(layout, self._members)), b"")
+            config = NodeConfig.load(directory)
+            work = recover_node(directory, directory, config, others_lost, self._operator, table)
+            asyncio.run(work)
+            manage.start_node(layout, raft_id)
+            manage.wait_answer(layout, raft_id)
+        except ERRORS as error:
+            typer.echo(
+                f"Warning: node {raft_id} was not recovered: {describe_error(error)} Run "
+                f"`tallystick node recover {directory}` later."
+            )
+
+    def _restore_ledger(self) -> None:
+        shop = self._shop
+        options = Options(profile=shop.directory, key=shop.operator_key_file.absolute())
+        for directory in map(shop.layout.node_directory, sorted(self._local)):
+            if self._is_current(directory):
+                try:
+                    back_up_ledger(options, self._location, node=directory)
+                except TallystickError as error:
+                    typer.echo(f"Warning: {error.details}")
+            self._empty_node(directory)
+        self._set_aside(journal_path(shop.gateway, 0))  # its holds may be lost
+        members = Backup(self._backup.storage).contents.membership(self._genesis).members
+        directories = [*map(shop.layout.node_directory, sorted(self._local & members.keys()))]
+        restore_ledger(options, self._location, directories, decide=True, yes=True)
+
+
+def _write_files(directory: Path, files: Mapping[str, bytes]) -> None:
+    for name, content in files.items():
+        if name.startswith(("/", f"{KEYS_DIRECTORY}/")) or {".", ".."} & {*name.split("/")}:
+            raise CommandFailed(f"The copy in the backup has an invalid file name: {name!r}.")
+        for folder in reversed(Path(name).parents):
+            (directory / folder).mkdir(mode=0o700, exist_ok=True)
+        replace_file(directory / name, content, is_private=True)

@@ -1,0 +1,291 @@
+"""Runs a shop: checks it, starts its nodes and its gateway, and looks after them and the backup."""
+
+import asyncio
+import logging
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, TypeVar
+
+from tallystick import AsyncClient, ConfigurationError, TallystickError
+from tallystick.cli.support.output import CommandFailed
+from tallystick_admin.errors import NodeFailedError
+from tallystick_cluster import manage
+from tallystick_cluster.layout import CLUSTER_FILE, write_client_profile
+from tallystick_cluster.shop import backup, contents, limits, nodes, setup
+from tallystick_cluster.shop.backup import ERRORS, BackupProcess, ShopReplacedError
+from tallystick_cluster.shop.backup_files import BackupFiles
+from tallystick_cluster.shop.directory import CUSTODY_SEED, Progress, Shop
+from tallystick_gateway import ApiKeys, Settings, background
+from tallystick_gateway.cli.audit import command_actor
+from tallystick_gateway.customers import custody
+from tallystick_gateway.customers.managed import Customers
+from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.runtime import server
+from tallystick_gateway.store import status
+from tallystick_gateway.store.audit_log import acting_as
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.directory import lock_directory
+
+_LOG: Final = logging.getLogger("tallystick.shop")
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class StartOptions:
+    """The options of one start. `plan` is None if the shop is already set up."""
+
+    plan: setup.ShopPlan | None = None
+    backup: str = ""
+    host: str = ""
+    releases: bool = False
+
+    def is_new_backup(self, shop: Shop) -> bool:
+        return self.backup not in {"", shop.state.backup}
+
+
+def run(shop: Shop, options: StartOptions, on_ready: Callable[[Settings], None]) -> None:
+    """Runs a shop, whose lock the caller holds, until SIGTERM or SIGINT.
+
+    Raises:
+        ShopReplacedError: Another shop has taken its place, before or while it ran.
+    """
+    with running_ledger(shop, options) as settings, closing(_Monitor(shop)) as monitor:
+
+        def ready(_url: str) -> None:
+            if shop.state.is_just_restored:
+                shop.save_state(is_just_restored=False)
+            monitor.start()  # only now, so that files that cannot start a shop are not backed up
+            on_ready(settings)
+
+        releases = options.releases or shop.state.is_just_restored
+        with advising_restore(shop, only_with_backup=True):
+            server.run(settings, releases_strangers=releases, ready=ready)
+    if monitor.replaced:
+        raise monitor.replaced
+
+
+@contextmanager
+def running_ledger(shop: Shop, options: StartOptions) -> Iterator[Settings]:
+    """Checks or sets up the shop, runs its nodes, and yields the settings for its gateway."""
+    reached = Progress()
+    if options.plan is None:
+        reached = check(shop, options)
+    elif not (shop.directory / CLUSTER_FILE).exists():
+        setup.create_ledger(shop)
+    with ExitStack() as stack:
+        stack.callback(lambda: manage.stop_nodes(shop.layout))  # nodes may be added meanwhile
+        with advising_restore(shop):
+            nodes.start_nodes(shop)
+            nodes.wait_for_leader(shop)
+            _require_records(shop, reached.last_sequence)
+        setup.back_up_node_keys(shop)
+        with acting_as(command_actor()):
+            if options.plan is not None:
+                setup.set_up(shop, options.plan)
+            settings = Settings.load(shop.gateway)
+            if options.host:
+                nodes.set_host(shop, options.host)
+            if shop.state.is_just_restored:
+                asyncio.run(_recover_customers(shop, settings))
+        if options.is_new_backup(shop):
+            backup.turn_on(shop, options.backup)
+        write_client_profile(shop.layout)
+        yield settings
+
+
+def check(shop: Shop, options: StartOptions) -> Progress:
+    """Raises unless the shop's files are intact and current. Returns how far its backup has got."""
+    with advising_restore(shop):
+        keeps_backup = bool(shop.state.backup) and not options.is_new_backup(shop)
+        contents.load_settings(shop, has_backup=keeps_backup)
+        contents.check_journal(shop)
+    if shop.state.replaced_ns:
+        raise ShopReplacedError(shop, shop.state.replaced_ns)
+    reached = _consult_backup(shop, options)
+    with advising_restore(shop), suppress(DatabaseUnavailable):  # the gateway waits for PostgreSQL
+        contents.check_database(shop, reached.audit_entry)
+    was_moved = options.releases or shop.state.is_just_restored
+    try:
+        os.close(lock_directory(shop.gateway, was_moved=was_moved))
+    except ConfigurationError as error:
+        error.advice = f"If no other will run again, run {shop.command_line('--release')} once."
+        raise
+    if options.releases:
+        shop.save_state(released_ns=max(time.time_ns(), shop.state.released_ns + 1))
+    return reached
+
+
+def _consult_backup(shop: Shop, options: StartOptions) -> Progress:
+    state, layout = shop.state, shop.layout
+    if not state.backup:
+        return Progress()
+    by_hand_ns = (nodes.last_restore_ns(layout.node_directory(x.raft_id)) for x in layout.nodes)
+    if (restored_ns := max(by_hand_ns, default=0)) > state.restored_ns:  # by `tallystick restore`
+        shop.save_state(restored_ns=restored_ns)
+        shop.save_progress(Progress())
+    heartbeat = None
+    try:
+        files = BackupFiles.of_shop(state)
+        if options.backup == state.backup:
+            _with_timeout(partial(backup.create_archive, shop, state.backup))
+        heartbeat = _with_timeout(partial(backup.require_not_replaced, shop, files))
+    except ShopReplacedError as error:
+        shop.save_state(replaced_ns=error.restore_ns)
+        raise
+    except (*ERRORS, TallystickError) as error:
+        _LOG.warning("Cannot read the backup %s: %s", state.backup, backup.describe_error(error))
+    if options.releases:
+        backup.require_stopped(heartbeat)
+    if options.is_new_backup(shop):
+        return Progress()
+    known = [shop.progress, heartbeat.progress] if heartbeat else [shop.progress]
+    return max(known, key=lambda each: (each.copy_number, each.last_sequence))
+
+
+def _require_records(shop: Shop, last_sequence: int) -> None:
+    if last_sequence:
+        with shop.auditor() as client:
+            found = client.status(linearizable=True, deadline_s=limits.SLOW_START_S)
+        if found.next_sequence <= last_sequence:
+            raise ConfigurationError(
+                f"The ledger in {shop.directory} is older than its backup: it ends at record "
+                f"{found.next_sequence - 1:,} instead of {last_sequence:,}.",
+                advice="To go on with it anyway, pass --backup with a new location.",
+            )
+
+
+async def _recover_customers(shop: Shop, settings: Settings) -> None:
+    """Adds the managed customers that have money on the ledger, but are newer than the database."""
+    try:
+        seed = custody.read_seed(shop.offline_folder / CUSTODY_SEED)
+    except ConfigurationError as error:
+        _LOG.warning("Cannot look for customers that the database lacks: %s", error.details)
+        return
+    with closing(Database(shop.gateway)) as database:
+        keys = ApiKeys(shop.gateway, database=database)
+        key_file = settings.file(settings.key)
+        async with AsyncClient.from_profile(settings.profile, key=key_file) as client:
+            teams = Customers(client, keys, settings)
+            for customer, _ in await custody.recover(teams, seed, limits.CUSTODY_GAP):
+                _LOG.warning(
+                    "The customer %s has money, but its name and API keys are lost. Give it a new "
+                    "key in the console.",
+                    customer.name,
+                )
+
+
+@contextmanager
+def advising_restore(shop: Shop, *, only_with_backup: bool = False) -> Iterator[None]:
+    """Adds the command for a restore to the errors of lost or damaged files."""
+    try:
+        yield
+    except ConfigurationError as error:
+        if not only_with_backup or shop.state.backup:
+            error.advice = f"{error.advice} {shop.restore_advice()}"
+        raise
+    except NodeFailedError as error:
+        raise CommandFailed(f"{error}.", advice=shop.restore_advice()) from error
+
+
+def _with_timeout(job: Callable[[], _T]) -> _T:
+    """Runs a job that may hang, as on a lost network disk. Raises `TimeoutError` if it does."""
+    result = Future[_T]()
+
+    def work() -> None:
+        try:
+            result.set_result(job())
+        except Exception as error:  # noqa: BLE001 - the caller gets it
+            result.set_exception(error)
+
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
+    thread.join(limits.BACKUP_TIMEOUT_S)
+    if not result.done():
+        raise TimeoutError("it does not respond")
+    return result.result()
+
+
+class _Monitor:
+    """Two threads beside the gateway. The heartbeat has its own, because its storage may hang.
+
+    Attributes:
+        replaced: Why the monitor has stopped the gateway, if it has.
+    """
+
+    def __init__(self, shop: Shop) -> None:
+        self.replaced: ShopReplacedError | None = None
+        self._shop = shop
+        self._has_backup = bool(shop.state.backup)
+        self._process = BackupProcess(shop.directory)
+        self._restarter = nodes.NodeRestarter(shop)
+        self._started_ns = time.time_ns()
+        self._problems: list[str] = []
+        self._stack = ExitStack()
+        self._is_closing = False
+
+    def start(self) -> None:
+        """Starts the parts, which `close` stops in the opposite order."""
+        if self._has_backup:
+            self._start_thread(self._beat)
+            self._process.ensure_running()
+            self._stack.callback(self._process.stop)
+        self._start_thread(self._watch)
+
+    def close(self) -> None:
+        self._is_closing = True
+        self._stack.close()
+
+    def _start_thread(self, job: Callable[[threading.Event], None]) -> None:
+        stop = threading.Event()
+        supervised = partial(background.supervise_blocking, partial(job, stop))
+        thread = threading.Thread(target=supervised, daemon=True)
+        thread.start()
+        self._stack.callback(thread.join, limits.BACKUP_TIMEOUT_S)
+        self._stack.callback(stop.set)
+
+    def _beat(self, stop: threading.Event) -> None:
+        files = None
+        while True:
+            is_running = not stop.is_set()
+            try:
+                files = files or BackupFiles.of_shop(self._shop.state)
+                backup.write_heartbeat(self._shop, files, is_running=is_running)
+            except ShopReplacedError as error:
+                self._stop_selling(error)
+                return
+            except (*ERRORS, TallystickError):
+                pass  # the backup process meets the same error, and reports it
+            if not is_running:
+                return
+            stop.wait(limits.HEARTBEAT_EVERY_S)
+
+    def _stop_selling(self, reason: ShopReplacedError) -> None:
+        self.replaced = reason
+        with suppress(OSError):
+            self._shop.save_state(replaced_ns=reason.restore_ns)
+        if not self._is_closing:
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    def _watch(self, stop: threading.Event) -> None:
+        while not stop.is_set():
+            with suppress(*ERRORS, TallystickError):
+                if self._has_backup:
+                    self._process.ensure_running()
+                of_backup = backup.find_problem(self._shop, self._started_ns)
+                self._publish([*filter(None, [of_backup]), *self._restarter.check()])
+                nodes.refresh_members(self._shop)
+            stop.wait(limits.NODE_CHECK_EVERY_S)
+
+    def _publish(self, problems: list[str]) -> None:
+        for problem in (each for each in problems if each not in self._problems):
+            _LOG.warning("%s", problem)
+        self._problems = problems
+        with closing(Database(self._shop.gateway)) as database:
+            status.write_problems(database, problems, reporter="shop")

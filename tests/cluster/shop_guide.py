@@ -1,0 +1,233 @@
+"""Follows docs/guides/shop.md with its own commands, on one machine or on separate hosts."""
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import threading
+import time
+from contextlib import chdir, contextmanager, nullcontext, suppress
+from decimal import Decimal
+from pathlib import Path
+
+import httpx
+import psutil
+import pytest
+from anyio.from_thread import start_blocking_portal
+from tests.console.conftest import eventually
+from tests.gateway import fake_model
+from tests.gateway.conftest import HELLO
+from tests.gateway.processes import TALLYSTICK
+from typer.testing import CliRunner
+
+from tallystick import TallystickError
+from tallystick.cli import app
+from tallystick_cluster.layout import free_addresses
+from tallystick_cluster.shop import limits
+from tallystick_cluster.shop.backup_files import BackupFiles
+from tallystick_cluster.shop.directory import Shop
+from tallystick_gateway import Settings
+
+_GUIDE = Path(__file__).parents[2] / "docs/guides/shop.md"
+_PROCESSES: dict[Path, subprocess.Popen] = {}  # the running shops, by working directory
+
+
+def run(directory, *words):
+    return subprocess.run(
+        [TALLYSTICK, *words], cwd=directory, capture_output=True, text=True, check=False
+    )
+
+
+def invoke(directory, *words):
+    """Runs a command in this process. Returns its exit code, and its output with any error."""
+    with chdir(directory):
+        done = CliRunner().invoke(app, words)
+    if not isinstance(done.exception, TallystickError | SystemExit | None):
+        raise done.exception
+    if done.exit_code:
+        return done.exit_code, f"{done.output}{done.exception}"
+    return 0, done.stdout if "--json" in words else done.output
+
+
+@contextmanager
+def running_shop(directory, *words):
+    """Yields what the command has printed, and the seller's link."""
+    command = [TALLYSTICK, "shop", *words]
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True) as process:
+        _PROCESSES[directory] = process
+        try:
+            said = ""
+            while "Ctrl-C" not in said:
+                said += (line := process.stdout.readline())
+                assert line, said
+            yield said, re.search(r"http\S+#\w+", said)[0]
+        finally:
+            process.terminate()
+    assert _PROCESSES.pop(directory, None) is None or process.returncode == 0
+
+
+@contextmanager
+def model_server():
+    with (
+        start_blocking_portal() as portal,
+        portal.wrap_async_context_manager(fake_model.running()) as server,
+    ):
+        yield server
+
+
+@pytest.fixture(scope="module")
+def model():
+    with model_server() as server:
+        yield server
+
+
+class Host:
+    """A machine with a home directory. `enter` moves the thread to its network, if it has one."""
+
+    def __init__(self, home, enter=nullcontext):
+        self.home, self.shop, self.enter = home, home / "shop", enter
+        home.mkdir()
+
+    def attempt(self, line, directory):
+        """Returns a command's exit code and output."""
+        if self.enter is nullcontext:
+            return invoke(directory, *shlex.split(line))
+        with self.enter():
+            done = run(directory, *shlex.split(line))
+        return done.returncode, done.stdout + (done.stderr if done.returncode else "")
+
+    def succeed(self, line):
+        code, output = self.attempt(line, self.shop if self.shop.exists() else self.home)
+        assert code == 0, (line, output)
+        return output
+
+    def lose(self):
+        """Kills all processes of the shop, and takes its folder away. Then a minute passes."""
+        parent = psutil.Process(_PROCESSES.pop(self.home).pid)
+        parent.suspend()
+        processes = [*parent.children(recursive=True), parent]
+        for process in processes:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+        eventually(lambda: all(map(_has_ended, processes)))
+        files = BackupFiles.of_shop(Shop(self.shop.rename(self.home / "lost")).state)
+        heartbeat = files.read_heartbeat()
+        assert heartbeat.is_running
+        earlier_ns = heartbeat.time_ns - limits.HEARTBEAT_FRESH_S * 10**9
+        files.write_heartbeat(heartbeat.model_copy(update={"time_ns": earlier_ns}))
+
+
+def _has_ended(process):
+    with suppress(psutil.NoSuchProcess):
+        return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1
+    return True
+
+
+class Guide:
+    """A seller with one customer, ann."""
+
+    def __init__(self, directory, upstream, backup):
+        (self._listen,) = free_addresses(1)
+        self.origin, self._upstream = f"http://{self._listen}", upstream
+        self.model = self._api_key = ""
+        self._paid = []  # the time and cost of each call
+        self._saved_ns = 0
+        (directory / "safe").mkdir()
+        self._text = (
+            _GUIDE.read_text()
+            .replace("http://127.0.0.1:8000/v1", upstream)
+            .replace("/backup/shop", backup)
+            .replace("/media/safe", str(directory / "safe"))
+        )
+
+    def line(self, start):
+        """Returns the guide's only command that starts with these words, without `tallystick`."""
+        (found,) = re.findall(rf"^(?:tallystick )?({start} ?[^#\n]*)", self._text, re.MULTILINE)
+        return found.strip()
+
+    def shell(self, host, *starts):
+        for start in starts:
+            subprocess.run(shlex.split(self.line(start)), cwd=host.home, check=True)
+
+    def cost(self, host):
+        """Makes a call, and returns its cost, or 0 if it fails."""
+        body, headers = {"model": self.model, "messages": HELLO}, {"x-api-key": self._api_key}
+        options = {"trust_env": False, "verify": False, "timeout": 60}
+        with host.enter(), suppress(httpx.TransportError):
+            url = f"{self.origin}/v1/chat/completions"
+            reply = httpx.post(url, json=body, headers=headers, **options)
+            cost = Decimal(reply.headers.get("x-tallystick-cost", "0").split()[0])
+            self._paid.append((time.time_ns(), cost))
+            return cost
+        return 0
+
+    @contextmanager
+    def start(self, host, line):
+        with host.enter(), running_shop(host.home, *shlex.split(line)[1:]) as printed:
+            yield printed
+
+    @contextmanager
+    def open(self, host):
+        with self.start(host, f"{self.line('shop http')} --listen {self._listen}") as (said, link):
+            assert re.findall(r"^  shop/(\w+)", said, re.MULTILINE) == ["keys"]
+            self.shell(host, "mv shop")
+            online = {each.stem for each in host.shop.rglob("*.key")}
+            assert online == {"meter", "price", "register", "float", "auditor"}
+            assert not [*host.shop.rglob("ca-key.pem")]
+            (self.model,) = Settings.load(host.shop / "gateway").routes
+            added = host.succeed("gateway add-customer ann --managed --monthly '5 USD' --json")
+            self._api_key = json.loads(added)["api_key"]
+            host.succeed("top-up credit ann '10 USD' --id 1")
+            eventually(lambda: self.cost(host))
+            yield said, link
+
+    def take_provider(self, host, seller, lab):
+        (lab.home / "lab.json").write_bytes(seller.post("/providers/invite", name="lab").content)
+        offer = f"--upstream {self._upstream} --model other --price input=1,output=1"
+        lab.succeed(f"gateway join lab.json {offer}")
+        file = lab.home / "lab.provider.json"
+        assert "The offer of lab" in seller.post("/providers/accept", file=file.read_text()).text
+        host.succeed(f"gateway add-provider {file}")
+
+    def lose_under_load(self, host, next_host):
+        self.shell(next_host, "mkdir", "cp -a")
+        stop = threading.Event()
+
+        def call():
+            while not stop.wait(0.1):
+                self.cost(host)
+
+        load = threading.Thread(target=call)
+        load.start()
+        try:
+            self._saved_ns = time.time_ns()
+            eventually(lambda: Shop(host.shop).progress.complete_ns > self._saved_ns)
+            code, said = next_host.attempt(self.line("shop --restore") + " -y", next_host.home)
+            assert (code, "The shop still runs" in said) == (1, True), said
+            assert time.time_ns() - Shop(host.shop).progress.complete_ns < 120 * 10**9
+            host.lose()
+        finally:
+            stop.set()
+            load.join()
+
+    @contextmanager
+    def restore(self, host):
+        line = self.line("shop --restore")
+        _, said = host.attempt(line, host.home)
+        assert re.search(r"has the calls up to 2\d\d\d-.*add --yes", said, re.DOTALL), said
+        assert [each.name for each in host.shop.iterdir() if each.name[0] != "."] == ["keys"]
+        with self.start(host, f"{line} --yes") as printed:
+            shown = json.loads(host.succeed("gateway customer show ann --json"))
+            assert Decimal(shown["limit"]["monthly"]["amount"]) == 5
+            saved = sum(cost for time_ns, cost in self._paid if time_ns < self._saved_ns)
+            assert 9 < Decimal(shown["available"]) <= 10 - saved < 10
+            eventually(lambda: self.cost(host))
+            yield printed
+
+    def check_that_the_original_does_not_sell(self, host):
+        (host.home / "lost").rename(host.shop)
+        for line in ("shop", "shop --release"):
+            code, said = host.attempt(line, host.home)
+            assert (code, "was restored elsewhere" in said) == (1, True), said
+        shutil.rmtree(host.shop)
