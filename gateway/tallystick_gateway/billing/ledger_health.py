@@ -5,6 +5,7 @@ One signer's trouble never marks the ledger as unreachable: only that signer is 
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -26,6 +27,7 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.errors import Throttled
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+_Callback = Callable[[], Awaitable[None]]
 
 
 def follow_profile(client: AsyncClient | Client, profile: Path | None) -> None:
@@ -37,7 +39,10 @@ def follow_profile(client: AsyncClient | Client, profile: Path | None) -> None:
 
 
 class LedgerHealth:
+    """`before_resuming` runs at the end of an outage, while calls are still refused."""
+
     def __init__(self, client: AsyncClient) -> None:
+        self.before_resuming: _Callback | None = None
         self._client = client
         self._reachable = asyncio.Event()
         self._reachable.set()
@@ -119,6 +124,8 @@ class LedgerHealth:
                 await asyncio.sleep(limits.PROBE_EVERY_S)
             try:
                 await self._client.status(linearizable=True, deadline_s=limits.PROBE_DEADLINE_S)
+                if self.is_unreachable and self.before_resuming:
+                    await self.before_resuming()
                 break
             except TallystickError as error:
                 self._mark_unreachable(error)

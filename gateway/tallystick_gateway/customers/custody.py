@@ -221,14 +221,14 @@ async def _scan(client: AsyncClient, seed: bytes, gap: int) -> AsyncIterator[tup
     start, end = 0, gap
     while start < end:
         indexes = range(start, start := start + _READS_AT_ONCE)
-        owners = await asyncio.gather(*(_owner_of(client, owner_key(seed, x)) for x in indexes))
+        owners = await asyncio.gather(*(find_owner(client, owner_key(seed, x)) for x in indexes))
         for index, owner in zip(indexes, owners, strict=True):
             if owner is not None:
                 end = index + 1 + gap
                 yield index, owner
 
 
-async def _owner_of(client: AsyncClient, key: SigningKey) -> Signer | None:
+async def find_owner(client: AsyncClient, key: SigningKey) -> Signer | None:
     with suppress(AccessDenied):
         if row := (await client.rows.get(KeyRow, [key.public_key], signer=key))[0]:
             return Signer(key, row.principal)
@@ -242,7 +242,7 @@ async def _next_key(client: AsyncClient, database: Database) -> tuple[SigningKey
             custody_seed.update, database, lambda old: replace(old, next_index=old.next_index + 1)
         )
         index = stored.next_index - 1
-        if await _owner_of(client, key := owner_key(stored.seed, index)) is None:
+        if await find_owner(client, key := owner_key(stored.seed, index)) is None:
             return key, index
 
 

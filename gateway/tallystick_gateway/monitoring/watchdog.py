@@ -18,6 +18,7 @@ from tallystick.statements._expiries import DAY_NS, Expiry
 from tallystick.statements._restores import restore_since
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background
+from tallystick_gateway.customers.after_restore import LOST_CHANGE
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
@@ -220,3 +221,11 @@ class Watchdog:
                     f"The ledger was restored as decided on {format_instant(restore.epoch)} UTC."
                 )
                 found.note(subject, f"`tallystick {command}` lists the calls that it lost.")
+                await self._check_lost_changes(found, since_s=restore.epoch // 10**9)
+
+    async def _check_lost_changes(self, found: CheckResults, since_s: int) -> None:
+        read = partial(audit_log.latest, self._database.blocking, LOST_CHANGE, MAX_LISTED)
+        for each in await self._database.run(read):
+            if each.time >= since_s:
+                subject = f"The restore affects {each.subject} (audit log entry {each.number})."
+                found.note(subject, each.text("problem"))

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import cached_property, partial
 from typing import Final
 
-from tallystick import AsyncClient, HoldId, InvalidArgument
+from tallystick import AsyncClient, ConnectionFailed, HoldId, InvalidArgument
 from tallystick.environment import MACHINE, Environment
 from tallystick_gateway import background, limits, metrics
 from tallystick_gateway.api_keys import ApiKeys
@@ -26,8 +26,10 @@ from tallystick_gateway.calls.relay import RelayContext
 from tallystick_gateway.calls.reserve import Reserver
 from tallystick_gateway.calls.route import Router
 from tallystick_gateway.calls.x402 import X402
+from tallystick_gateway.customers.after_restore import RestoreHandler
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
+from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.http.admin import AdminApi
@@ -112,6 +114,8 @@ class Components:
             KeyRateLimits(database), self.conversations, budgets.monitor, client.now_ns
         )
         self.reserver = Reserver(funds, x402, upstreams, budgets.monitor, self.metrics)
+        self.restores = RestoreHandler(Customers(client, keys, settings), self._retry_payments)
+        holds.health.before_resuming = self.restores.catch_up
 
     @cached_property
     def top_ups(self) -> TopUps:
@@ -119,9 +123,25 @@ class Components:
         return TopUps(self.client, self.database.blocking, self.catalog.settings)
 
     async def retry_top_ups(self) -> None:
+        """Looks for a restore first, because a payment may be for a customer that it has lost."""
+
+        async def retry() -> None:
+            with suppress(ConnectionFailed, DatabaseUnavailable):
+                await self.restores.catch_up()
+            await self._retry_payments()
+
+        await background.repeat(retry, RETRY_EVERY_S)
+
+    async def _retry_payments(self) -> None:
         settings, database = self.catalog.settings, self.database.blocking
-        service = self.top_ups if settings.top_up else open_debits(self.client, database, settings)
-        await background.repeat(service.retry_pending, RETRY_EVERY_S)
+        try:
+            service = (
+                self.top_ups if settings.top_up else open_debits(self.client, database, settings)
+            )
+        except ConfigurationError as error:
+            _LOG.error("Cannot complete the pending top-ups: %s", error)
+        else:
+            await service.retry_pending()
 
     def create_pipeline(self, upstreams: Upstreams) -> Pipeline:
         budgets, settings = self.budgets, self.catalog.settings
@@ -216,6 +236,7 @@ async def open_components(
         is_first=worker.is_first,
         releases=releases,
     )
+    await parts.restores.catch_up()
     _add_gauges(parts)
     if settings.metrics is not None and worker.socket is None:
         stack.enter_context(metrics.serve_metrics(settings.metrics, parts.metrics.registry))

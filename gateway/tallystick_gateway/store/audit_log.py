@@ -18,7 +18,7 @@ from sqlalchemy import func, or_, select
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
-from tallystick_gateway.store.database import Database, WriteTransaction
+from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import AUDIT_CURSORS, AUDIT_LOG
 
 _LOG: Final = logging.getLogger("tallystick.audit")
@@ -90,6 +90,12 @@ def last_time(database: Database, action: str, subject: str) -> int:
     return max((int(row["time"]) for row in rows), default=0)
 
 
+def latest(database: Database, action: str, size: int) -> list[Entry]:
+    """Returns the newest entries with an action, newest first. It searches without an index."""
+    rows = database.rows(AUDIT_LOG, order=[AUDIT_LOG.c.number.desc()], limit=size, action=action)
+    return [*map(_entry_of, rows)]
+
+
 def lost_periods(database: Database) -> list[tuple[int, int]]:
     """Returns the start and end of each period whose changes a restore of the database has lost."""
     periods = []
@@ -156,8 +162,11 @@ def page(
         where.append(or_(*(each.icontains(text, autoescape=True) for each in columns)))
     order = log.number.desc() if after is None else log.number.asc()
     rows = database.rows(AUDIT_LOG, *where, order=[order], limit=size)
-    found = [Entry(**{**row, "details": json.loads(row["details"])}) for row in rows]
-    return [each for each in found if low < each.number < high]
+    return [each for each in map(_entry_of, rows) if low < each.number < high]
+
+
+def _entry_of(row: Row) -> Entry:
+    return Entry(**{**row, "details": json.loads(row["details"])})
 
 
 def pages(database: Database) -> Iterator[list[Entry]]:

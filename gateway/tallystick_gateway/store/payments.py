@@ -23,6 +23,7 @@ NS_PER_S: Final = 1_000_000_000
 MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
 CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment
+MISSING_ACCOUNT: Final = "the account does not exist"
 HELD: Final = "it is held for review, because it was partly refunded or is disputed"
 DUPLICATE: Final = (
     "it is held for review, because the account has a payment with this ID and amount from another "

@@ -63,6 +63,7 @@ from tallystick_gateway.store.payments import (
     DUPLICATE,
     HELD,
     MAX_NOTE_CHARACTERS,
+    MISSING_ACCOUNT,
     NO_ACCOUNT,
     NO_FLOAT,
     Credit,
@@ -79,7 +80,7 @@ RECHECK_TIMEOUT_S: Final = 2  # then a repeated request is answered from the dat
 RETRY_EVERY_S: Final = 30  # each round reads the ledger a few times for each pending payment
 _REVIEW: Final = "Check it at Stripe. Then credit the amount that you keep, or cancel it."
 _BAD_ACCOUNT: Final = {
-    Code.CREDIT_NOT_FOUND: "the account does not exist",
+    Code.CREDIT_NOT_FOUND: MISSING_ACCOUNT,
     Code.ACCOUNT_CLOSED: "the account is closed",
     Code.ACCOUNT_FROZEN: "the account is frozen",
     Code.NOT_A_MEMBER: "the account is not a netting member",

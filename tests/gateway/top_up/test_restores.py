@@ -1,0 +1,133 @@
+"""After a restore of its ledger or its database, a gateway makes them agree before it serves."""
+
+import asyncio
+from contextlib import AsyncExitStack, closing
+
+import pytest
+from tests.gateway.top_up.conftest import Shop, on_both
+
+from tallystick import (
+    AccessDenied,
+    AccountFlags,
+    ConnectionFailed,
+    LimitExceeded,
+    Scope,
+    SigningKey,
+)
+from tallystick.environment import MACHINE
+from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_gateway import Gateway
+from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.customers.after_restore import LOST_CHANGE, RestoreHandler
+from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.runtime.components import open_components
+from tallystick_gateway.store import audit_log, maintenance
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.debits import RETURN
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+
+async def allow_registering(shop: Shop) -> None:
+    key = SigningKey(MACHINE.random_bytes(32))
+    await shop.client.keys.add(key, Scope.REGISTER)
+    write_key_file(shop.settings.directory / "register.key", KeyFile(key, shop.client.principal))
+    shop.configure(register_key="register.key")
+
+
+async def add(teams: Customers, team, name: str, monthly: int) -> None:
+    await teams.add(team, [NewMember(name, {"monthly": monthly}, name)])
+
+
+async def spends_exactly(shop: Shop, name: str, amount: int) -> None:
+    payer = shop.customers.keys.payer_of(name)
+    accounts = payer.account, shop.settings.account
+    await shop.client.payments.transfer(*accounts, amount, signer=payer.signer)
+    with pytest.raises(LimitExceeded):
+        await shop.client.payments.transfer(*accounts, 1, signer=payer.signer)
+
+
+def alerts(shop: Shop) -> list[tuple[str, str]]:
+    found = audit_log.latest(shop.database, LOST_CHANGE, 100)
+    return sorted((each.subject, each.text("problem")) for each in found)
+
+
+@on_both
+async def test_a_restored_ledger_gets_all_that_the_gateway_can_sign(shop: Shop, kind):
+    await allow_registering(shop)
+    teams, files = shop.customers, []
+    team, capped, leaving = [await shop.team(name, 1000) for name in ("team", "capped", "leaving")]
+    for name in ("lowered", "raised", "leaked"):
+        await add(teams, team, name, 50)
+    own, _ = await teams.create(CustomerDetails("own", limit={"monthly": 50}), None, files.append)
+    as_owner = Customers(teams.client, teams.keys, teams.settings, files[0].signer())
+    await add(as_owner, own, "gone", 5)
+    revoked = [teams.keys.payer_of(name) for name in ("leaked", "gone")]
+    async with shop.losing_records():
+        await teams.set_budget(team, "lowered", {"monthly": 2})
+        await teams.set_budget(team, "raised", {"monthly": 70})
+        await teams.set_limit(capped, {"daily": 3})
+        await add(teams, team, "late", 5)
+        for name in ("leaked", "gone"):
+            await teams.revoke(name)
+        await teams.add(team, [NewMember("leaked", name="leaked")])
+        await teams.close(leaving)
+        new, secret = await teams.create(CustomerDetails("new", limit={"total": 8}))
+        await shop.top_ups.credit("bank", "new", new.id, 100)
+        await teams.withdraw(new, RETURN, "payout", 60)
+        await as_owner.set_limit(own, {"monthly": 10**9})
+        await add(as_owner, own, "unsigned", 5)
+    if kind == "postgresql":  # a command has given up on the lost customer, and replicas race
+        await shop.top_ups.retry_pending()
+        handlers = [RestoreHandler(teams, shop.top_ups.retry_pending) for _ in range(2)]
+        await asyncio.gather(*(each.catch_up() for each in handlers))
+
+    async with Gateway(shop.settings):
+        assert (await teams.account(await teams.customer("new"))).available == 40
+    assert teams.keys.get("new").hash == hash_of(secret)
+    allowed = {"lowered": 2, "raised": 70, "late": 5, "leaked": 50, "capped": 3, "new": 8}
+    for name, amount in allowed.items():
+        await spends_exactly(shop, name, amount)
+    for payer in revoked:
+        with pytest.raises(AccessDenied):
+            await shop.client.accounts.get(payer.account, signer=payer.signer)
+    assert AccountFlags.CLOSED in (await teams.account(leaving)).flags
+    assert [(name, text[:48]) for name, text in alerts(shop)] == [
+        ("own", "Its owner must set its limit again: monthly 1.00"),
+        ("own", "The SPEND key or the mandate of unsigned is lost"),
+    ]
+    assert len(audit_log.latest(shop.database, "restore.handled", 9)) == 1
+
+
+async def test_a_running_gateway_catches_up_before_it_takes_calls_again(shop: Shop):
+    team = await shop.team("team", 100)
+    async with AsyncExitStack() as stack:
+        health = (await open_components(stack, shop.settings)).holds.health
+        async with shop.losing_records():
+            await shop.customers.set_limit(team, {"daily": 3})
+        health.diagnose(ConnectionFailed("A call has failed during the outage."))
+        await health.pause(120)
+        await spends_exactly(shop, "team", 3)
+
+
+async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
+    teams = shop.customers
+    await RestoreHandler(teams, shop.top_ups.retry_pending).catch_up()  # those of other tests
+    team, leaving = await shop.team("team", 100), await shop.team("leaving")
+    for name in ("lowered", "leaked"):
+        await add(teams, team, name, 50)
+    maintenance.back_up(shop.database, tmp_path / "backup")
+    await asyncio.sleep(2)  # the audit log counts in seconds
+    await teams.set_budget(team, "lowered", {"monthly": 2})
+    await teams.revoke("leaked")
+    await teams.close(leaving)
+    async with shop.losing_records():
+        pass
+    with closing(Database(tmp_path / "restored")) as database:
+        maintenance.restore(database, tmp_path / "backup")
+        shop.database = database
+        await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+        active = {key.name for key in shop.customers.keys.select(revoked_at=0)}
+        assert (active, alerts(shop)) == ({"team", "lowered"}, [])
+        await spends_exactly(shop, "lowered", 2)
