@@ -74,7 +74,7 @@ _SETTINGS: Final = {
     "model": "`routes` in {file}",
     "price": "the prices in the console, or `prices` of the routes in {file}",
     "price_list": "`routes` in {file}",
-    "unit": "to another --dir: the `unit` in {file} is that of all accounts",
+    "unit": "to another --dir: all accounts have the `unit` in {file}",
     "max_output": "`max_output` of the routes in {file}",
     "secret_variable": "`secret_variable` of the routes in {file}",
     "daily": "the limits of float.key and meter.key with `tallystick limit set --of-key`",

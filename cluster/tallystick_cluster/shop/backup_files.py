@@ -44,7 +44,7 @@ _TIME_BYTES: Final = 8
 
 
 class Heartbeat(BaseModel, frozen=True):
-    """A shop's sign of life. `restored_ns` and `released_ns` are those of its `ShopState`."""
+    """A shop's sign of life. `restored_ns` and `released_ns` come from its `ShopState`."""
 
     time_ns: int
     host: str
