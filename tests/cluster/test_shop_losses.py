@@ -5,13 +5,13 @@ then sell with everything that it had, unless the output says what is lost.
 """
 
 import asyncio
-import gc
 import json
 import random
 import re
 import shlex
 import shutil
 import signal
+import sqlite3
 import time
 from contextlib import closing
 from dataclasses import replace
@@ -55,7 +55,7 @@ CASES = (*product((*CHECKED, *OF_THE_NODE, *DERIVED), DAMAGES), *product(OLDER, 
 def copy(source, target):
     """Copies a folder as if it had stayed in its place."""
     shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(source, target, ignore=shutil.ignore_patterns("RESERVE", "lock"))
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns("RESERVE", "lock", "*.db-*"))
 
 
 def contents_of(folder):
@@ -72,7 +72,8 @@ class World:
         for line, name, amount, saved in ((first, "ann", 10, "older"), ("shop", "bob", 7, "saved")):
             code, said = self.start(line, lambda _, x=name, y=amount: self._add(x, y))
             assert code == 0, said
-            gc.collect()  # closes the commands' connections, which empties SQLite's WAL
+            with closing(sqlite3.connect(self.shop.gateway / "gateway.db")) as database:
+                database.execute("PRAGMA wal_checkpoint(TRUNCATE)")  # a command may have it open
             copy(self.host.home, root / saved)
 
     @property
@@ -293,7 +294,8 @@ def test_copies_follow_changes_are_bounded_and_never_take_in_damage(world):
     world.damage(world.location / "shop/copy-2", "truncated")
     assert world.back_up().copy_number == 7
     before = contents_of(world.location)
-    gc.collect()
+    for path in world.shop.gateway.glob("gateway.db-*"):
+        path.unlink()
     for name, message in (("gateway.db", "lost"), ("meter.key", "meter.key")):
         world.damage(f"gateway/{name}", "deleted")
         assert message in world.back_up().error
