@@ -231,12 +231,14 @@ def test_further_pairs_of_derived_files(world, how):
     world.follow_advice()
 
 
-def test_without_the_newest_copy_a_newer_customer_keeps_its_money(world):
+def test_without_the_manifest_and_the_newest_copy_a_newer_customer_keeps_its_money(world):
     def sell(settings):
         log = world.host.succeed("gateway audit-log --json")
         world.sell(settings, [("ann", 10), (re.search(r"recovered-\w+", log)[0], 7)])
 
     world.damage(world.location / "shop/copy-2", "corrupted")
+    for name in ("backup.json", "genesis.bin"):
+        world.damage(world.location / name, "deleted")
     world.lose_all_but_the_keys()
     code, said = world.start("shop --restore backup --yes", sell)
     assert (code, "are lost, including revocations" in said) == (0, True), said
@@ -259,6 +261,19 @@ def test_a_restore_first_says_what_a_damaged_backup_lacks(world, name, how, mess
     code, said = world.start("shop --restore backup", None)
     assert (code, message in said) == (1, True), said
     assert contents_of(world.location) == before
+
+
+def test_a_customer_in_damaged_log_comes_back_from_the_database(world):
+    copy(world.root / "older/backup/open", world.location / "open")
+    world.lose_all_but_the_keys()
+
+    def sell(settings):
+        world.sell(settings, [("ann", 10)])
+        shown = json.loads(world.host.succeed("gateway customer show bob --json"))
+        assert Decimal(shown["available"]) == 7
+
+    code, said = world.start("shop --restore backup --yes", sell)
+    assert (code, "Damage to the backup has lost records" in said) == (0, True), said
 
 
 def test_a_restore_notices_an_older_log_in_the_backup(world):

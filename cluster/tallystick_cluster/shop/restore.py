@@ -43,10 +43,10 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restore_missing_files
-from tallystick_node.backups.files import Backup
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, INCARNATION_FILE
+from tallystick_node.salvage.survey import Scope, survey
 
 
 def restore(shop: Shop, location: str, confirm: Callable[[str], None]) -> None:
@@ -78,13 +78,18 @@ class _Restore:
         self._header, self._files = copy.header, copy.decrypt(self._operator)
         self._database = self._files.pop(contents.DATABASE)
         self._genesis = Genesis.decode(self._files[GENESIS_FILE])
-        self._archive = Backup(self._backup.storage)
-        if self._archive.genesis != self._genesis:
-            raise CommandFailed(f"The log in {location} belongs to another ledger than the shop.")
-        self._members, _ = read_members(self._archive, self._genesis)
-        self._membership = self._archive.contents.membership(self._genesis)
+        self._survey_archive()
         self._aside = shop.directory / f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}"
         self._local, self._running = self._find_nodes()
+
+    def _survey_archive(self) -> None:
+        """Finds how much of the ledger's log survives in the backup."""
+        scope = Scope(read_days=None, keeps_tail=True, genesis=self._genesis)
+        with survey(self._backup.storage, scope) as found:
+            self._manifest, self._losses = found.backup.contents, found.losses
+            self._decisions = found.backup.restorations
+            self._members, _ = read_members(found.backup, self._genesis)
+        self._membership = self._manifest.membership(self._genesis)
 
     def _find_nodes(self) -> tuple[set[int], set[int]]:
         """Returns the Raft IDs of the shop's own nodes, and those of the others that run."""
@@ -127,13 +132,15 @@ class _Restore:
     def _describe_ledger(self, reached: Progress) -> str:
         if self._has_majority_elsewhere:
             return f"Nodes {sorted(self._running)} still run the ledger, so no call is lost."
-        manifest = self._archive.contents
+        manifest = self._manifest
         last, until_ns = manifest.next_sequence - 1, max(0, manifest.next_timestamp_ns - 1)
         missing = reached.last_sequence - last
         if missing <= 0:
             until_ns = max(until_ns, reached.complete_ns)
         text = f"The backup has the calls up to {moment(until_ns)} (record {last:,})."
         text += " Later calls are lost."
+        for loss in self._losses:
+            text += f" Damage to the backup has lost {loss}."
         if missing > 0:
             text += f" It once had {missing:,} more records: look for a newer copy of the backup."
         if others := sorted(self._membership.members.keys() - self._local):
@@ -235,7 +242,7 @@ class _Restore:
 
     def _is_current(self, directory: Path) -> bool:
         """Whether a node has data, which no later restore of the ledger has discarded."""
-        decided_ns = [Restoration.parse(x.text).time_ns for x in self._archive.restorations]
+        decided_ns = [Restoration.parse(x.text).time_ns for x in self._decisions]
         has_data = (directory / INCARNATION_FILE).exists()
         return has_data and nodes.last_restore_ns(directory) >= max(decided_ns, default=0)
 
@@ -244,9 +251,10 @@ class _Restore:
         with suppress(*ERRORS, TallystickError):
             nodes.wait_for_leader(self._shop, limits.SLOW_START_S)
             with self._shop.auditor() as client:
-                manifest = self._archive.contents
+                manifest = self._manifest
                 if client.status(linearizable=True).next_sequence >= manifest.next_sequence:
-                    client.proofs.checkpoint(since=Note.parse(manifest.checkpoint), quorum=1)
+                    since = Note.parse(manifest.checkpoint) if manifest.checkpoint else None
+                    client.proofs.checkpoint(since=since, quorum=1)
                     return True
         return False
 
@@ -284,13 +292,21 @@ class _Restore:
             if self._is_current(directory):
                 try:
                     back_up_ledger(options, self._location, node=directory)
+                    self._survey_archive()
                 except TallystickError as error:
                     typer.echo(f"Warning: {error.details}")
             self._empty_node(directory)
         self._set_aside(journal_path(shop.gateway, 0))  # its holds may be lost
-        members = Backup(self._backup.storage).contents.membership(self._genesis).members
+        members = self._membership.members
         directories = [*map(shop.layout.node_directory, sorted(self._local & members.keys()))]
-        restore_ledger(options, self._location, directories, decide=True, yes=True)
+        restore_ledger(
+            options,
+            self._location,
+            directories,
+            decide=True,
+            yes=True,
+            accept_loss=bool(self._losses),
+        )
 
 
 def _write_files(directory: Path, files: Mapping[str, bytes]) -> None:
