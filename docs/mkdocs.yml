@@ -88,7 +88,6 @@ nav:
       - operations/membership.md
       - operations/upgrade.md
       - operations/backup.md
-      - operations/archive.md
       - operations/disaster-recovery.md
       - operations/monitoring.md
       - operations/troubleshooting.md

@@ -1,4 +1,4 @@
-"""The restore in docs/operations/backup.md: two of three sites are lost, and a backup is used."""
+"""The restore in docs/operations/disaster-recovery.md: two of three sites are lost."""
 
 import json
 import shutil
