@@ -7,7 +7,9 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 MAKEFLAGS += --no-print-directory
 
-PYTHON ?= $(shell command -v python3.11 || command -v python3 || echo python3)
+OPTIMIZED_PYTHON := .build/python/bin/python3.11
+PYTHON ?= $(or $(abspath $(wildcard $(OPTIMIZED_PYTHON))),$(shell \
+	command -v python3.11 || command -v python3 || echo python3))
 VENV := .venv
 BIN := $(VENV)/bin
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
@@ -89,6 +91,18 @@ help:
 	@echo "make fuzz    the fuzzers; FUZZ_SECONDS=600 for each, FUZZ='--target frame'"
 	@echo "make wheel   one file to install elsewhere, in dist/"
 	@echo "make clean   remove all that these made"
+
+# conda-forge builds Python with profile-guided optimization, which pyenv does not. The tests then
+# take a quarter less processor time. Virtual environments that are created afterwards use it.
+.PHONY: optimized-python
+optimized-python: $(OPTIMIZED_PYTHON)
+
+$(OPTIMIZED_PYTHON):
+	@command -v micromamba >/dev/null || { \
+		echo "This needs micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> Python from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/.build/python" --override-channels \
+		--channel conda-forge python=3.11.17
 
 # Compiles the core while pip waits for the package index, so the download adds no time.
 .PHONY: build
