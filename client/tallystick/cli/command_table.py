@@ -203,9 +203,18 @@ def load(name: str, subcommand: str = "") -> "Command":
         command.help = entry.help  # a standalone command keeps its own, longer help
     command.params = [each for each in command.params if each.name not in _COMPLETION]
     use_plain_types(command)
+    _summarize_subcommands(command)
     # A command may import further packages while it runs.
     vars(command)["invoke"] = _reporting_missing_extra(name)(command.invoke)
     return command
+
+
+def _summarize_subcommands(command: "Command") -> None:
+    """Makes a group list each subcommand with only the first sentence of its help."""
+    for each in getattr(command, "commands", {}).values():
+        sentence = " ".join((each.help or "").split()).partition(". ")[0]
+        each.short_help = sentence.removesuffix(".") + "."
+        _summarize_subcommands(each)
 
 
 @contextmanager

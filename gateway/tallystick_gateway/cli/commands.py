@@ -16,6 +16,7 @@ from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_text, read_toml, write_text
 from tallystick_gateway import setup
 from tallystick_gateway.cli import audit, database, hub, joining, keys, providers, shared, teams
+from tallystick_gateway.cli.help_panels import PanelGroup
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.runtime import replicas
@@ -23,7 +24,9 @@ from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, comm
 from tallystick_gateway.store.status import read_problems
 
 app = typer.Typer(
-    no_args_is_help=True, help="Sell model servers through OpenAI's and Anthropic's APIs."
+    cls=PanelGroup,
+    no_args_is_help=True,
+    help="Sell model servers through OpenAI's and Anthropic's APIs.",
 )
 
 _ConsoleUrl = Annotated[

@@ -4,6 +4,7 @@ import pytest
 from tests.client.cli.test_cli import Run, run
 
 from tallystick.cli.command_table import OVERVIEW, entries, panels
+from tallystick_gateway.cli.help_panels import PANELS
 
 __all__ = ["run"]  # a fixture
 
@@ -24,6 +25,13 @@ def test_the_full_help_shows_all_panels(run: Run) -> None:
     assert titles(run("--help-all").out) == ["Options", *panels()]
 
 
+def test_every_gateway_command_is_listed_in_a_panel_with_one_sentence(run: Run) -> None:
+    shown = run("gateway", "--help").out
+    assert titles(shown) == ["Options", *PANELS]
+    assert "Requires" not in shown
+    assert "Requires" in run("gateway", "init", "--help").out
+
+
 @pytest.mark.parametrize("option", ["-h", "--help"])
 def test_help_shows_the_overview_on_one_screen(run: Run, option: str) -> None:
     shown = run(option)
@@ -41,6 +49,7 @@ def test_help_shows_the_overview_on_one_screen(run: Run, option: str) -> None:
         ("tallystick tran", ["transfer"]),
         ("tallystick nett", ["netting"]),
         ("tallystick cluster d", ["down"]),
+        ("tallystick gateway cus", ["customers", "customer", "custody"]),
     ],
 )
 def test_the_shell_completes_commands(
