@@ -19,6 +19,7 @@ import gc
 import os
 import re
 import signal
+import time
 from collections.abc import Generator
 from functools import cache
 from pathlib import Path
@@ -37,6 +38,10 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 _SLOW: Final = ("thorough", "install", "faults", "real", "operations", "browser")
 _QUICK: Final = " and ".join(f"not {each}" for each in _SLOW)  # as in pyproject.toml
 _ALL_SLOW: Final = re.compile(rf"^pytestmark = .*mark\.({'|'.join(_SLOW)})\b", re.MULTILINE)
+_DAY_S: Final = 86_400
+_MIDNIGHT_MARGIN_S: Final = 120
+_USES_DAYS: Final = ("tests/gateway/", "tests/console/", "tests/browser/", "tests/real/")
+_LAST_MODULE: Final = pytest.StashKey[Path]()
 
 settings.register_profile(
     "repeatable",
@@ -153,6 +158,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [item for item in items if item not in left_out]
     items.sort(key=lambda item: _turn(item.nodeid.partition("::")[0]))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)  # before the test's time limit starts
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Delays a module that would run across midnight UTC, when budgets and reports start a day."""
+    is_first = item.session.stash.get(_LAST_MODULE, None) != item.path
+    item.session.stash[_LAST_MODULE] = item.path
+    left_s = -time.time() % _DAY_S
+    if is_first and item.nodeid.startswith(_USES_DAYS) and left_s < _MIDNIGHT_MARGIN_S:
+        time.sleep(left_s)
+    return (yield)
 
 
 def pytest_collection_finish() -> None:

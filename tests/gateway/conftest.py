@@ -29,8 +29,6 @@ _R = TypeVar("_R", bound=Record)
 # Per million tokens, in a unit with three decimals: 2 and 8 minor units per token.
 INPUT, OUTPUT = 2, 8
 NEXT_PRICES_S = 20
-DAY_S = 86_400
-MIDNIGHT_MARGIN_S = 60
 PRICES = {"input": "2000", "output": "8000"}
 MODEL = {"model": "m-small"}
 HELLO = [{"role": "user", "content": "Hello!"}]
@@ -143,14 +141,6 @@ class Place:
         """Returns the customer's amount on hold."""
         row = self.market.cluster.ledger.state.accounts[self.market.payer_account]
         return int(row.debits_pending)
-
-
-@pytest.fixture(autouse=True)
-def _within_one_day() -> None:
-    """Delays a test that would run across midnight UTC, when budgets start again."""
-    left_s = -time.time() % DAY_S
-    if left_s < MIDNIGHT_MARGIN_S:
-        time.sleep(left_s)
 
 
 @pytest_asyncio.fixture
