@@ -15,8 +15,15 @@ from tallystick_cluster.layout import ClusterLayout
 
 # In processing order. `block_check` and later phases also run on followers.
 PHASES: Final = (
-    *("admit", "verify", "order", "block_check", "persist", "sync"),
-    *("replicate", "apply", "answer"),
+    "admit",
+    "verify",
+    "order",
+    "block_check",
+    "persist",
+    "sync",
+    "replicate",
+    "apply",
+    "answer",
 )
 SCRAPE_TIMEOUT_S: Final = 5.0
 _PREFIX: Final = "tallystick_"

@@ -78,10 +78,31 @@ _MODELS: Final = [
 _IGNORED: Final = {
     frozenset(each.split())
     for each in (
-        *("provider", "provider name", "provider id", "display name", "type", "model type"),
-        *("context", "context length", "max context", "max context length", "max", "max input"),
-        *("max output", "max output length", "max input length", "date", "last date", "url"),
-        *("release date", "index", "#", "version", "modality", "license", "knowledge cutoff"),
+        "provider",
+        "provider name",
+        "provider id",
+        "display name",
+        "type",
+        "model type",
+        "context",
+        "context length",
+        "max context",
+        "max context length",
+        "max",
+        "max input",
+        "max output",
+        "max output length",
+        "max input length",
+        "date",
+        "last date",
+        "url",
+        "release date",
+        "index",
+        "#",
+        "version",
+        "modality",
+        "license",
+        "knowledge cutoff",
     )
 }
 _UNIT_HEADING: Final = re.compile(r"(?i)unit|currency|^per\b|[单單]位|币种")

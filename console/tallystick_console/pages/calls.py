@@ -31,8 +31,21 @@ _EXPORTS: Final = WeakKeyDictionary[Generator[str, None, None], Hashable]()
 _EXPORTS_LOCK: Final = threading.Lock()
 _FILTERS: Final = ("from", "to", "model", "provider", "key", "customer")
 _COLUMNS: Final = (
-    *("time", "receipt", "kind", "corrects", "key", "customer", "customer_account", "provider"),
-    *("model", "input_tokens", "output_tokens", "estimated", "amount", "unit", "amount_steps"),
+    "time",
+    "receipt",
+    "kind",
+    "corrects",
+    "key",
+    "customer",
+    "customer_account",
+    "provider",
+    "model",
+    "input_tokens",
+    "output_tokens",
+    "estimated",
+    "amount",
+    "unit",
+    "amount_steps",
 )
 
 

@@ -139,7 +139,8 @@ def build_chart(summary: ChargeSummary, period: Period) -> Chart | None:
     """
     models, days = [*summary.by_model()], period.days
     series: list[str | None] = [*models[: limits.CHART_SERIES]]
-    series += [None] * (len(models) > len(series))
+    if len(models) > len(series):
+        series.append(None)  # all other models
     index = {name: at for at, name in enumerate(series)}
     parts = summary.by(lambda x: (x.day, index.get(summary.name(x.model), limits.CHART_SERIES)))
     amounts = {key: row.net for key, row in parts.items() if row.net > 0}

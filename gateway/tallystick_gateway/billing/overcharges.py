@@ -43,7 +43,11 @@ async def refund_overcharge(
                 excess -= part
     _LOG.error(
         "The provider %s captured %d of the hold %s, which cost %d. The hub has refunded %d.",
-        *(payee.signer.name, row.captured, hold.hex(), cost, row.captured - cost - excess),
+        payee.signer.name,
+        row.captured,
+        hold.hex(),
+        cost,
+        row.captured - cost - excess,
     )
     return cost + excess
 

@@ -125,7 +125,8 @@ class _CaptureSearch:
         found = self.found
         if self.since_ns:  # the next page has the captures whose holds are older
             unmatched = (each[0].timestamp_ns + 1 for each in self.waiting.values())
-            found.reached_ns = max(found.reached_ns, self.since_ns * self.is_collecting, *unmatched)
+            since_ns = self.since_ns if self.is_collecting else 0
+            found.reached_ns = max(found.reached_ns, since_ns, *unmatched)
         return _FoundCalls(found.newest, *_merge([found], size))
 
 

@@ -57,7 +57,8 @@ class AdminAuthenticator:
                 f"{exchange.scope['method']} {exchange.scope['path']}"[:100],
                 (exchange.scope.get("client") or ["?"])[0],
                 token.name if token else "(unknown)",
-                *(error.code, self._refusals),
+                error.code,
+                self._refusals,
             )
         raise error
 

@@ -125,8 +125,14 @@ def operations() -> list[Operation]:
         Operation("/v1/models", "list_models", "Lists the models with their prices.", Models),
         *(
             Operation(
-                *(x.path, x.endpoint.__name__, inspect.getdoc(x.endpoint) or "", x.response),
-                *(x.query, x.method, x.request, x.scope),
+                x.path,
+                x.endpoint.__name__,
+                inspect.getdoc(x.endpoint) or "",
+                x.response,
+                x.query,
+                x.method,
+                x.request,
+                x.scope,
             )
             for x in ROUTES
         ),

@@ -226,7 +226,9 @@ async def open_console(settings: Settings) -> AsyncIterator[ConsoleProcess]:
     Raises:
         ConfigurationError: A package or a secret is missing, or the socket cannot be opened.
     """
-    needed = _CONSOLE_PACKAGES + ("authlib",) * bool(settings.console and settings.console.oidc)
+    needed = list(_CONSOLE_PACKAGES)
+    if settings.console and settings.console.oidc:
+        needed.append("authlib")
     if missing := [name for name in needed if find_spec(name) is None]:
         raise not_installed("The console", ModuleNotFoundError(name=", ".join(missing)), "console")
     require_stripe_secret(settings)

@@ -102,8 +102,14 @@ class RedemptionCodes:
             redeemed = {batch: count for batch, count in connection.execute(listed)}  # noqa: C416
         return [
             CodeBatch(
-                *(x["id"], x["note"], int(x["amount"]), x["size"], redeemed.get(x["id"], 0)),
-                *(x["created_at_ns"] // NS_PER_S, x["expires_at"], x["is_revoked"]),
+                x["id"],
+                x["note"],
+                int(x["amount"]),
+                x["size"],
+                redeemed.get(x["id"], 0),
+                x["created_at_ns"] // NS_PER_S,
+                x["expires_at"],
+                x["is_revoked"],
             )
             for x in rows
         ]

@@ -18,10 +18,31 @@ _log = structlog.get_logger(__name__)
 
 # The values of `RaftFrameError.reason`.
 _FRAME_REASONS: Final = (
-    *("oversized", "torn", "trailing", "magic", "type", "reserved", "range", "address", "term"),
-    *("entries", "context", "log_term", "reject_hint", "entry_type", "entry_term", "misdirected"),
-    *("forged", "term_jump", "two_leaders", "committed_conflict", "commit", "ack", "unasked_vote"),
-    *("read_context", "raft"),
+    "oversized",
+    "torn",
+    "trailing",
+    "magic",
+    "type",
+    "reserved",
+    "range",
+    "address",
+    "term",
+    "entries",
+    "context",
+    "log_term",
+    "reject_hint",
+    "entry_type",
+    "entry_term",
+    "misdirected",
+    "forged",
+    "term_jump",
+    "two_leaders",
+    "committed_conflict",
+    "commit",
+    "ack",
+    "unasked_vote",
+    "read_context",
+    "raft",
 )
 
 

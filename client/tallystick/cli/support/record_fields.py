@@ -16,8 +16,21 @@ RawOption: TypeAlias = Annotated[
 # Record fields that can exceed 2^53, in addition to nanosecond times.
 _WIDE: Final = frozenset(
     {
-        *("amount", "maximum", "additional", "cumulative", "deposit", "limit", "price", "above"),
-        *("cap", "cap_each", "debt_limit", "maximum_debit", "beyond", "reference", "delivered"),
+        "amount",
+        "maximum",
+        "additional",
+        "cumulative",
+        "deposit",
+        "limit",
+        "price",
+        "above",
+        "cap",
+        "cap_each",
+        "debt_limit",
+        "maximum_debit",
+        "beyond",
+        "reference",
+        "delivered",
     }
 )
 
