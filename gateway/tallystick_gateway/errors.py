@@ -105,6 +105,7 @@ class FloatExhausted(CreditPending):
     """A payment stays pending because the float is empty, or has reached its daily limit."""
 
     code = "FLOAT_EXHAUSTED"
+    default_advice = "`tallystick gateway status` has the cure. It is safe to repeat the request."
 
 
 class DebitPending(CreditPending):

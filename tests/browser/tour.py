@@ -10,6 +10,7 @@ from typing import Any
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick_cluster.testing import DevLedger
+from tallystick_console.pages import ALL_PAGES
 
 DESKTOP, PHONE = {"width": 1280, "height": 860}, {"width": 390, "height": 844}
 # Chromium must not contact its maker's services, or resolve any name.
@@ -50,6 +51,11 @@ def new_page(browser: Any) -> Any:
 
 
 def click(page: Any, role: str, name: str) -> None:
+    """Follows a link or a button. For a seller's tab in another group, opens that group first."""
+    group = next((each.group for each in ALL_PAGES if each.menu == name), None)
+    if role == "link" and group and not page.get_by_role(role, name=name, exact=True).count():
+        with page.expect_navigation():
+            page.locator(".groups").get_by_role("link", name=group).click()
     with page.expect_navigation():
         page.get_by_role(role, name=name, exact=True).first.click()
 
@@ -83,8 +89,7 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
     with auditors_link(dev) as audit:
         for role, link in (*dev.login_links.items(), ("auditor", audit)):
             page = log_in(browser, link)
-            urls = page.eval_on_selector_all("header nav a", "all => all.map(each => each.href)")
-            for url in (each for each in urls if not each.endswith("/prices")):
+            for url in (each for each in _menu(page) if not each.endswith("/prices")):
                 name = url.rpartition("/")[2]
                 for _ in range(100):
                     page.goto(f"{url}?lang=en")
@@ -98,6 +103,17 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
             if role == "seller":
                 yield from _pages_of_a_team(browser, dev, page)
             page.context.close()
+
+
+def _menu(page: Any) -> list[str]:
+    def links(selector: str) -> list[str]:
+        return page.eval_on_selector_all(selector, "all => all.map(each => each.href)")
+
+    urls = links("header nav a")
+    for group in links(".groups a"):
+        page.goto(group)
+        urls += links("header nav a")
+    return [*dict.fromkeys(urls)]
 
 
 def _pages_of_a_team(browser: Any, dev: DevLedger, seller: Any) -> Iterator[tuple[str, Any]]:

@@ -10,6 +10,7 @@ import pytest
 from tests.cluster.shop_guide import Guide, Host, invoke, model, run, running_shop  # noqa: F401
 from tests.console.browsing import Visitor, tile
 from tests.console.conftest import eventually
+from tests.gateway.monitoring.cures import cured, words_of
 
 from tallystick import ConfigurationError
 from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses
@@ -17,6 +18,7 @@ from tallystick_cluster.manage import kill_node, process_of, start_all, stop_nod
 from tallystick_cluster.shop import setup
 from tallystick_cluster.shop.directory import Shop
 from tallystick_gateway import Route
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings import Console
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -66,8 +68,9 @@ def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model):  # noqa: F8
     with running_shop(second.home) as (_, link):
         eventually(lambda: guide.cost(second))
         seller = Visitor(guide.origin, link)
-        eventually(lambda: "tallystick node recover shop/node-1" in seller.get("/revenue").text)
-        assert "3 nodes vote again" in run(second.home, "node", "recover", "shop/node-1").stdout
+        with cured(second.shop / "gateway", ProblemKind.NODE_DOWN) as problem:
+            assert problem.command in seller.get("/overview").text
+            assert "3 nodes vote again" in run(second.shop, *words_of(problem)).stdout
 
 
 def test_keys_of_a_node_on_another_disk_are_saved_in_the_shop(tmp_path):

@@ -379,9 +379,11 @@ def test_an_unreachable_backup_is_a_problem_but_does_not_stop_the_shop(world, mo
     assert world.back_up().error
     assert not world.location.exists()
     monkeypatch.setattr(limits, "BACKUP_STALE_S", 0)
-    assert re.search("ends at 2.*no backup found", backup.find_problem(world.shop, time.time_ns()))
+    assert re.search(
+        "ends at 2.*no backup found", str(backup.find_problem(world.shop, time.time_ns()))
+    )
     world.shop.save_state(backup="")
-    assert "has no backup" in backup.find_problem(world.shop, 0)
+    assert "has no backup" in str(backup.find_problem(world.shop, 0))
 
 
 @pytest.mark.usefixtures("_without_nodes")

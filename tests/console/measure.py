@@ -51,6 +51,7 @@ ZONE = "Asia/Shanghai"
 CUSTOMER_PAGES = ["/account", "/calls", "/calls?model=model-1", "/keys", "/top-up", "/prices"]
 PAGES = {
     "seller": [
+        "/overview",
         *("/revenue", "/customers", "/customers?search=key-99", "/calls", "/calls?model=none"),
         *("/calls?model=model-1&provider=lab-b", "/calls?customer={large}", "/disputes", "/codes"),
         *("/customers?search=team", "/customers/{large}", "/customers/{team}"),

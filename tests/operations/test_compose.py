@@ -115,7 +115,7 @@ async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
 
         (link,) = re.findall(r"https://localhost/console/link#\w+", output)
         assert (
-            await log_in(link, ssl.create_default_context(cafile=authority)) == "/console/revenue"
+            await log_in(link, ssl.create_default_context(cafile=authority)) == "/console/overview"
         )
         log, pattern = tmp_path / "audit-console.log", r"http://127.0.0.1:8090/console/link#\w+"
         await until_async(lambda: re.search(pattern, log.read_text()), "the auditor's link")

@@ -16,6 +16,11 @@ DAY_NS: Final = 86_400 * 10**9
 _NOTICE_NS: Final = 30 * DAY_NS  # as for certificates
 _ZONE_NOTICE_NS: Final = _NOTICE_NS + 32 * DAY_NS  # a monthly limit needs its whole month
 _LAST_PART: Final = 4  # an amount, or a short lifetime, is due in its last quarter
+_ENDED: Final = "is no longer valid"
+_EXPIRES: Final = "expires on %(time)s UTC"
+_RUNS_OUT: Final = "is down to %(percent)s%%"
+_EXPIRES_AND_RUNS_OUT: Final = f"{_EXPIRES} and {_RUNS_OUT}"
+STATES: Final = (_ENDED, _EXPIRES, _RUNS_OUT, _EXPIRES_AND_RUNS_OUT)  # the console translates them
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,32 +37,40 @@ class Expiry:
         last_part: It is due once less than `total / last_part` remains.
     """
 
-    subject: str
-    advice: str
+    subject: str = ""
+    advice: str = ""
     ends_ns: int = 0
     notice_ns: int = _NOTICE_NS
     left: int = 0
     total: int = 0
     last_part: int = _LAST_PART
 
+    def state(self, now_ns: int) -> str:
+        """Returns why it is due, as a template for `figures`, or "" if it is not due."""
+        if 0 < self.ends_ns <= now_ns:
+            return _ENDED
+        runs_out = self.left * self.last_part < self.total
+        if 0 < self.ends_ns <= now_ns + self.notice_ns:
+            return _EXPIRES_AND_RUNS_OUT if runs_out else _EXPIRES
+        return _RUNS_OUT if runs_out else ""
+
+    @property
+    def figures(self) -> dict[str, str]:
+        percent = 100 * max(0, self.left) // max(1, self.total)
+        return {"time": format_instant(self.ends_ns), "percent": str(percent)}
+
     def problem(self, now_ns: int) -> str:
         """Returns what needs a person, or "" if it is not due."""
-        states = []
-        if 0 < self.ends_ns <= now_ns:
-            return f"{self.subject} is no longer valid. {self.advice}"
-        if 0 < self.ends_ns <= now_ns + self.notice_ns:
-            states.append(f"expires on {format_instant(self.ends_ns)} UTC")
-        if self.left * self.last_part < self.total:
-            states.append(f"is down to {100 * max(0, self.left) // self.total}%")
-        return f"{self.subject} {' and '.join(states)}. {self.advice}" if states else ""
+        state = self.state(now_ns)
+        return state and f"{self.subject} {state % self.figures}. {self.advice}"
 
 
 def notice_ns(lifetime_ns: int) -> int:
     return min(_NOTICE_NS, lifetime_ns // _LAST_PART)
 
 
-def mandate_expiry(row: MandateRow, subject: str, advice: str = "") -> Expiry:
-    advice = advice or f"Its payer runs `tallystick mandate renew {row.mandate.hex()}`."
+def mandate_expiry(row: MandateRow, subject: str = "") -> Expiry:
+    advice = f"Its payer runs `tallystick mandate renew {row.mandate.hex()}`."
     notice = notice_ns(row.expires_at_ns - row.created_at_ns)
     return Expiry(subject, advice, row.over_at_ns, notice, row.cap - row.used, row.cap)
 

@@ -30,6 +30,7 @@ from tallystick_admin.errors import ClusterError
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles, Heartbeat
 from tallystick_cluster.shop.directory import Progress, Shop
+from tallystick_gateway.problems import Problem, ProblemKind, translatable
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.backups.files import Backup
@@ -162,21 +163,23 @@ def write_heartbeat(shop: Shop, files: BackupFiles, *, is_running: bool) -> None
         files.write_heartbeat(heartbeat)
 
 
-def find_problem(shop: Shop, started_ns: int) -> str:
-    """Describes a missing or stale backup of a shop that runs since `started_ns`, or returns ""."""
+def find_problem(shop: Shop, started_ns: int) -> Problem | None:
+    """Describes a missing or stale backup of a shop that runs since `started_ns`."""
     location, progress = shop.state.backup, shop.progress
     if not location:
-        return (
-            "The shop has no backup, so a lost disk would lose every balance. Start it once with "
-            f"{shop.command_line('--backup', 'DIRECTORY_OR_S3')}."
-        )
+        return ProblemKind.NO_BACKUP.of(directory=shop.directory.resolve())
     since_ns = progress.complete_ns if progress.error else max(progress.complete_ns, started_ns)
     if time.time_ns() - since_ns <= limits.BACKUP_STALE_S * 10**9:
-        return ""
-    extent = f"ends at {moment(progress.complete_ns)}" if progress.complete_ns else "is incomplete"
-    return (
-        f"The shop's backup in {location} {extent}: {progress.error or 'it is slow or stuck.'} "
-        "If that backup is lost, start the shop with --backup and an empty location."
+        return None
+    state = (
+        translatable("ends at %(time)s") if progress.complete_ns else translatable("is incomplete")
+    )
+    return ProblemKind.STALE_BACKUP.of(
+        location=location,
+        state=state,
+        time=moment(progress.complete_ns),
+        reason=progress.error or translatable("it is slow or stuck."),
+        directory=shop.directory.resolve(),
     )
 
 

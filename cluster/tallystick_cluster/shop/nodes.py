@@ -20,6 +20,7 @@ from tallystick_cluster.layout import HOST, ClusterLayout
 from tallystick_cluster.port_reassignment import is_taken, reassign_taken_ports
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.directory import Shop
+from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import Restoration, parse_all
@@ -139,16 +140,19 @@ class NodeRestarter:
         self._shop = shop
         self._was_down: set[int] = set()
 
-    def check(self) -> list[str]:
+    def check(self) -> list[Problem]:
         """Returns a problem for each node that has stayed down."""
         layout, problems = self._shop.layout, []
         down = _down(layout)
         for raft_id in sorted(down & self._was_down):
-            directory = layout.node_directory(raft_id)
+            directory = layout.node_directory(raft_id).absolute()
             problems.append(
-                f"Node {raft_id} is down: see {directory / manage.LOG_FILE}. If its data is lost, "
-                f"move {directory} aside, copy the offline folder to {self._shop.offline_folder}, "
-                f"and run `tallystick node recover {directory}`."
+                ProblemKind.NODE_DOWN.of(
+                    node=raft_id,
+                    log=directory / manage.LOG_FILE,
+                    directory=directory,
+                    keys=self._shop.offline_folder.absolute(),
+                )
             )
             if (directory / INCARNATION_FILE).exists():  # else a recovery may be at work
                 with suppress(ClusterError, OSError):

@@ -27,6 +27,7 @@ from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems import Problem
 from tallystick_gateway.runtime import server
 from tallystick_gateway.store import status
 from tallystick_gateway.store.audit_log import acting_as
@@ -226,7 +227,7 @@ class _Monitor:
         self._process = BackupProcess(shop.directory)
         self._restarter = nodes.NodeRestarter(shop)
         self._started_ns = time.time_ns()
-        self._problems: list[str] = []
+        self._problems: list[Problem] = []
         self._stack = ExitStack()
         self._is_closing = False
 
@@ -283,7 +284,7 @@ class _Monitor:
                 nodes.refresh_members(self._shop)
             stop.wait(limits.NODE_CHECK_EVERY_S)
 
-    def _publish(self, problems: list[str]) -> None:
+    def _publish(self, problems: list[Problem]) -> None:
         for problem in (each for each in problems if each not in self._problems):
             _LOG.warning("%s", problem)
         self._problems = problems

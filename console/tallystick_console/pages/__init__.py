@@ -1,5 +1,6 @@
 """The pages of a gateway's console, in the order of its menu."""
 
+from dataclasses import replace
 from typing import Final
 
 from tallystick_console.pages import (
@@ -13,6 +14,7 @@ from tallystick_console.pages import (
     keys,
     lost_calls,
     operator_page,
+    overview,
     own_prices,
     prices,
     providers,
@@ -24,10 +26,26 @@ from tallystick_console.pages import (
     team,
     top_up,
 )
+from tallystick_console.web.text import translatable
 
-_MODULES: Final = (
-    *(account, revenue, invoice, statement, calls, call, requests, customers, customer, keys),
-    *(team, top_up, sign_up, single_sign_on, providers, own_prices),
-    *(operator_page, lost_calls, audit_log, prices),
-)
-ALL_PAGES: Final = [page for module in _MODULES for page in module.PAGES]
+_GROUPS: Final = {
+    translatable("Overview"): (account, overview, operator_page, lost_calls, audit_log),
+    translatable("Sales"): (revenue, invoice, calls, call, requests),
+    translatable("Customers"): (
+        customers,
+        customer,
+        statement,
+        keys,
+        team,
+        top_up,
+        sign_up,
+        single_sign_on,
+    ),
+    translatable("Models"): (own_prices, providers, prices),
+}
+ALL_PAGES: Final = [
+    replace(page, group=group)
+    for group, modules in _GROUPS.items()
+    for module in modules
+    for page in module.PAGES
+]

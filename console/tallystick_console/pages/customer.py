@@ -15,7 +15,6 @@ from tallystick_console.pages.forms import amount_field, customer_of, keys_to_en
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
-from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.lookup import Customer
 from tallystick_gateway.errors import (
     CreditConflict,
@@ -24,6 +23,8 @@ from tallystick_gateway.errors import (
     CreditPending,
     Rejected,
 )
+from tallystick_gateway.monitoring.payment_checks import explain_pending
+from tallystick_gateway.problems import Problem
 from tallystick_gateway.store import debits
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.store.logins import Role
@@ -59,7 +60,7 @@ def show_customer(
         key_names=console.key_names(visit.who, [customer.id], by_key),
         credits=top_ups and console.run(top_ups.credits(customer.id, limit=limits.TOP_ROWS)),
         debits=debits.of_account(console.database, customer.account, limits.TOP_ROWS),
-        needs_copy=custody.needs_copy(console.database),
+        causes=visit.query("done") == "pending" and visit.attempt(lambda: _why_pending(console)),
         now_ns=console.database.now_ns(),
         agreement=console.follower.agreement(selection.accounts),
     )
@@ -152,6 +153,10 @@ def answer_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
         else:
             console.run(service.approve_takeover(customer, visit.field("code")))
     return _done(visit)
+
+
+def _why_pending(console: ConsoleContext) -> list[Problem]:
+    return console.run(explain_pending(console.async_ledger, console.database, console.settings))
 
 
 def _customer(console: ConsoleContext, visit: PageRequest) -> Customer:

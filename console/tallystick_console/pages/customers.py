@@ -15,7 +15,6 @@ from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
-from tallystick_gateway.customers import custody
 from tallystick_gateway.customers.managed import CustomerDetails
 from tallystick_gateway.store.logins import Role
 
@@ -39,7 +38,6 @@ def customers(console: ConsoleContext, visit: PageRequest) -> Response:
         "customers",
         period=period,
         customers=found[:size],
-        needs_copy=custody.needs_copy(console.database),
         can_add=console.settings.register_key is not None,
         following=start + size if len(found) > size else 0,
         names=console.customer_names(visit.who, {*page, *suspects}),

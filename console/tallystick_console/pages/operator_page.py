@@ -13,9 +13,10 @@ from tallystick_console.reports.refreshed import BackgroundCache
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.limits import MAX_UNCHARGED
+from tallystick_gateway.monitoring.problem_list import list_problems
 from tallystick_gateway.store import uncharged_calls
 from tallystick_gateway.store.logins import Role
-from tallystick_gateway.store.status import read_problems, read_upstreams, read_workers
+from tallystick_gateway.store.status import read_upstreams, read_workers
 
 PAGES: Final = Pages[ConsoleContext]()
 
@@ -29,7 +30,7 @@ def health(console: ConsoleContext, visit: PageRequest) -> Response:
         "operator",
         reading=reading,
         gauges=_gauges(addresses).get().value if addresses else {},
-        problems=read_problems(database) or [],
+        problems=list_problems(database),
         upstreams=upstreams,
         workers=read_workers(database),
         uncharged=uncharged_calls.latest(database, MAX_UNCHARGED),

@@ -38,14 +38,13 @@ def providers(
     for each in (x for x in ProviderStore(console.database).all() if not x.is_removed):
         terms = Terms.of(each)
         members.append((each, terms, describe_models(each.file, terms, settings, amounts)))
-    problems = status.read_problems(console.database) or []
     return visit.render(
         "providers",
         members=members,
         offer=offer,
         # A page escapes control characters, such as the carriage returns that a browser sends.
         file=json.dumps(_json_of(visit)) if offer else visit.field("file").replace("\r", ""),
-        problems=[each for each in problems if each.startswith("The provider ")],
+        priced={each.provider for each in status.read_offers(console.database) if each.prices},
         may_invite=settings.register_key is not None,
         endpoints=", ".join(public_endpoints(console.ledger, settings.profile)),
         commission=settings.commission or "0",

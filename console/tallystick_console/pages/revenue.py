@@ -31,11 +31,7 @@ def revenue(console: ConsoleContext, visit: PageRequest) -> Response:
     )
     top = dict([*customers.by(lambda x: x.customer or b"").items()][: limits.TOP_ROWS])
     names = console.customer_names(visit.who, top)
-    is_first_page = not visit.query("month")
-    problems = status.read_problems(console.database) if is_first_page else None
-    return visit.render(
-        "revenue", **values, customers=top, customer_names=names, problems=problems or []
-    )
+    return visit.render("revenue", **values, customers=top, customer_names=names)
 
 
 @PAGES.get("/earnings", Role.PROVIDER, menu=translatable("Earnings"))

@@ -108,7 +108,7 @@ class ConsoleApp:
         if not self._is_own_host(request.headers.get("host", "")):
             advice = self._site.url or "localhost, or set `url` in the console's settings"
             return PlainTextResponse(f"Unknown host. Open the console at {advice}.\n", 421)
-        visit = PageRequest(self._site, request)
+        visit = PageRequest(self._site, request, menu_group=page.group)
         try:
             if page.method == "POST":
                 _require_same_origin(visit)

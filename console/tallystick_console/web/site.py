@@ -78,6 +78,7 @@ class Page(Generic[_C]):
     form_page: Callable[[_C, "PageRequest"], Response] | None = None
     has_file: bool = False  # so its form may be larger
     is_for_leads: bool = False  # only they have it in their menu
+    group: str = ""  # its part of the seller's menu
 
     @property
     def is_login(self) -> bool:
@@ -154,6 +155,14 @@ class Site:
         listed = (x for x in self.pages if x.menu and (is_lead or not x.is_for_leads))
         return [x for x in listed if not x.roles or (viewer and viewer.role in x.roles)]
 
+    def menu_groups(self, viewer: Viewer | None) -> dict[str, list[Page[Any]]]:
+        """Returns the seller's menu by group. The other roles' menus are short, and have none."""
+        groups: dict[str, list[Page[Any]]] = {}
+        if viewer and viewer.role is Role.SELLER:
+            for page in self.menu(viewer):
+                groups.setdefault(page.group, []).append(page)
+        return groups
+
 
 @dataclass(frozen=True, slots=True)
 class Period:
@@ -189,6 +198,7 @@ class PageRequest:
     form: Mapping[str, str] = field(default_factory=dict)
     viewer: Viewer | None = None
     error: str = ""
+    menu_group: str = ""
 
     @cached_property
     def language(self) -> str:

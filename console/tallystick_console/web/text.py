@@ -18,15 +18,11 @@ from markupsafe import Markup
 
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.escaping import for_shell, for_terminal
+from tallystick_gateway.problems import translatable as translatable  # noqa: PLC0414 - for pages
 
 PACKAGE: Final = Path(__file__).parent.parent
 LANGUAGES: Final = {"en": "English", "zh-CN": "中文"}
 _LEADING_DIGITS: Final = 3
-
-
-def translatable(message: str) -> str:
-    """Marks a message for translation at a later time."""
-    return message
 
 
 def choose_language(chosen: str, accepted: str) -> str:

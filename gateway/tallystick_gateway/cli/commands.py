@@ -12,6 +12,7 @@ from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report
 from tallystick.environment import MACHINE
 from tallystick.profile import find_profile, load_signer
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_text, read_toml, write_text
 from tallystick_gateway import setup
@@ -19,9 +20,9 @@ from tallystick_gateway.cli import audit, database, hub, joining, keys, provider
 from tallystick_gateway.cli.help_panels import PanelGroup
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.hub.joining import publish_fee_card
+from tallystick_gateway.monitoring.problem_list import list_problems
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
-from tallystick_gateway.store.status import read_problems
 
 app = typer.Typer(
     cls=PanelGroup,
@@ -203,15 +204,15 @@ def status(
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what is due for renewal, stuck top-ups, removed providers and restores."""
-    problems = read_problems(shared.keys_in(directory).database)
-    if problems is None:
-        problems = ["No gateway has reported recently. Start it with `tallystick gateway run`."]
-    summary, facts = (
-        f"Found {counted(len(problems), 'problem')}.",
-        [("problem", x) for x in problems],
-    )
-    Report({"problems": problems}, summary, facts).print(as_json=as_json)
+    """List the gateway's problems, each with its cause and its cure."""
+    problems = list_problems(shared.keys_in(directory).database)
+    data = {"problems": [*map(str, problems)], "details": [each.as_json() for each in problems]}
+    if not as_json:
+        for each in problems:
+            # Unlike a report's facts, a command must not be wrapped.
+            lines = f"problem  {each.cause()}", f"cure     {each.cure()}", f"{'':9}{each.command}"
+            typer.echo("".join(f"{for_terminal(line)}\n" for line in lines if line.strip()))
+    Report(data, f"Found {counted(len(problems), 'problem')}.").print(as_json=as_json)
     if check and problems:
         raise typer.Exit(1)
 

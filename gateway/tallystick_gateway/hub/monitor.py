@@ -32,6 +32,7 @@ from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.problems import translatable
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.provider_records import read_commission, save_commission
@@ -129,7 +130,11 @@ class ProviderMonitor:
         if (
             payee.is_key_revoked or ProviderState.OVERCHARGED in payee.state
         ) and not provider.is_removed:
-            reason = "has revoked its key" if payee.is_key_revoked else "has overcharged a customer"
+            reason = (
+                translatable("has revoked its key")
+                if payee.is_key_revoked
+                else translatable("has overcharged a customer")
+            )
             with suppress(NotFound):  # another worker was faster
                 await self._database.run(partial(self._members.remove, provider.name, member.file))
                 _LOG.warning("The provider %s is removed: it %s.", provider.name, reason)

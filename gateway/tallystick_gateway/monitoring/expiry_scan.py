@@ -4,7 +4,6 @@ import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import replace
 from enum import StrEnum, auto
 from functools import partial
 from pathlib import Path
@@ -24,11 +23,13 @@ from tallystick.profile import load_signer
 from tallystick.statements import _expiries as expiries
 from tallystick.statements._expiries import DAY_NS, Expiry
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
-from tallystick_gateway.billing.payer import Payer, read_limits
+from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.calls.mandates import MandateRenewals
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.hub.commission import fee_mandates
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
+from tallystick_gateway.monitoring.payment_checks import owner_option, read_float
+from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.settings import Settings, TopUp
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import parent_names
@@ -38,7 +39,7 @@ EVERY_S: Final = 30.0
 KEY_PAUSE_S: Final = 0.05
 _PAGE_KEYS: Final = 100
 _LAPSED_NS: Final = 7 * DAY_NS  # a customer that has not renewed by then has left
-_ENDED_NS: Final = 1  # for something whose end the ledger no longer shows
+_ENDED: Final = Expiry(ends_ns=1)  # for something whose end the ledger no longer shows
 
 
 class ExpiryKind(StrEnum):
@@ -53,7 +54,9 @@ class ExpiryKind(StrEnum):
     GRANT = auto()
 
 
-Found = AsyncIterator[tuple[ExpiryKind, Expiry]]
+Found = AsyncIterator[
+    tuple[ExpiryKind, Expiry, Problem]
+]  # with the problem that it is once it is due
 
 
 class ExpiryScan:
@@ -78,14 +81,15 @@ class ExpiryScan:
         client, settings, own = self._client, self._settings, self._providers.own
         for file in filter(None, (settings.key, settings.price_key if own.quotes else None)):
             signer = client.signer if file == settings.key else self._load_signer(file)
-            yield (
-                ExpiryKind.GATEWAY_KEY,
-                await self._key_expiries(signer, client.signer, str(settings.file(file))),
+            owner = owner_option(settings, client.signer.principal)
+            problem = ProblemKind.GATEWAY_KEY_DUE.of(
+                file=settings.file(file).resolve(), owner=owner
             )
-        for zone in filter(
-            None, await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))
-        ):
-            yield ExpiryKind.ZONE, expiries.zone_expiry(zone)
+            yield ExpiryKind.GATEWAY_KEY, await self._key_expiry(signer, client.signer), problem
+        zones = await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))
+        for zone in filter(None, zones):
+            problem = ProblemKind.ZONE_DUE.of(zone=zone.name)
+            yield ExpiryKind.ZONE, expiries.zone_expiry(zone), problem
         parts = [self._provider_expiries(each) for each in self._providers]
         for part in (*parts, *([self._float_expiries(settings.top_up)] if settings.top_up else [])):
             with suppress(AccessDenied):  # its key was reported first
@@ -114,86 +118,82 @@ class ExpiryScan:
                     after = name
                     await asyncio.sleep(KEY_PAUSE_S)
             except (ConnectionFailed, NoLeader, Overloaded, DatabaseUnavailable):
-                await asyncio.sleep(
-                    EVERY_S
-                )  # other checks report the outage; this one keeps its place
+                # Other checks report the outage. This check keeps its place.
+                await asyncio.sleep(EVERY_S)
 
     async def _api_key_expiries(self, key: ApiKey, payer: Payer, since: float) -> Found:
-        if not key.is_valid_at(self._client.now_ns()):
+        client, now_ns = self._client, self._client.now_ns()
+        if not key.is_valid_at(now_ns):
             return
-        client, now_ns, name = self._client, self._client.now_ns(), f"API key {key.name}"
-        advice = f"Run `tallystick gateway restrict {key.name} --expires DATE`."
         notice_ns = expiries.notice_ns((key.expires_at - key.made_at) * 10**9)
-        yield ExpiryKind.API_KEY, Expiry(f"The {name}", advice, key.expires_at * 10**9, notice_ns)
+        expiry = Expiry(ends_ns=key.expires_at * 10**9, notice_ns=notice_ns)
+        yield ExpiryKind.API_KEY, expiry, ProblemKind.API_KEY_DUE.of(key=key.name)
         for provider in [each for each in self._providers if each.is_selling]:
             _, row = await self._mandates.update(payer, provider.payee, since)
-            subject = f"The mandate of the {name} to {provider.name}"
-            attach = f"Run `tallystick gateway attach {key.name} --mandate ID` with a new one."
+            problem = ProblemKind.MANDATE_ENDED.of(key=key.name, provider=provider.name)
             if row is None and payer.mandate_to(provider.payee):
-                yield ExpiryKind.MANDATE, Expiry(subject, f"{attach} Or revoke the key.", _ENDED_NS)
+                yield ExpiryKind.MANDATE, _ENDED, problem
             elif row and not row.is_over(now_ns - _LAPSED_NS):
-                advice = attach if row.is_over(now_ns) else ""
-                yield ExpiryKind.MANDATE, expiries.mandate_expiry(row, subject, advice)
+                if not row.is_over(now_ns):
+                    problem = ProblemKind.MANDATE_DUE.of(
+                        **problem.values, mandate=row.mandate.hex()
+                    )
+                yield ExpiryKind.MANDATE, expiries.mandate_expiry(row), problem
         if signer := payer.signer:
-            advice = f"Run `tallystick gateway attach {key.name} --spend-key FILE` with a new key."
-            for own in filter(
-                None, await client.rows.get(KeyRow, [signer.public_key], signer=signer)
-            ):
-                yield ExpiryKind.KEY, Expiry(f"The SPEND key of the {name}", advice, own.until_ns)
+            (own,) = await client.rows.get(KeyRow, [signer.public_key], signer=signer)
+            if own:
+                problem = ProblemKind.SPEND_KEY_DUE.of(key=key.name)
+                yield ExpiryKind.KEY, Expiry(ends_ns=own.until_ns), problem
             for grant in await client.grants(signer=signer):
                 if grant.terms.grantee == payer.principal and grant.terms.is_live(now_ns):
-                    yield ExpiryKind.GRANT, expiries.grant_expiry(grant)
+                    problem = ProblemKind.GRANT_DUE.of(grant=grant.grant.hex())
+                    yield ExpiryKind.GRANT, expiries.grant_expiry(grant), problem
 
     async def _provider_expiries(self, provider: Provider) -> Found:
         if provider.member is None or provider.is_removed:
             return
         file, payee, now_ns = provider.member.file, provider.payee, self._client.now_ns()
         for seed in filter(None, (file.meter_key, file.price_key)):
-            key = await self._key_expiries(file.signer(seed), payee.signer, f"of {file.name}")
+            expiry = await self._key_expiry(file.signer(seed), payee.signer)
             yield (
                 ExpiryKind.GATEWAY_KEY,
-                replace(key, advice="The provider runs `tallystick gateway join`."),
+                expiry,
+                ProblemKind.PROVIDER_KEY_DUE.of(provider=file.name),
             )
         if file.fee_card_id:
-            subject = f"The commission mandate of {file.name}"
-            advice = f"The provider runs `tallystick gateway renew {file.name}.provider.json`."
             given = await self._client.mandates(signer=payee.signer)
             rows = fee_mandates(given, payee.account, file.fee_card_id)
-            found = [
-                expiries.mandate_expiry(x, subject, advice) for x in rows if not x.is_over(now_ns)
-            ]
-            best = max(found, key=lambda x: (not x.problem(now_ns), x.left), default=None)
-            yield ExpiryKind.COMMISSION, best or Expiry(subject, advice, _ENDED_NS)
+            found = [expiries.mandate_expiry(row) for row in rows if not row.is_over(now_ns)]
+            best = max(found, key=lambda x: (not x.state(now_ns), x.left), default=_ENDED)
+            yield ExpiryKind.COMMISSION, best, ProblemKind.COMMISSION_DUE.of(provider=file.name)
 
     async def _float_expiries(self, top_up: TopUp) -> Found:
-        client, signer, now_ns = self._client, self._load_signer(top_up.key), self._client.now_ns()
-        advice = "Its owner runs `tallystick top-up init --new-key --daily AMOUNT`."
-        key = await self._key_expiries(signer, signer, "of the float")
-        yield ExpiryKind.GATEWAY_KEY, replace(key, advice=advice)
-        if account := await client.accounts.get(top_up.account, signer=signer):
-            rows = await read_limits(client, signer, account, [])
-            for row in rows:
-                left, subject = row.amount - row.used_at(now_ns), "The float's spending limit"
-                yield ExpiryKind.FLOAT_LIMIT, Expiry(subject, advice, left=left, total=row.amount)
-            # With less than its daily limit, it could run out within a day.
-            total = max(1, min((row.amount for row in rows), default=0))
-            subject = "The float's balance, as a share of its daily limit,"
-            advice = f"Refill it: `tallystick issue {top_up.account} AMOUNT`."
-            yield (
-                ExpiryKind.FLOAT,
-                Expiry(subject, advice, left=account.available, total=total, last_part=1),
-            )
+        settings, expiry, principal = self._settings, _ENDED, None
+        with suppress(ConfigurationError):  # the key's file is lost
+            signer = self._load_signer(top_up.key)
+            expiry, principal = await self._key_expiry(signer, signer), signer.principal
+        owner, daily = owner_option(settings, principal), f"AMOUNT {settings.unit}"
+        yield (
+            ExpiryKind.GATEWAY_KEY,
+            expiry,
+            ProblemKind.FLOAT_KEY_DUE.of(owner=owner, needed=daily),
+        )
+        if funds := await read_float(self._client, settings):
+            for row in funds.limits:
+                left = row.amount - row.used_at(self._client.now_ns())
+                expiry = Expiry(left=left, total=row.amount)
+                yield ExpiryKind.FLOAT_LIMIT, expiry, funds.limit_problem(row.amount, left)
+            expiry = Expiry(left=funds.available, total=max(1, funds.daily_limit), last_part=1)
+            yield ExpiryKind.FLOAT, expiry, funds.balance_problem()
 
-    async def _key_expiries(self, key: Signer, reader: Signer, name: str) -> Expiry:
+    async def _key_expiry(self, key: Signer, reader: Signer) -> Expiry:
         read = partial(self._client.rows.get, KeyRow, [key.public_key])
         for _ in range(2):
             with suppress(AccessDenied):
                 if row := (await read(signer=reader))[0]:
-                    return expiries.key_expiry(row, name)
+                    return Expiry(ends_ns=row.until_ns)
             await read()  # a skewed clock denies the gateway's own key too, which raises
-        return Expiry(
-            f"The key {name}", f"Its owner runs `tallystick key renew {name}`.", _ENDED_NS
-        )
+        return _ENDED
 
     def _load_signer(self, file: Path) -> Signer:
         return load_signer(self._settings.file(file), self._client.genesis)

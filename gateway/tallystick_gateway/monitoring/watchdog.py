@@ -13,48 +13,60 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from tallystick import AsyncClient, InvalidArgument, TallystickError, Unpriced
+from tallystick import (
+    AsyncClient,
+    ConnectionFailed,
+    InvalidArgument,
+    NoLeader,
+    TallystickError,
+    Unpriced,
+)
 from tallystick.statements._expiries import DAY_NS, Expiry
 from tallystick.statements._restores import restore_since
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background
+from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.after_restore import LOST_CHANGE
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
+from tallystick_gateway.monitoring.payment_checks import explain_failure, explain_pending
+from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.store import audit_log, outbox, status
 from tallystick_gateway.store.async_database import AsyncDatabase
-from tallystick_gateway.store.payments import backlog
+from tallystick_gateway.store.payments import Payments, backlog
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
 START_AFTER_S: Final = 2.0  # so that the first calls need not wait for the checks
 _REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
 _PENDING_S: Final = 300  # as in deploy/prometheus/alerts.yml
+_RESTORE_NOTICE_NS: Final = 4 * DAY_NS  # a restore decision is valid for three days
 
 
 class CheckResults:
-    """The results of one check, by kind. `due` has each sentence by its subject."""
+    """The results of one check, by kind. `due` has each problem by its ID."""
 
     def __init__(self) -> None:
-        self.due: dict[ExpiryKind | None, dict[str, str]] = {
+        self.due: dict[ExpiryKind | None, dict[str, Problem]] = {
             kind: {} for kind in (None, *ExpiryKind)
         }
         self.ends_s = dict.fromkeys(ExpiryKind, inf)
         self.ratios = dict.fromkeys(ExpiryKind, inf)
 
-    def add(self, kind: ExpiryKind, expiry: Expiry, now_ns: int) -> None:
+    def add(self, kind: ExpiryKind, expiry: Expiry, problem: Problem, now_ns: int) -> None:
         if expiry.ends_ns:
             self.ends_s[kind] = min(self.ends_s[kind], expiry.ends_ns / 1e9)
         if expiry.total:
             self.ratios[kind] = min(self.ratios[kind], expiry.left / expiry.total)
-        if len(self.due[kind]) < MAX_LISTED and (problem := expiry.problem(now_ns)):
-            self.due[kind][expiry.subject] = problem
+        if state := expiry.state(now_ns):
+            self.note(problem.kind.of(**problem.values, **expiry.figures, state=state), kind)
 
-    def note(self, subject: str, rest: str) -> None:
-        self.due[None][subject] = f"{subject} {rest}"
+    def note(self, problem: Problem, kind: ExpiryKind | None = None) -> None:
+        if len(self.due[kind]) < MAX_LISTED:
+            self.due[kind][problem.id] = problem
 
 
 _Check = Callable[[CheckResults], Awaitable[None]]
@@ -75,9 +87,9 @@ class Watchdog:
         self._providers = providers
         self._metrics = metrics
         self._catalog = catalog
-        self._lost_calls_command = "console lost-calls" if catalog.settings.console else "reconcile"
         self._checks: dict[str, _Check] = {
             "top-ups": self._check_top_ups,
+            "servers": self._check_servers,
             "removed providers": self._check_removals,
             "the providers' prices and counts": self._check_offers,
             "the webhook": self._check_webhook,
@@ -87,7 +99,7 @@ class Watchdog:
         }
         # Of each check, the last complete run and the current one.
         self._findings = {name: [CheckResults()] for name in self._checks}
-        self._failures: dict[str, str] = {}
+        self._failures: dict[str, Problem] = {}
         self._logged_ns: dict[str, int] = {}
         self._has_news = asyncio.Event()
         metrics.checks_failing.set_function(lambda: len(self._failures))
@@ -109,8 +121,10 @@ class Watchdog:
         self._findings[name] = [self._findings[name][0], found]
         try:
             await self._checks[name](found)
+        except (ConnectionFailed, NoLeader):
+            self._failures[name] = ProblemKind.LEDGER_UNREACHABLE.of()
         except TallystickError as error:
-            self._failures[name] = f"Cannot check {name}: {error.details}"
+            self._failures[name] = ProblemKind.CHECK_FAILED.of(error=error.details)
         else:
             self._findings[name] = [found]
             self._failures.pop(name, None)
@@ -122,7 +136,8 @@ class Watchdog:
         """Waits for a check, publishes the problems, and logs each of them once a day."""
         await self._has_news.wait()
         self._has_news.clear()
-        now_ns, problems = self._client.now_ns(), dict(self._failures)
+        now_ns = self._client.now_ns()
+        problems = {each.id: each for each in self._failures.values()}
         for kind in (None, *ExpiryKind):
             problems |= self._due_renewals(kind)
         logged = {
@@ -138,11 +153,9 @@ class Watchdog:
     def _all_findings(self) -> Iterator[CheckResults]:
         return (each for runs in self._findings.values() for each in runs)
 
-    def _due_renewals(self, kind: ExpiryKind | None) -> dict[str, str]:
+    def _due_renewals(self, kind: ExpiryKind | None) -> dict[str, Problem]:
         # Copied, because scrapes come from another thread.
-        return {
-            x: text for each in self._all_findings() for x, text in each.due[kind].copy().items()
-        }
+        return {x: due for each in self._all_findings() for x, due in each.due[kind].copy().items()}
 
     def _count_due(self, kind: ExpiryKind) -> int:
         return min(MAX_LISTED, len(self._due_renewals(kind)))
@@ -156,26 +169,41 @@ class Watchdog:
         return max(0, min(each.ratios[kind] for each in self._all_findings()))
 
     async def _scan(self, scan: Callable[[], Found], found: CheckResults) -> None:
-        async for kind, expiry in scan():
-            found.add(kind, expiry, self._client.now_ns())
+        async for kind, expiry, problem in scan():
+            found.add(kind, expiry, problem, self._client.now_ns())
 
     async def _check_top_ups(self, found: CheckResults) -> None:
-        metrics, advice = self._metrics, "`tallystick top-up list` shows why."
-        waiting = await self._database.run(partial(backlog, self._database.blocking))
-        failed = waiting.failed_count + waiting.held_count
-        metrics.top_ups_pending.set(waiting.pending_count)
-        metrics.top_up_wait.set(waiting.oldest_pending_s)
-        metrics.top_ups_failed.set(failed)
-        if waiting.oldest_pending_s > _PENDING_S:
-            found.note("Pending top-ups:", f"{waiting.pending_count:,}. {advice}")
-        if failed:
-            found.note("Top-ups that failed or are held for review:", f"{failed:,}. {advice}")
+        database, settings = self._database.blocking, self._catalog.settings
+        waiting = await self._database.run(partial(backlog, database))
+        self._metrics.top_ups_pending.set(waiting.pending_count)
+        self._metrics.top_up_wait.set(waiting.oldest_pending_s)
+        self._metrics.top_ups_failed.set(waiting.failed_count + waiting.held_count)
+        causes = await explain_pending(self._client, database, settings)
+        for cause in causes:
+            found.note(cause)
+        if waiting.oldest_pending_s > _PENDING_S and not causes:
+            found.note(ProblemKind.PAYMENTS_STUCK.of(count=f"{waiting.pending_count:,}"))
+        amounts = AmountFormat(self._client, settings.unit)
+        for credit in await self._database.run(Payments(database).open):
+            if credit.failure:
+                found.note(explain_failure(credit, amounts))
+
+    async def _check_servers(self, found: CheckResults) -> None:
+        """Uses the probes of `StatusPublisher`, which only a gateway with a console runs."""
+        servers = await self._database.run(partial(status.read_upstreams, self._database.blocking))
+        selling = {each.name for each in self._providers if each.is_selling}
+        for each in servers:
+            if not each.is_up and each.provider in selling:
+                server = {"url": each.url, "provider": each.provider}
+                found.note(ProblemKind.SERVER_DOWN.of(**server, models=", ".join(each.models)))
 
     async def _check_removals(self, found: CheckResults) -> None:
         removals = await self._database.run(partial(status.read_removals, self._database.blocking))
         selling = {x.name for x in self._providers if x.is_selling}
         for name in removals.keys() - selling:
-            found.note(f"The provider {name}", f"was removed: it {removals[name]}.")
+            reason, time_s = removals[name]
+            when = format_instant(time_s * 10**9)
+            found.note(ProblemKind.PROVIDER_REMOVED.of(provider=name, time=when, reason=reason))
         self._metrics.providers_removed.set(len(found.due[None]))
 
     async def _check_offers(self, found: CheckResults) -> None:
@@ -184,17 +212,17 @@ class Watchdog:
         for (provider, model), each in offers.items():
             if len(found.due[None]) >= MAX_LISTED:
                 break
-            subject, problem = f"The provider {provider.name}", ""
+            if not provider.is_selling:
+                continue
+            offer, problem = {"provider": provider.name, "model": model}, ""
             if each.accepted and each.prices is None:
                 with suppress(Unpriced, InvalidArgument):
                     problem = each.accepted.problem(await provider.cards.pricing(each.sold_as))
             if problem:
                 unaccepted[provider.name] += 1
-                advice = f"See `tallystick gateway accept-provider {provider.name} --dry-run`."
-                found.note(f"{subject} gets no calls for {model}:", f"{problem}. {advice}")
+                found.note(ProblemKind.PRICES_NOT_ACCEPTED.of(**offer, reason=problem))
             if (ratio := each.ratio.shown or 1) > 1 + each.route.recount_tolerance / 100:
-                rest = f"{ratio:.2f} times the tokens that the hub counts."
-                found.note(f"{subject} reports for {model}", rest)
+                found.note(ProblemKind.INFLATED_COUNTS.of(**offer, ratio=f"{ratio:.2f}"))
                 once = f"{model} {self._client.now_ns() // DAY_NS}"
                 alert = self._database.blocking, "alert.inflated_counts", provider.name, once
                 await self._database.run(
@@ -208,24 +236,21 @@ class Watchdog:
             wait_s = await self._database.run(partial(outbox.wait_s, self._database.blocking))
             self._metrics.webhook_wait.set(wait_s)
             if wait_s > _PENDING_S:
-                found.note("The webhook", f"is {wait_s // 60:,} minutes behind. The log says why.")
+                found.note(ProblemKind.WEBHOOK_BEHIND.of(count=f"{wait_s // 60:,}"))
 
     async def _check_restores(self, found: CheckResults) -> None:
         if restore := await restore_since(self._client, 0):
             self._metrics.restored_at.set(restore.epoch / 1e9)
-            if (
-                self._client.now_ns() < restore.epoch + 4 * DAY_NS
-            ):  # a decision is valid for three days
-                command = self._lost_calls_command
-                subject = (
-                    f"The ledger was restored as decided on {format_instant(restore.epoch)} UTC."
-                )
-                found.note(subject, f"`tallystick {command}` lists the calls that it lost.")
+            if self._client.now_ns() < restore.epoch + _RESTORE_NOTICE_NS:
+                kind = ProblemKind.LEDGER_RESTORED
+                if not self._catalog.settings.console:
+                    kind = ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE
+                found.note(kind.of(time=format_instant(restore.epoch)))
                 await self._check_lost_changes(found, since_s=restore.epoch // 10**9)
 
     async def _check_lost_changes(self, found: CheckResults, since_s: int) -> None:
         read = partial(audit_log.latest, self._database.blocking, LOST_CHANGE, MAX_LISTED)
         for each in await self._database.run(read):
             if each.time >= since_s:
-                subject = f"The restore affects {each.subject} (audit log entry {each.number})."
-                found.note(subject, each.text("problem"))
+                values = {"customer": each.subject, "entry": each.number}
+                found.note(ProblemKind.CHANGE_LOST.of(**values, advice=each.text("problem")))

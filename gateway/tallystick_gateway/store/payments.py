@@ -14,6 +14,7 @@ from sqlalchemy import ColumnElement, select
 from tallystick import AccountId, InvalidArgument
 from tallystick.building.references import reference_number
 from tallystick_gateway.errors import NotFound
+from tallystick_gateway.problems import translatable
 from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import CREDITS
@@ -23,7 +24,7 @@ NS_PER_S: Final = 1_000_000_000
 MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
 CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment
-MISSING_ACCOUNT: Final = "the account does not exist"
+MISSING_ACCOUNT: Final = translatable("the account does not exist")
 HELD: Final = "it is held for review, because it was partly refunded or is disputed"
 DUPLICATE: Final = (
     "it is held for review, because the account has a payment with this ID and amount from another "

@@ -14,6 +14,7 @@ from typing import Any, Final
 from sqlalchemy import Row, Table, select
 
 from tallystick_gateway import limits
+from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import replica_id
 from tallystick_gateway.store.schema import OFFERS, PROBLEMS, REMOVALS, SERVERS, WORKERS
@@ -112,15 +113,23 @@ def read_workers(database: Database) -> list[WorkerStatus]:
     ]
 
 
-def read_problems(database: Database) -> list[str] | None:
-    """Returns what needs a person, in English, or None if no gateway has checked recently."""
+def read_problems(database: Database) -> list[Problem] | None:
+    """Returns what the checks have found, or None if no gateway has checked recently."""
     reports = _read(database, PROBLEMS)
-    return [*dict.fromkeys(x for each in reports for x in each.problems)] if reports else None
+    found = (
+        Problem(ProblemKind[each["kind"]], each["values"])
+        for report in reports
+        for each in report.problems
+        # Just after an upgrade, a report can still be that of another release.
+        if isinstance(each, dict) and each["kind"] in ProblemKind.__members__
+    )
+    return [*{each.id: each for each in found}.values()] if reports else None
 
 
-def read_removals(database: Database) -> dict[str, str]:
-    """Returns why the hub has recently removed providers, by their names."""
-    return {each.provider: each.reason for each in _read(database, REMOVALS)}
+def read_removals(database: Database) -> dict[str, tuple[str, int]]:
+    """Returns why and when the hub has recently removed providers, by their names."""
+    rows = _read(database, REMOVALS)
+    return {each.provider: (each.reason, each.expires_at - _REMOVAL_LIFE_S) for each in rows}
 
 
 def write_offers(database: Database, offers: Sequence[Fields]) -> None:
@@ -148,9 +157,10 @@ def delete_worker(database: Database, index: int) -> None:
         )
 
 
-def write_problems(database: Database, problems: list[str], reporter: str = "") -> None:
+def write_problems(database: Database, problems: Sequence[Problem], reporter: str = "") -> None:
     """Replaces the problems of this replica, or those of another `reporter` beside it."""
-    row = {"replica": replica_id(database.directory) + reporter, "problems": problems}
+    stored = [{"kind": each.kind.name, "values": each.values} for each in problems]
+    row = {"replica": replica_id(database.directory) + reporter, "problems": stored}
     _write(database, PROBLEMS, row, _PROBLEMS_LIFE_S)
 
 

@@ -54,6 +54,7 @@ from tallystick_gateway.errors import (
     FloatExhausted,
     NotFound,
 )
+from tallystick_gateway.problems import translatable
 from tallystick_gateway.settings import PaymentLink, Settings
 from tallystick_gateway.store.codes import CODE_SOURCE, CodeBatch, RedemptionCodes, new_batch_id
 from tallystick_gateway.store.database import Database
@@ -81,12 +82,12 @@ RETRY_EVERY_S: Final = 30  # each round reads the ledger a few times for each pe
 _REVIEW: Final = "Check it at Stripe. Then credit the amount that you keep, or cancel it."
 _BAD_ACCOUNT: Final = {
     Code.CREDIT_NOT_FOUND: MISSING_ACCOUNT,
-    Code.ACCOUNT_CLOSED: "the account is closed",
-    Code.ACCOUNT_FROZEN: "the account is frozen",
-    Code.NOT_A_MEMBER: "the account is not a netting member",
-    Code.UNIT_MISMATCH: "the account has another unit",
-    Code.ISSUANCE_ACCOUNT: "the account is the unit's issuance account",
-    Code.GRANT_ACCOUNT: "the account belongs to a grant",
+    Code.ACCOUNT_CLOSED: translatable("the account is closed"),
+    Code.ACCOUNT_FROZEN: translatable("the account is frozen"),
+    Code.NOT_A_MEMBER: translatable("the account is not a netting member"),
+    Code.UNIT_MISMATCH: translatable("the account has another unit"),
+    Code.ISSUANCE_ACCOUNT: translatable("the account is the unit's issuance account"),
+    Code.GRANT_ACCOUNT: translatable("the account belongs to a grant"),
 }
 _log = logging.getLogger("tallystick.gateway")
 

@@ -86,6 +86,8 @@ ALLOWED = {
     "GET /disputes": STAFF,
     "GET /invoice.csv": STAFF,
     "GET /earnings": STAFF - {"seller"},
+    "GET /overview": {"seller"},
+    "POST /overview/dismiss": {"seller"},
     "GET /revenue": {"seller"},
     "GET /customers": {"seller"},
     "GET /requests": CUSTOMERS | STAFF,

@@ -9,7 +9,10 @@ from babel.messages.pofile import read_po
 from tests.console.browsing import text as text_of
 
 import tallystick_gateway
+from tallystick.statements._expiries import STATES
+from tallystick_cluster import shop
 from tallystick_console.web import text
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import logins
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Logins, Role
@@ -49,10 +52,13 @@ def messages() -> set[str]:
     options = {"**.html": {"silent": "false", "trimmed": "true"}}
     keywords = DEFAULT_KEYWORDS | {"translatable": None}
     found = [*extract_from_dir(text.PACKAGE, methods, options, keywords)]
-    for package in (text.PACKAGE, *tallystick_gateway.__path__):
-        errors = dict.fromkeys(("Rejected", "AlreadyTaken"))
+    for package in (text.PACKAGE, *tallystick_gateway.__path__, *shop.__path__):
+        errors = dict.fromkeys(("Rejected", "AlreadyTaken", "translatable"))
         found += extract_from_dir(package, methods[:1], {}, errors)
-    return {each[2] if isinstance(each[2], str) else each[2][0] for each in found}
+    wordings = {x for kind in ProblemKind for x in (kind.value.cause, kind.value.cure)}
+    return {*wordings, *STATES} | {
+        each[2] if isinstance(each[2], str) else each[2][0] for each in found
+    }
 
 
 def test_translation_matches_the_messages_and_placeholders_in_use():
@@ -62,6 +68,7 @@ def test_translation_matches_the_messages_and_placeholders_in_use():
     for message, translation in catalog.items():
         english, chinese = (sorted(re.findall(r"%\(\w+\)s|%%?", x)) for x in (message, translation))
         assert translation
+        assert "你" not in translation, "The console addresses its reader as 您."
         assert english == chinese, message
 
 

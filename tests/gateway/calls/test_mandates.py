@@ -15,6 +15,7 @@ from tallystick_gateway.calls.mandates import find_renewal, find_repeat
 from tallystick_gateway.hub.commission_progress import CommissionCursor
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind
 from tallystick_gateway.monitoring.watchdog import MAX_LISTED, CheckResults
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_ledger.governance.restore import Restoration
 
@@ -71,7 +72,8 @@ def test_a_mandate_is_due_30_days_ahead_or_in_its_last_quarter(days, day, used, 
 def test_findings_stay_bounded_but_keep_the_earliest_expiry():
     found = CheckResults()
     for second in range(10 * MAX_LISTED, 0, -1):
-        found.add(ExpiryKind.MANDATE, Expiry(str(second), "", second * 10**9), 0)
+        problem = ProblemKind.MANDATE_ENDED.of(key=second, provider="lab")
+        found.add(ExpiryKind.MANDATE, Expiry(ends_ns=second * 10**9), problem, 0)
     assert (len(found.due[ExpiryKind.MANDATE]), found.ends_s[ExpiryKind.MANDATE]) == (MAX_LISTED, 1)
 
 

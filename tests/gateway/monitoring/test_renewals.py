@@ -71,7 +71,9 @@ async def until(check):
 async def warns(place, *texts, expected=True):
     database = ApiKeys(place.hub.directory).database
     await until(
-        lambda: all((x in " ".join(read_problems(database) or ())) == expected for x in texts)
+        lambda: all(
+            (x in " ".join(map(str, read_problems(database) or ()))) == expected for x in texts
+        )
     )
 
 
@@ -345,7 +347,7 @@ async def test_a_low_float_and_a_waiting_top_up_are_announced_until_the_refill(p
     top_up, (_, ann) = await asyncio.to_thread(create), await hub.customer("ann")
     Payments(ApiKeys(hub.directory).database).record("bank", "1", ann.account, 9, "")
     await place.start(top_up=top_up)
-    await warns(place, "float's balance", "Pending top-ups: 1")
+    await warns(place, "float's balance", "float has only")
     await command(place, hub.issuer, "issue", top_up.account, "1 USD")
     await warns(place, "float's balance", expected=False)
 

@@ -1,0 +1,60 @@
+"""The seller's first page: the next step of a new shop, and the list of problems."""
+
+from dataclasses import replace
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick.statements import reports
+from tallystick.statements.reports import Dimension
+from tallystick_console import limits
+from tallystick_console.console import ConsoleContext
+from tallystick_console.errors import PageError
+from tallystick_console.pages.summaries import summarize, visible_charges
+from tallystick_console.web.site import PageRequest, Pages
+from tallystick_console.web.text import translatable
+from tallystick_gateway.monitoring.problem_list import dismiss, list_problems
+from tallystick_gateway.store import status
+from tallystick_gateway.store.logins import Role
+
+PAGES: Final = Pages[ConsoleContext]()
+
+
+@PAGES.get("/overview", Role.SELLER, menu=translatable("Overview"))
+def overview(console: ConsoleContext, visit: PageRequest) -> Response:
+    """Asks the ledger only for new names, so that the page also opens during an outage."""
+    period = visit.month()
+    console.follower.refresh()
+    month, by = visible_charges(console, visit.who, period), (Dimension.MODEL, Dimension.PROVIDER)
+    sums = console.follower.read(lambda x: reports.sums(x, month, *by))
+    is_new = not (
+        sums or console.follower.read(lambda x: reports.sums(x, replace(month, from_ns=0)))
+    )
+    return visit.render(
+        "overview",
+        period=period,
+        problems=list_problems(console.database),
+        total=summarize(console, sums).without_commission(console.account).total(),
+        progress=_progress(console) if is_new else None,
+        agreement=console.follower.agreement(month.accounts),
+    )
+
+
+@PAGES.post("/overview/dismiss", Role.SELLER, form_page=overview)
+def dismiss_problem(console: ConsoleContext, visit: PageRequest) -> Response:
+    if not dismiss(console.database, visit.field("problem")):
+        raise PageError(visit.gettext("This problem is no longer listed, or needs its cure."), 409)
+    return visit.redirect("/overview")
+
+
+def _progress(console: ConsoleContext) -> dict[str, object]:
+    """Returns what a shop has of the things that its first paid call needs."""
+    offers = [each for each in status.read_offers(console.database) if each.prices]
+    offers.sort(key=lambda each: not each.max_output)  # chat models first
+    customer = next(iter(console.lookup.search("", 0, 1)), None)
+    has_credit = bool(customer and not customer.is_managed)  # it brings its own money
+    if console.top_ups and not has_credit:
+        has_credit = any(
+            each.sequence for each in console.run(console.top_ups.credits(limit=limits.TOP_ROWS))
+        )
+    return {"offer": next(iter(offers), None), "customer": customer, "has_credit": has_credit}

@@ -1,0 +1,47 @@
+"""The one list of problems, for the console and for `gateway status`. All functions block."""
+
+from typing import Final
+
+from tallystick_gateway.customers import custody
+from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.store import audit_log, status
+from tallystick_gateway.store.database import Database
+
+_DISMISSED: Final = "problem.dismissed"
+# An early warning is left out once the problem that it warns of is there.
+_WARNS_OF: Final = {
+    ProblemKind.FLOAT_LOW: ProblemKind.TOP_UPS_OVER_BALANCE,
+    ProblemKind.FLOAT_LIMIT_LOW: ProblemKind.TOP_UPS_OVER_LIMIT,
+}
+
+
+def list_problems(database: Database) -> list[Problem]:
+    """Returns the problems of all replicas, the most urgent first."""
+    found = status.read_problems(database)
+    if found is None:
+        found = [ProblemKind.GATEWAY_STOPPED.of()]
+    if custody.needs_copy(database):
+        found.append(ProblemKind.CUSTODY_SEED_NOT_COPIED.of())
+    kinds, order = {each.kind for each in found}, [*ProblemKind]
+    return [
+        each
+        for each in sorted(found, key=lambda each: order.index(each.kind))
+        if _WARNS_OF.get(each.kind) not in kinds and not _is_dismissed(database, each)
+    ]
+
+
+def dismiss(database: Database, problem_id: str) -> bool:
+    """Marks a problem as done. Returns False unless it is listed and dismissible."""
+    for each in list_problems(database):
+        if each.id == problem_id and each.wording.is_dismissible:
+            audit_log.notify(
+                database, _DISMISSED, each.kind.name.lower(), each.id, cause=each.cause()
+            )
+            return True
+    return False
+
+
+def _is_dismissed(database: Database, problem: Problem) -> bool:
+    return problem.wording.is_dismissible and audit_log.has(
+        database, _DISMISSED, problem.kind.name.lower(), problem.id
+    )

@@ -1,0 +1,288 @@
+"""The problems that the seller's first page and `gateway status` list, each with its cure.
+
+    ProblemKind.ZONE_DUE.of(zone="Europe/Berlin")
+
+A problem is stored as its kind and its values, so that the console can translate the sentences.
+"""
+
+import hashlib
+import shlex
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+
+_CHANGING_VALUES: Final = {"amount", "count", "left", "needed", "percent", "ratio", "reason"}
+
+
+def translatable(message: str) -> str:
+    """Marks a message that the console translates at a later time."""
+    return message
+
+
+@dataclass(frozen=True, slots=True)
+class Wording:
+    """The templates of one kind of problem.
+
+    Attributes:
+        cause: What is wrong. The value `reason` is translated if it is `translatable`, and the
+            value `state` is itself a template.
+        cure: What to do. It ends with a colon if there is a command.
+        command: Runs where `gateway status` does. The reader replaces words in capitals.
+        page: The console's page for the cure.
+        is_dismissible: Whether the gateway cannot see the cure, so that the seller marks it as
+            done. Such a problem also ends by itself after some days.
+    """
+
+    cause: str
+    cure: str
+    command: str = ""
+    page: str = ""
+    is_dismissible: bool = False
+
+
+_NEW_FLOAT_KEY: Final = "tallystick top-up init --new-key --daily %(needed)s -k %(owner)s"
+_REFILL: Final = "tallystick issue %(account)s %(needed)s"
+_REFILL_CURE: Final = (
+    "Fill the float with the issuer's key (in a shop, bring back the folder keys):"
+)
+_CANCEL: Final = "tallystick top-up cancel --source %(source)s --id %(id)s"
+
+
+class ProblemKind(Enum):
+    """The kinds in the order of the list, which starts with those that stop calls."""
+
+    GATEWAY_STOPPED = Wording(
+        "No gateway has reported recently.",
+        "Start your shop, or start the gateway:",
+        "tallystick gateway run",
+    )
+    NODE_DOWN = Wording(
+        "Node %(node)s is down: see %(log)s.",
+        "If its data is lost, move %(directory)s aside, copy the offline folder to %(keys)s, and "
+        "recover the node:",
+        "tallystick node recover %(directory)s",
+    )
+    LEDGER_UNREACHABLE = Wording(
+        "The ledger is unreachable, so calls are refused.",
+        "Start the nodes that this command cannot reach:",
+        "tallystick status",
+    )
+    SERVER_DOWN = Wording(
+        "The server %(url)s of %(provider)s does not respond. It serves %(models)s.",
+        "Have the server started, or pause its models or its provider.",
+    )
+    CHECK_FAILED = Wording(
+        "Some checks cannot run: %(error)s",
+        "Fix that error. Until then, this list may be incomplete.",
+    )
+
+    NO_BACKUP = Wording(
+        "The shop has no backup, so a lost disk would lose every balance.",
+        "Stop the shop, bring back the folder keys, and start it once with a location on another "
+        "machine:",
+        "tallystick shop --dir %(directory)s --backup DIRECTORY_OR_S3",
+    )
+    STALE_BACKUP = Wording(
+        "The shop's backup in %(location)s %(state)s: %(reason)s",
+        "Make that location writable again. If the backup is lost, stop the shop, and start it "
+        "with an empty location:",
+        "tallystick shop --dir %(directory)s --backup DIRECTORY_OR_S3",
+    )
+    CUSTODY_SEED_NOT_COPIED = Wording(
+        "The custody seed has no copy. If the database is lost, only the seed can recover the "
+        "money of managed customers.",
+        "Write the seed to a file, and keep the file offline:",
+        "tallystick gateway custody export custody.seed",
+    )
+    LEDGER_RESTORED = Wording(
+        "The ledger was restored as decided on %(time)s UTC.",
+        "Review the calls that it lost, which stay unpaid:",
+        "tallystick console lost-calls",
+        is_dismissible=True,
+    )
+    LEDGER_RESTORED_WITHOUT_CONSOLE = Wording(
+        "The ledger was restored as decided on %(time)s UTC.",
+        "To find the calls that it lost, compare your server's log with `tallystick reconcile`. "
+        "This notice ends after four days.",
+    )
+    CHANGE_LOST = Wording(
+        "The restore affects %(customer)s (audit log entry %(entry)s).",
+        "The gateway cannot repair this by itself. %(advice)s",
+        is_dismissible=True,
+    )
+
+    TOP_UPS_OVER_LIMIT = Wording(
+        "Top-ups of %(amount)s are pending, because the float's daily limit is %(limit)s, and "
+        "%(left)s of it is left.",
+        "Raise the limit with the float's OWNER key (in a shop, bring back the folder keys). The "
+        "top-ups then complete by themselves, and the same command can lower the limit again:",
+        _NEW_FLOAT_KEY,
+    )
+    TOP_UPS_OVER_BALANCE = Wording(
+        "Top-ups of %(amount)s are pending, because the float has only %(left)s.",
+        _REFILL_CURE,
+        _REFILL,
+    )
+    PAYMENTS_STUCK = Wording(
+        "Top-ups and debits that have been pending for minutes: %(count)s.",
+        "This command completes them, or prints what they wait for:",
+        "tallystick top-up retry",
+    )
+    PAYMENT_FAILED = Wording(
+        "Payment %(id)s from %(source)s, of %(amount)s, has failed: %(reason)s.",
+        "Credit it to the right customer. If you have paid it back, use `top-up cancel` instead:",
+        "tallystick top-up credit CUSTOMER %(amount)s --source %(source)s --id %(id)s",
+    )
+    PAYMENT_HELD = Wording(
+        "Payment %(id)s from %(source)s, of %(amount)s, was partly refunded or is disputed.",
+        "Check it at Stripe, and credit the amount that you keep. If you keep nothing, use "
+        "`top-up cancel` instead:",
+        "tallystick top-up credit %(account)s AMOUNT %(unit)s --source %(source)s --id %(id)s",
+    )
+    PAYMENT_DUPLICATE = Wording(
+        "Payment %(id)s from %(source)s, of %(amount)s, is held, because the customer has a "
+        "payment with this ID and amount from another source.",
+        "Cancel it. If it is a different payment, then credit it under another ID:",
+        _CANCEL,
+    )
+    CODE_FAILED = Wording(
+        "A redemption code of %(amount)s was not credited: %(reason)s.",
+        "Its holder can redeem it for another account. Otherwise, cancel it:",
+        _CANCEL,
+    )
+    FLOAT_KEY_DUE = Wording(
+        "The key of the float, which pays the top-ups, %(state)s.",
+        "Replace it with the float's OWNER key (in a shop, bring back the folder keys):",
+        _NEW_FLOAT_KEY,
+    )
+    FLOAT_LOW = Wording(
+        "The float's balance of %(left)s could run out within a day.", _REFILL_CURE, _REFILL
+    )
+    FLOAT_LIMIT_LOW = Wording(
+        "The float's spending limit of %(limit)s %(state)s.",
+        "Wait for the next UTC day, or raise the limit with the float's OWNER key (in a shop, "
+        "bring back the folder keys):",
+        _NEW_FLOAT_KEY,
+    )
+
+    PRICES_NOT_ACCEPTED = Wording(
+        "The provider %(provider)s gets no calls for %(model)s: %(reason)s.",
+        "Review its current prices, in the console or with --dry-run. Then pause the provider, or "
+        "accept the prices:",
+        "tallystick gateway accept-provider %(provider)s",
+        page="/providers",
+    )
+    INFLATED_COUNTS = Wording(
+        "The provider %(provider)s reports for %(model)s %(ratio)s times the tokens that the hub "
+        "counts.",
+        "Pause the provider until it has fixed its server:",
+        "tallystick gateway pause-provider %(provider)s",
+        page="/providers",
+    )
+    PROVIDER_REMOVED = Wording(
+        "The provider %(provider)s was removed on %(time)s UTC: it %(reason)s.",
+        "If you want it back, have it join again, and accept its new file.",
+        page="/providers",
+        is_dismissible=True,
+    )
+    PROVIDER_KEY_DUE = Wording(
+        "A key of the provider %(provider)s %(state)s.",
+        "Have the provider join again, and accept its new file.",
+        page="/providers",
+    )
+    COMMISSION_DUE = Wording(
+        "The commission mandate of %(provider)s %(state)s.",
+        "Ask the provider to run:",
+        "tallystick gateway renew %(provider)s.provider.json",
+    )
+    WEBHOOK_BEHIND = Wording(
+        "The webhook is %(count)s minutes behind, because its receiver does not accept the events.",
+        "Make the receiver at webhook.url respond with status 200. The gateway's log has its last "
+        "response. No event is lost.",
+    )
+
+    GATEWAY_KEY_DUE = Wording(
+        "The gateway's key %(file)s %(state)s.",
+        "Renew it with your OWNER key (in a shop, bring back the folder keys), and then restart "
+        "the gateway:",
+        "tallystick key renew %(file)s -k %(owner)s",
+    )
+    ZONE_DUE = Wording(
+        "The time zone table %(zone)s %(state)s.",
+        "Renew it with the operator's key (in a shop, bring back the folder keys):",
+        "tallystick zone renew %(zone)s",
+    )
+    API_KEY_DUE = Wording(
+        "The API key %(key)s %(state)s.",
+        "If it is still needed, extend it:",
+        "tallystick gateway restrict %(key)s --expires DATE",
+    )
+    SPEND_KEY_DUE = Wording(
+        "The SPEND key of the API key %(key)s %(state)s.",
+        "Ask the customer for a new SPEND key, and attach it:",
+        "tallystick gateway attach %(key)s --spend-key FILE",
+    )
+    MANDATE_DUE = Wording(
+        "The mandate of the API key %(key)s to %(provider)s %(state)s.",
+        "Ask the customer to run:",
+        "tallystick mandate renew %(mandate)s",
+    )
+    MANDATE_ENDED = Wording(
+        "The mandate of the API key %(key)s to %(provider)s %(state)s.",
+        "Revoke the API key, or ask the customer for a new mandate, and attach it:",
+        "tallystick gateway attach %(key)s --mandate ID",
+    )
+    GRANT_DUE = Wording(
+        "The grant %(grant)s %(state)s.",
+        "Ask its sponsor to run:",
+        "tallystick grant renew %(grant)s",
+    )
+
+    def of(self, **values: object) -> "Problem":
+        return Problem(self, {name: str(value) for name, value in values.items()})
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    kind: ProblemKind
+    values: Mapping[str, str]
+
+    @property
+    def wording(self) -> Wording:
+        return self.kind.value
+
+    @property
+    def id(self) -> str:
+        """Stays the same while only the problem's figures change."""
+        fixed = sorted(each for each in self.values.items() if each[0] not in _CHANGING_VALUES)
+        return hashlib.sha256(ascii((self.kind.name, fixed)).encode()).hexdigest()[:16]
+
+    @property
+    def command(self) -> str:
+        return self.wording.command % {name: shlex.quote(x) for name, x in self.values.items()}
+
+    def cause(self, translate: Callable[[str], str] = str) -> str:
+        return self._fill(self.wording.cause, translate)
+
+    def cure(self, translate: Callable[[str], str] = str) -> str:
+        return self._fill(self.wording.cure, translate)
+
+    def as_json(self) -> dict[str, str | None]:
+        return {
+            "kind": self.kind.name.lower(),
+            "cause": self.cause(),
+            "cure": self.cure(),
+            "command": self.command or None,
+        }
+
+    def __str__(self) -> str:
+        return f"{self.cause()} {self.cure()}" + (f" `{self.command}`." if self.command else "")
+
+    def _fill(self, template: str, translate: Callable[[str], str]) -> str:
+        values = dict(self.values)
+        if reason := values.get("reason"):
+            values["reason"] = translate(reason)
+        if state := values.get("state"):
+            values["state"] = translate(state) % values
+        return translate(template) % values
