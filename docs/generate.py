@@ -16,6 +16,9 @@ from enum import IntEnum, IntFlag
 from pathlib import Path
 from typing import Final
 
+import reference_tables
+from reference_tables import attributes
+
 from tallystick_gateway.http import openapi
 from tallystick_ledger import records, state_rows
 from tallystick_ledger.codes import Code
@@ -29,7 +32,6 @@ MARKED: Final = re.compile(
     r"(<!-- `make layouts` writes the table of ([a-z ]+)\. -->\n).*?(<!-- End of the table)",
     re.DOTALL,
 )
-_LISTED: Final = re.compile(r"^    (\w+): (.+(?:\n {8}.+)*)", re.MULTILINE)
 
 
 def main() -> None:
@@ -129,8 +131,7 @@ def _paths(names: tuple[str, ...]) -> str:
 
 def _fields(declared: type, layout: Layout) -> Iterator[str]:
     """Yields one table row for each field of a record or state row."""
-    listed = _LISTED.findall(inspect.getdoc(declared) or "")
-    texts = {name: " ".join(text.split()) for name, text in listed}
+    texts = attributes(declared)
     for name, field in layout.fields.items():
         text = texts.get(name) or _description(getattr(declared, name))
         if field.values and field.values is not bool:
@@ -163,6 +164,7 @@ TABLES: Final[Mapping[str, Callable[[], Iterator[str]]]] = {
     "records": _records,
     "scopes": _scopes,
     "state rows": _state_rows,
+    **reference_tables.TABLES,
 }
 
 if __name__ == "__main__":

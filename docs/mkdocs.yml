@@ -53,59 +53,57 @@ nav:
   - Start:
       - index.md
       - getting-started.md
-      - concepts.md
-  - Guides:
-      - guides/use-cases.md
-      - guides/local-development.md
+      - guides/shared-ledger.md
       - guides/shop.md
-      - guides/gateway.md
-      - guides/routing.md
-      - guides/hub.md
-      - guides/marketplace.md
-      - guides/console.md
-      - guides/top-up.md
-      - guides/teams.md
-      - guides/admin-api.md
-      - guides/metering.md
+      - concepts.md
+  - Build:
       - guides/sdk.md
-      - guides/grpc.md
-      - guides/changes.md
       - guides/payments.md
-      - guides/idempotency.md
       - guides/keys.md
-      - guides/limits.md
       - guides/price-lists.md
-      - guides/selling.md
-      - guides/statements.md
-      - guides/reconcile.md
-      - guides/proofs.md
       - guides/cross-ledger.md
-      - guides/demo.md
-  - Operations:
+  - Sell:
+      - guides/gateway.md
+      - guides/teams.md
+      - guides/top-up.md
+      - guides/console.md
+      - guides/metering.md
+      - guides/admin-api.md
+  - Hub:
+      - guides/hub.md
+      - guides/routing.md
+      - guides/reconcile.md
+  - Account:
+      - guides/statements.md
+      - guides/proofs.md
+  - Operate:
       - operations/deploy.md
-      - operations/containers.md
       - operations/gateway-database.md
       - operations/membership.md
       - operations/upgrade.md
       - operations/backup.md
       - operations/disaster-recovery.md
       - operations/monitoring.md
-      - operations/troubleshooting.md
       - operations/security.md
   - Reference:
+      - reference/settings.md
+      - reference/errors.md
+      - reference/metrics.md
       - reference/python-client.md
       - reference/python-types.md
       - reference/python-errors.md
       - reference/command-line.md
       - reference/commands.md
+      - reference/grpc.md
       - reference/public-api.md
       - reference/glossary.md
       - Changelog: repository/CHANGELOG.md
   - Internals:
-      - architecture.md
+      - internals/architecture.md
       - benchmarks.md
       - internals/format.md
       - internals/semantics.md
       - internals/authority.md
+      - internals/access-control.md
       - internals/adr/README.md
       - Contributing: repository/CONTRIBUTING.md

@@ -59,7 +59,7 @@ jobs:
           docker compose build admin
           {
             echo 'tallystick() { docker compose run --rm -T admin "$@"; }'
-            sed -n '/^...console$/,/^...$/{/^[$ ] /s/^[$] //p;/^    /p}' ../docs/operations/containers.md
+            sed -n '/^...console$/,/^...$/{/^[$ ] /s/^[$] //p;/^    /p}' ../docs/operations/deploy.md
           } > "$RUNNER_TEMP/manual.sh"
           bash -eux "$RUNNER_TEMP/manual.sh"
           docker compose up --detach --wait

@@ -1,7 +1,6 @@
 """The relayer's Prometheus metrics.
 
-They contain only counts and times, never IDs or amounts. docs/guides/cross-ledger.md lists them,
-with suggested alerts.
+They contain only counts and times, never IDs or amounts. docs/reference/metrics.md lists them.
 """
 
 from collections.abc import Callable
@@ -34,13 +33,13 @@ class Metrics:
         }
         self.payments = Counter(
             f"{_PREFIX}payments",
-            "Finished payments, by outcome",
+            "Finished payments: `paid`, `refunded`, or the reason for returning them",
             ["route", "outcome"],
             registry=registry,
         )
         self.alarms = Counter(
             f"{_PREFIX}alarms",
-            "Events that need an operator's attention, by kind",
+            f"Events that need an operator's attention: {', '.join(ALARMS)}",
             ["route", "kind"],
             registry=registry,
         )

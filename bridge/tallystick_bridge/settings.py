@@ -70,9 +70,10 @@ class LedgerSettings(Section):
     """The profile and keys that the relayer uses for one ledger.
 
     Attributes:
-        profile: The ledger's profile, or the directory that contains it.
+        profile: The ledger's profile, or the directory that contains it. List all nodes in it,
+            because the relayer pays and captures only after two nodes confirm the data.
         key: The name or file of a METER or OWNER key. It signs offers, captures, releases and
-            refunds.
+            refunds. Sign the relayer's introduction with this key too.
         spend_key: A SPEND key that pays payees. Optional if `key` is an OWNER key.
     """
 
@@ -87,20 +88,24 @@ class RouteSettings(Section):
     A route carries payments in one direction, from one unit to another.
 
     Attributes:
-        source: `from` in the file. The relayer's account that payers pay, as ACCOUNT@LEDGER.
-        target: `to` in the file. The relayer's account that pays payees.
-        spare: A second relayer account in the ledger and unit of `target`. Before a payment is
-            returned, one minor unit is sent here to consume its idempotency key.
+        source: The relayer's account that payers pay, as ACCOUNT@LEDGER. No other route may have
+            the same `from`. The relayer releases any hold for the account that is not a payment on
+            this route.
+        target: The relayer's account that pays payees. No other route may have the same `to`.
+        spare: A second relayer account in the ledger and unit of `to`. Before a payment is
+            returned, one minor unit is sent here to consume its idempotency key. In a deferred
+            unit, the account must be a netting member.
         max_amount: The maximum payment, in the payee's unit.
         min_amount: The minimum payment. Defaults to one minor unit.
         max_in_flight: The maximum paid but not yet captured, beyond which payments wait. Defaults
             to ten times `max_amount`.
         rate: The exchange rate, such as `1 USD = 7.10 CNY`. Optional if the symbols are equal.
-        rate_until: When the rate expires, which closes the route. None for never.
-        fee: An optional fixed fee per payment, in the payer's unit.
+            Prices are rounded up.
+        rate_until: When the rate expires, which closes the route, such as `2030-01-31T18:00:00Z`.
+        fee: A fixed fee per payment, in the payer's unit, such as `0.05 USD`.
         fee_percent: An additional fee, as a percentage of the converted amount.
-        payers: The principals that may pay, or None for all.
-        payees: The accounts that may be paid, or None for all.
+        payers: The principals that may pay, by name or id. If unset, all may pay.
+        payees: The accounts that may be paid. If unset, all may be paid.
         margin_hours: The minimum remaining hold lifetime for starting a payment. This is the
             longest outage that the relayer can survive without a loss.
         open: If false, new payments are returned, and started ones are completed.
@@ -143,8 +148,9 @@ class Settings(Section):
         file: The path of the settings file.
         ledgers: The ledgers, by the names that routes refer to.
         routes: The routes, by the names used in metrics and logs.
-        listen: The address that serves offers and receipts to payers.
-        metrics: The address that serves Prometheus metrics, or None to disable them.
+        listen: The address that serves offers and receipts to payers. Put it behind a proxy with
+            TLS and rate limiting.
+        metrics: The address that serves Prometheus metrics.
     """
 
     file: Path

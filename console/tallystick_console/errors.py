@@ -18,7 +18,7 @@ class PageError(TallystickError):
 
 
 class IdentityProviderError(TallystickError):
-    """An OpenID Connect provider `is_down`, has refused a login, or has sent something invalid."""
+    """An OpenID Connect provider is down, has refused a login, or has sent something invalid."""
 
     code = "IDENTITY_PROVIDER_ERROR"
 

@@ -148,6 +148,8 @@ class CodeRefused(TallystickError):  # noqa: N818 - as above
 
 
 class CodeNotFound(CodeRefused):
+    """There is no such redemption code."""
+
     code = "CODE_NOT_FOUND"
 
 

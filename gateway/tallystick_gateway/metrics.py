@@ -1,4 +1,4 @@
-"""A gateway's Prometheus metrics, served on their own port. See docs/guides/gateway.md."""
+"""A gateway's Prometheus metrics, served on their own port. See docs/reference/metrics.md."""
 
 import logging
 import time
@@ -21,6 +21,18 @@ _DIRECTIONS: Final = {Group.INPUT_TOKENS: "input", Group.OUTPUT_TOKENS: "output"
 # A model server's client errors are passed on. Nonstandard ones are counted as 400.
 _CLIENT_ERRORS: Final = (status.value for status in HTTPStatus if 400 <= status < 500)
 _STATUSES: Final = (200, *_CLIENT_ERRORS, 500, 502, 503, 504, 529)
+# The gauges that are read from other parts of the gateway, with their descriptions.
+GAUGES: Final = {
+    "calls": "Calls that are running",
+    "waiting": "Calls that are waiting for funds",
+    "buffered_bytes": "The memory that requests and responses take of `max_buffered_bytes`",
+    "overloaded": "1 while the gateway is overloaded",
+    "ending": "Holds whose capture or release is still pending on the ledger",
+    "uncharged": "Calls that were not charged. `tallystick gateway uncharged` lists them",
+    "ledger_away": "1 while the ledger is unreachable",
+    "database_away": "1 while the database is unreachable or read-only",
+    "journal_full": "1 while the journal cannot be written",
+}
 
 
 class Metrics:
@@ -32,34 +44,66 @@ class Metrics:
         self.registry = CollectorRegistry()
         self._responses = self._counter("answers", "Responses by status", "status")
         self._tokens = self._counter("tokens", "Tokens of charged calls", "model", "direction")
-        self.stream_errors = self._counter("stream_errors", "Streams that failed", "model")
-        self.abandoned = self._counter("abandoned", "Disconnects before any output", "model")
+        self.stream_errors = self._counter(
+            "stream_errors", "Streams that ended with an error event", "model"
+        )
+        self.abandoned = self._counter(
+            "abandoned", "Calls whose client disconnected before any output", "model"
+        )
         self._estimates = self._counter("estimates", "Charges that are estimates", "model")
-        self._loss = self._counter("loss", "Cost beyond holds, in minor units", "model")
+        self._loss = self._counter(
+            "loss", "Cost that exceeded its hold and was not charged, in minor units", "model"
+        )
         self._unknown = self._counter(
             "unknown_usage_fields", "Calls whose usage had an unknown field", "model"
         )
-        self.attempts = self._counter("attempts", "Calls sent to providers", "provider", "outcome")
-        self._lowered = self._counter("lowered_counts", "Calls with too many tokens", "provider")
-        self.count_ratio = self._gauge(
-            "count_ratio", "Reported over recounted", "provider", "model"
+        self.attempts = self._counter(
+            "attempts",
+            "Calls sent to providers: `served`, `refused` or `failed`",
+            "provider",
+            "outcome",
         )
-        self.unaccepted = self._gauge("unaccepted_prices", "Models that get no calls", "provider")
+        self._lowered = self._counter(
+            "lowered_counts", "Calls with more reported tokens than they can have had", "provider"
+        )
+        self.count_ratio = self._gauge(
+            "count_ratio", "Reported tokens divided by recounted tokens", "provider", "model"
+        )
+        self.unaccepted = self._gauge(
+            "unaccepted_prices", "Models that get no calls because of their prices", "provider"
+        )
         self.arrears = self._gauge("arrears", "Uncollected commission, in minor units", "provider")
         self._suspended = self._gauge("suspended", "1 while arrears stop routing", "provider")
         self._unhealthy = self._gauge("unhealthy", "1 while an upstream is unhealthy", "provider")
-        self.renewals_due = self._gauge("renewals_due", "Things that are due for renewal", "kind")
-        self.seconds_left = self._gauge("expiry_seconds_left", "Until the first expiry", "kind")
-        self.amount_left = self._gauge("amount_left_ratio", "The smallest share left", "kind")
+        self.renewals_due = self._gauge(
+            "renewals_due", "Things that are due for renewal, up to 100 of each kind", "kind"
+        )
+        self.seconds_left = self._gauge(
+            "expiry_seconds_left", "Time until the first expiry, or +Inf", "kind"
+        )
+        self.amount_left = self._gauge(
+            "amount_left_ratio", "The smallest share that is left of an amount, or +Inf", "kind"
+        )
         self.checks_failing = self._gauge("checks_failing", "Periodic checks whose last run failed")
         self.top_ups_pending = self._gauge("top_ups_pending", "Payments that await their credit")
         self.top_up_wait = self._gauge("top_up_wait_seconds", "Age of the oldest pending payment")
-        self.top_ups_failed = self._gauge("top_ups_failed", "Payments that need a person")
-        self.webhook_wait = self._gauge("webhook_wait_seconds", "Age of the oldest unsent entry")
-        self.providers_removed = self._gauge("providers_removed", "By the hub, in the last day")
-        self.restored_at = self._gauge("restore_timestamp_seconds", "The last restore decision")
+        self.top_ups_failed = self._gauge(
+            "top_ups_failed", "Payments that have failed or are held for review"
+        )
+        self.webhook_wait = self._gauge(
+            "webhook_wait_seconds", "Age of the oldest entry that the webhook has not sent"
+        )
+        self.providers_removed = self._gauge(
+            "providers_removed", "Providers that the hub has removed by itself in the last day"
+        )
+        self.restored_at = self._gauge(
+            "restore_timestamp_seconds",
+            "Unix time of the last decision to restore the ledger, or 0",
+        )
         self.hold = Histogram(
-            "tallystick_gateway_hold_seconds", "From a request to its hold", registry=self.registry
+            "tallystick_gateway_hold_seconds",
+            "Time from a request to its hold, including any wait for funds",
+            registry=self.registry,
         )
         self._logged_fields: set[tuple[str, str]] = set()
         self._quiet_until: dict[str, float] = {}
@@ -84,9 +128,9 @@ class Metrics:
         self._suspended.labels(name).set_function(is_suspended)
         self._unhealthy.labels(name).set_function(is_unhealthy)
 
-    def gauge(self, name: str, description: str, read: Callable[[], float]) -> None:
-        """Exposes a value that is read at each scrape."""
-        self._gauge(name, description).set_function(read)
+    def gauge(self, name: str, read: Callable[[], float]) -> None:
+        """Exposes one of `GAUGES`, whose value is read at each scrape."""
+        self._gauge(name, GAUGES[name]).set_function(read)
 
     def responded(self, status: int) -> None:
         _series(self._responses, status if status in _STATUSES else status // 100 * 100).inc()

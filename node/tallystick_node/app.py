@@ -332,10 +332,7 @@ class Node:
             monotonic_s=self._machine.monotonic_s,
         )
         self.metrics.register_gauge(
-            "history_unwritten_records",
-            "Number of records whose postings are in memory but not yet in the on-disk history "
-            "index",
-            lambda: self.history.unwritten_records,
+            "history_unwritten_records", lambda: self.history.unwritten_records
         )
         self.health = Health(
             self.identity,

@@ -170,7 +170,8 @@ class WorkSettings(_ConfigSection):
         checkpoint_every_bytes: Minimum amount of log to apply between two state snapshots.
         daily_log_bytes: Each principal's daily quota of log bytes. Must be the same on all nodes.
         newcomer_bytes_per_s: The rate at which this node, as leader, sends old log to learners.
-        scrub_bytes_per_s: The rate at which segments are verified in the background. 0 disables it.
+        scrub_bytes_per_s: The rate at which segments are verified in the background, in bytes of
+            uncompressed log. 0 turns scrubbing off, but not repairs.
         scrub_pause_s: The pause after all segments have been verified.
     """
 
@@ -193,8 +194,11 @@ class ArchiveSettings(_ConfigSection):
     """Settings for moving old log to the archive that `tallystick backup --follow` writes.
 
     Attributes:
-        url: The archive: `s3://BUCKET/PREFIX`, or a directory, relative to the node's.
+        url: The archive: `s3://BUCKET/PREFIX`, or a directory, relative to the node's. The node
+            needs only read access, with the usual `AWS_*` variables for S3.
         keep_days: The days of log to keep before the oldest snapshot from which the node replays.
+            They must cover the 90 days in which a payment can be corrected. Raising the number does
+            not bring deleted log back.
         poll_s: The pause between two checks of the archive for new epochs.
     """
 
@@ -227,10 +231,13 @@ class NodeConfig(BaseSettings):
             the host of `listen_client`. Empty disables them.
         listen_metrics: The host:port of the Prometheus endpoint. Disabled if unset.
         reflection: Whether to enable gRPC reflection, for tools such as grpcurl.
-        preferred_leader: The node that should lead, or 0 for any. It takes effect if a majority of
-            the voters name the same node.
+        preferred_leader: The node that should lead, such as `"node-1"`, or 0 for any. It takes
+            effect if a majority of the voters name the same node.
         nodes: The addresses of every node in the genesis, including this one, by Raft id. Entries
             for other members are optional. An address in the ledger is tried first.
+        raft: Raft's timing and flow control.
+        work: CPU use, snapshots and rate limits.
+        log: The node's own log output.
         archive: Where old log goes. If unset, the node keeps the whole log.
     """
 

@@ -19,15 +19,25 @@ from typing import NoReturn
 
 
 class ExitCode(IntEnum):
+    """How a node's process ends.
+
+    Attributes:
+        OK: The node was stopped by SIGTERM or SIGINT.
+        USAGE: The command line is invalid.
+        REFUSED: The node refuses to run: its settings are invalid, its store is missing or corrupt,
+            or its peers reject it. Fix the cause before you restart the node.
+        FATAL: A write, an fsync, the native core or another component failed. Automatic restarts
+            are safe, but fail until the cause is fixed.
+        TEMPORARY: The node cannot start yet: an address is in use or not yet assigned to the
+            machine, another process has the store open, or the disk is too full. Restart the node
+            automatically.
+    """
+
     OK = 0
     USAGE = 2
-    """The command line is invalid."""
     REFUSED = 3
-    """The node refused to run: bad settings, a missing or corrupt store, or peer rejection."""
     FATAL = 70
-    """A write, an fsync, the native core or another component failed."""
     TEMPORARY = 75
-    """The node cannot start yet: an address is unavailable, or the store is locked or full."""
 
 
 def fatal(part: str, error: BaseException | str, code: ExitCode = ExitCode.FATAL) -> NoReturn:

@@ -28,6 +28,39 @@ BUCKETS_S: Final = (
     *(0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05),
     *(0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0),
 )
+# The metrics that other parts of the node register when they start, with their descriptions.
+GAUGES: Final = {
+    "ready": "1 if the node votes and is up to date",
+    "next_sequence": "Sequence number of the next record. Its slope is the ledger's throughput",
+    "disk_free_bytes": "Free bytes on the disk that holds the store",
+    "disk_low": "1 while the disk is nearly full",
+    "disk_full": "1 while the node rejects new writes because its disk is full",
+    "certificate_seconds_left": "Seconds until the node's TLS certificate expires",
+    "ca_seconds_left": "Seconds until the CA that signed the node's certificate expires",
+    "last_backup_timestamp_seconds": (
+        "Unix time of the last backup that was reported to this node, or 0"
+    ),
+    "keys_changed_timestamp_seconds": (
+        "Unix time at which the node's private key was written. An earlier key backup is useless"
+    ),
+    "damaged_segments": "Number of damaged segments that are not repaired yet",
+    "history_unwritten_records": "Number of records whose history index entries are only in memory",
+    "archive_verified_epoch": "Last epoch that the node has verified",
+    "archive_signed_epoch": "Last epoch that a majority has signed",
+    "archive_signed_age_seconds": (
+        "Age, in log time, of the oldest block that is in no signed epoch. Normally under a day"
+    ),
+    "archive_base_sequence": "First record after the snapshot from which the node replays, or 0",
+    "archive_first_local_sequence": "First record on the node's disk",
+    "archive_local_bytes": "Size of the node's copies of epochs, in `db/epochs`",
+}
+COUNTERS: Final = {
+    "scrubbed_bytes": "Bytes of log that the scrubber has verified",
+    "scrub_passes": "Number of completed scrubs of all segments",
+    "segments_repaired": "Number of segments repaired from peers",
+    "archive_rounds": "Number of finished checks of the archive",
+    "archive_failures": "Number of failed steps of signing, installing or deleting",
+}
 
 
 class PhaseHistogram(Collector):
@@ -125,7 +158,8 @@ class WritePathMetrics:
         )
         rejected = Counter(
             "tallystick_rejected_envelopes",
-            "Number of submitted envelopes that got a rejection instead of a result, by code",
+            "Number of submitted envelopes that got a rejection, such as OVERLOADED. It excludes "
+            "records that the ledger's rules refuse, and calls over a connection's call limit",
             ["code"],
             registry=registry,
         )
@@ -170,7 +204,8 @@ class ReplicaMetrics:
         self.learners = gauge("learners", "Number of non-voting members")
         self.lag = PeerGauge(
             "tallystick_follower_lag_entries",
-            "Number of the leader's log entries that a follower has not acknowledged",
+            "Number of log entries that a follower or learner has not acknowledged. Only the "
+            "leader reports it",
         )
         registry.register(self.lag)
         self.elections = Counter(
@@ -199,7 +234,8 @@ class NodeMetrics:
         self.replica = ReplicaMetrics(self.registry)
         refused = Counter(
             "tallystick_refused_calls",
-            "Number of client calls that the node ended with an error, by gRPC status",
+            "Number of client calls that the node ended with an error, by gRPC status. "
+            "RESOURCE_EXHAUSTED counts calls over a connection's call limit",
             ["code"],
             registry=self.registry,
         )
@@ -209,9 +245,13 @@ class NodeMetrics:
     def count_refusal(self, code: grpc.StatusCode) -> None:
         self._refused[code.name].inc()
 
-    def register_gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
-        """Registers a gauge whose value is computed by `read` at each scrape."""
-        Gauge(f"tallystick_{name}", text, registry=self.registry).set_function(read)
+    def register_gauge(self, name: str, read: Callable[[], float]) -> None:
+        """Registers one of `GAUGES`, whose value is computed by `read` at each scrape."""
+        Gauge(f"tallystick_{name}", GAUGES[name], registry=self.registry).set_function(read)
+
+    def register_counter(self, name: str) -> Counter:
+        """Registers and returns one of `COUNTERS`."""
+        return Counter(f"tallystick_{name}", COUNTERS[name], registry=self.registry)
 
 
 def serve_metrics(

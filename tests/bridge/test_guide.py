@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from tests.client.cli.test_cli import run
 from tests.cluster.test_first_payment import cluster_directory
-from tests.cluster.test_guides import FENCE
+from tests.manual import FENCE
 
-from tallystick_bridge import limits, metrics, settings
+from tallystick_bridge import limits
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
 from tallystick_cluster.manage import stop_nodes
 
@@ -23,13 +23,6 @@ __all__ = ["cluster_directory", "run"]  # fixtures
 @pytest.fixture
 def page(repository_root) -> str:
     return (repository_root / "docs/guides/cross-ledger.md").read_text(encoding="utf-8")
-
-
-def test_guide_lists_every_setting_and_metric(page):
-    sections = settings.Settings, settings.LedgerSettings, settings.RouteSettings
-    names = {field.alias or name for it in sections for name, field in it.model_fields.items()}
-    for name in (names - {"file", "ledgers", "routes"}) | {*metrics.GAUGES, *metrics.ALARMS}:
-        assert re.search(rf"[`.]{name}`", page), name
 
 
 def _stop(name: str) -> None:

@@ -18,6 +18,7 @@ from tests.client import fastapi_stand_in
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import OPERATOR, START_NS, FakeCluster
 from tests.client.resources.test_market import Shop, _small_card
+from tests.manual import section
 
 from tallystick import AsyncClient, Customer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
@@ -195,7 +196,8 @@ def test_guide_lists_all_error_classes(page: str) -> None:
     parents = (errors.TallystickError, errors.RecordRefused)
     kinds = {kind.__name__ for parent in parents for kind in parent.__subclasses__()}
     public = {name for name in kinds if hasattr(errors, name)} | {PriceError.__name__}
-    assert public - {"RecordRefused"} <= listed
+    in_reference = re.findall(r"`(\w+)`", section("reference/errors.md", "Ledger"))
+    assert public <= listed.union(in_reference)
     options = {"read_deadline_s", "attempt_timeout_s", "valid_for_s"}
     assert all(hasattr(errors, name) for name in listed - options - {PriceError.__name__})
 

@@ -16,6 +16,7 @@ import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
 from tests.client.cli.test_cli import Run, run
+from tests.manual import DOCS, FENCE
 
 from tallystick import HistoryFilter, Kind
 from tallystick.errors import ConfigurationError
@@ -83,6 +84,27 @@ def run_readme_commands(readme: Path, ledger: testing.DevLedger, directory: Path
     commands = re.findall(r"^\$ ((?:.*\\\n)*.*)", readme.read_text(encoding="utf-8"), re.MULTILINE)
     script, urls = re.subn(r"http://\S+/v1", ledger.base_url, "\n".join(commands))
     assert urls == 1
+    return run_script(script, ledger, directory)
+
+
+def follow_tutorial(ledger: testing.DevLedger, directory: Path) -> None:
+    """Saves the programs of "Pay from a program", runs its commands, and checks their output."""
+    page = (DOCS / "getting-started.md").read_text(encoding="utf-8")
+    for name, program in re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", page, re.DOTALL):
+        (directory / name).write_text(program)
+    start, *scripts = [text for kind, text in FENCE.findall(page) if kind == "sh"]
+    assert start == "tallystick dev\n"
+    (directory / "tallystick-cluster").symlink_to(ledger.directory)
+    _, paid, held, verified = [run_script(script, ledger, directory) for script in scripts]
+    first, repeated = paid.split()
+    assert first == repeated
+    assert f"`{held.splitlines()[0]}`" in page
+    assert re.search(r"hold released\s+3.75 USD", held)
+    assert "12.50 USD" in verified
+    assert verified.endswith("Verified.\n")
+
+
+def run_script(script: str, ledger: testing.DevLedger, directory: Path) -> str:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     environment = os.environ | {"API_KEY": ledger.api_key, "PATH": path, "no_proxy": "127.0.0.1"}
     shell = ["bash", "-euo", "pipefail", "-c", script]
@@ -97,7 +119,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.thorough
 def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
-    place: Path, repository_root: Path
+    place: Path, repository_root: Path, tmp_path: Path
 ) -> None:
     with testing.running(place) as ledger:
         text, paid = ask(ledger)
@@ -113,6 +135,7 @@ def test_paid_response_has_a_receipt_that_verifies_after_shutdown(
         output = run_readme_commands(repository_root / "README.md", ledger, place)
         assert output.endswith("Verified.\n")
         assert "0.00000915 USD" in output.partition(".tlog-proof")[2]  # this call, not the first
+        follow_tutorial(ledger, tmp_path)
         pages = {first_page(ledger, role).url for role in ledger.login_links}
         assert len(pages) == 4
         second = tallystick(place, "dev", "--dir", str(place))

@@ -1,11 +1,10 @@
-"""Three distant founders start a ledger with the deployment guide's commands, and Locust pays
-through it while the preferred leader is killed and restarted.
+"""Three distant founders follow "Run a ledger with other providers", and Locust pays through their
+ledger while the preferred leader is killed and restarted.
 """
 
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests.cluster.nodes import until
+from tests.manual import DOCS
 
 from tallystick import Client, ConnectionFailed
 from tallystick_cluster.layout import free_addresses
@@ -24,8 +24,9 @@ from tallystick_loadtests.distance.network import Network
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 ROOT = Path(__file__).parents[2]
-GUIDE = re.sub(r"\\\n +", "", (ROOT / "docs/operations/deploy.md").read_text())
-SECTION = GUIDE.partition("### Founders who")[2].partition("### Key backups")[0]
+TUTORIAL = (DOCS / "guides/shared-ledger.md").read_text().replace("\\\n", "")
+SET_UP, PAYMENT = TUTORIAL.split("## Make a payment")
+(PREFERENCE,) = re.findall("preferred_leader = .*", (DOCS / "operations/deploy.md").read_text())
 ROUND_TRIPS_MS = {(1, 2): 30, (1, 3): 150, (2, 3): 180}
 # A second locustfile, which ends the run once the file `stop` exists.
 STOP_ON_REQUEST = """
@@ -41,26 +42,24 @@ def stop_on_request(environment, **_):
 class Founder(ExitStack):
     """A founder's host, with its own directory and HOME."""
 
-    def __init__(self, parent: Path, number: int) -> None:
+    def __init__(self, home: Path, number: int) -> None:
         super().__init__()
-        self.number, self.home = number, parent / f"founder-{number}"
-        self.home.mkdir()
-        self.node, self.profile = self.home / f"node-{number}", f"node-{number}-profile"
+        self.number, self.home = number, home
+        home.mkdir()
+        self.node, self.profile = home / f"node-{number}", f"node-{number}-profile"
         self.address, self.peer = free_addresses(2)
-
-    def documented(self, start: str) -> str:
-        """Returns the guide's line with this start, for this founder's node."""
-        (line,) = (each for each in SECTION.splitlines() if each.startswith(start))
-        return re.sub("(node-|--raft-id )2", rf"\g<1>{self.number}", line)
+        self.variables = {x: y for x, y in os.environ.items() if not x.startswith("TALLYSTICK_")}
+        self.variables["HOME"] = str(home)
+        self.variables["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        self.node_command = ""
 
     def start(self, line: str, log: str) -> subprocess.Popen:
-        program, *words = shlex.split(line)
-        variables = {x: y for x, y in os.environ.items() if not x.startswith("TALLYSTICK_")}
         with (self.home / log).open("w") as output:
+            shell = ["bash", "-c", f"exec {line}"]
             process = subprocess.Popen(
-                [Path(sys.executable).with_name(program), *words],
+                shell,
                 cwd=self.home,
-                env=variables | {"HOME": str(self.home)},
+                env=self.variables,
                 stdout=output,
                 stderr=output,
                 start_new_session=True,
@@ -69,13 +68,25 @@ class Founder(ExitStack):
         return process
 
     def run(self, line: str) -> str:
+        if exported := re.fullmatch(r"export (\w+)=(\S+)", line):
+            self.variables[exported[1]] = exported[2]
+            return ""
         code = self.start(line, "command.log").wait(120)
         output = (self.home / "command.log").read_text()
         assert code == 0, output
         return output
 
     def start_node(self) -> subprocess.Popen:
-        return self.start(self.documented("tallystick node run"), "node.log")
+        return self.start(self.node_command, "node.out")
+
+
+def commands(text: str, founders: list[Founder]) -> list[tuple[Founder, str]]:
+    """Returns each of the tutorial's commands, on free ports, with the founder who types it."""
+    for each in founders:
+        host = f"{each.address}:{each.peer.rpartition(':')[2]}"
+        text = text.replace(f"127.0.0.1:740{each.number}:750{each.number}", host)
+    by_prompt = {each.home.name: each for each in founders}
+    return [(by_prompt[name], line) for name, line in re.findall(r"(?m)^(\w)\$ (.*)", text)]
 
 
 def kill(process: subprocess.Popen) -> None:
@@ -88,33 +99,31 @@ def kill(process: subprocess.Popen) -> None:
 def founders(tmp_path: Path) -> Iterator[list[Founder]]:
     """Founders whose nodes are installed, but have not started."""
     with Network(rtt_ms=ROUND_TRIPS_MS) as network, ExitStack() as stack:
-        first, *others = everybody = [stack.enter_context(Founder(tmp_path, x)) for x in (1, 2, 3)]
-        for each in others:
-            each.run(each.documented("tallystick key new"))
-            each.run(each.documented("tallystick node request"))
-            shutil.copy(each.node / "request.json", first.home / f"request-{each.number}.json")
-        prepare = first.documented("tallystick prepare")
+        everybody = [
+            stack.enter_context(Founder(tmp_path / name, number))
+            for number, name in enumerate("abc", start=1)
+        ]
+        output = ""
+        for founder, line in commands(SET_UP, everybody):
+            if line.endswith("&"):
+                founder.node_command = line.removesuffix("&")
+            elif "FINGERPRINT" in line:
+                fingerprint = output.partition(f"ledger/node-{founder.number}.zip")[2].split()[0]
+                assert "3; 2 must sign" in founder.run(line.replace("FINGERPRINT", fingerprint))
+            else:
+                output += founder.run(line)
         for each in everybody:
-            host = f"{each.address}:{each.peer.rpartition(':')[2]}"
-            prepare = prepare.replace(f"node{each.number}.example.org", host)
-        prepared = first.run(prepare)
-        for each in everybody:
-            bundle = f"ledger/node-{each.number}.zip"
-            shutil.move(first.home / bundle, each.home)
-            fingerprint = prepared.partition(bundle)[2].split()[0]
-            install = each.documented("tallystick node install").rpartition(" ")[0]
-            assert "3; 2 must sign" in each.run(f"{install} {fingerprint}")
             settings = each.node / "node.toml"
             # The derived ports could belong to another test.
             text = re.sub("listen_(links|metrics) = .*", "", settings.read_text())
             text = text.replace("0.0.0.0", "127.0.0.1")
-            settings.write_text(f"{each.documented('preferred_leader')}\n{text}")
+            settings.write_text(f"{PREFERENCE}\n{text}")
             network.add_node(each.node)
         yield everybody
 
 
 def test_no_payment_is_lost_and_leadership_returns(founders: list[Founder], record_property):
-    first, second, third = founders
+    first, second, _ = founders
     preferred, *_ = [each.start_node() for each in founders]
     client = second.enter_context(Client.from_profile(second.home / second.profile))
 
@@ -128,13 +137,12 @@ def test_no_payment_is_lost_and_leadership_returns(founders: list[Founder], reco
         until(lambda: client.status(second.address).next_sequence > goal, "payments")
 
     until(lambda: leader() == 1, "the preferred leader")
-    assert "3 of 3 nodes respond" in third.run(third.documented("tallystick status"))
-    # Each profile signs as its founder, and the founders exchange no address books.
-    registered = second.run(f"tallystick principal new bank -p {second.profile}")
-    second.run(f"tallystick unit new USD --issuer bank -p {second.profile}")
-    third.run(f"tallystick principal new carol -p {third.profile}")
-    opened = third.run(f"tallystick account open carol --unit USD -p {third.profile}")
-    assert re.search("issuer is ([0-9a-f]{32})", opened)[1] in registered
+    said = {line: founder.run(line) for founder, line in commands(PAYMENT, founders)}
+    assert "3 of 3 nodes respond" in said["tallystick status"]
+    # The unit is found on the ledger, without an address book.
+    issuer = re.search("issuer is ([0-9a-f]{32})", said["tallystick account open lab-c --unit USD"])
+    assert issuer[1] in said["tallystick principal new lab-b"]
+    assert "12.50 USD" in said["tallystick account show lab-c.usd"]
 
     (first.home / "stopping.py").write_text(STOP_ON_REQUEST)
     files = shlex.quote(f"{ROOT}/loadtests/locustfile.py,stopping.py")

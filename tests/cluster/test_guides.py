@@ -1,7 +1,6 @@
-"""Runs the commands of docs/guides/use-cases.md in order, starting in an empty directory."""
+"""Runs the manual's commands for support, the month-end close and on-call duty, after a sale."""
 
 import json
-import re
 import shlex
 import shutil
 import urllib.request
@@ -16,6 +15,7 @@ from tests.client.cli.test_cli import Run, run
 from tests.cluster.test_first_payment import cluster_directory
 from tests.gateway import fake_model
 from tests.gateway.processes import gateway
+from tests.manual import FENCE, section
 
 from tallystick import Client
 from tallystick.base import blocking_calls
@@ -25,7 +25,20 @@ from tallystick_cluster.manage import wait_ready
 __all__ = ["cluster_directory", "run"]  # fixtures
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
 
-FENCE = re.compile(r"^```(\w+)\n(.*?)^```", re.MULTILINE | re.DOTALL)
+SALE = r"""$ tallystick cluster up
+$ tallystick principal new shop acme
+$ tallystick unit new USD --issuer shop
+$ tallystick account open shop acme --unit USD
+$ tallystick issue acme.usd 50 USD --idempotency-key pi_3Nx -k shop
+$ tallystick credit acme.usd 500 USD -k shop
+$ tallystick gateway init --upstream http://127.0.0.1:8000/v1 --prices prices.csv -k shop
+$ tallystick gateway new-key acme --account acme.usd --daily '5 USD' -k acme
+$ tallystick gateway run
+$ curl http://127.0.0.1:8080/v1/chat/completions -H "Authorization: Bearer API_KEY" \
+    -H "Content-Type: application/json" \
+    -d '{"model": "m-large", "messages": [{"role": "user", "content": "Hello!"}]}'
+$ tallystick bill acme -k shop
+"""
 
 
 class Reader:
@@ -94,15 +107,16 @@ def model() -> Iterator[fake_model.FakeModel]:
     blocking_calls.run(serving.__aexit__(None, None, None))
 
 
-def test_use_case_guide_commands_give_the_documented_results(
-    run: Run, model: fake_model.FakeModel, cluster_directory: Path, repository_root: Path
+def test_routine_commands_give_the_documented_results(
+    run: Run, model: fake_model.FakeModel, cluster_directory: Path
 ) -> None:
     blocks = FENCE.findall(
-        (repository_root / "docs/guides/use-cases.md").read_text(encoding="utf-8")
+        section("guides/statements.md", "Customer support")
+        + section("guides/statements.md", "Month-end close")
+        + section("operations/monitoring.md", "On call")
     )
-    (prices,) = (text for kind, text in blocks if kind == "csv")
-    Path("prices.csv").write_text(prices)
-    shell = "".join(text for kind, text in blocks if kind == "console").replace("\\\n", " ")
+    Path("prices.csv").write_text("model,input,output\nm-large,1.50,6\n")
+    shell = (SALE + "".join(text for _, text in blocks)).replace("\\\n", " ")
     with ExitStack() as running:
         reader = Reader(run, cluster_directory, model.url, running)
         said = {line[2:]: reader.type(line[2:]) for line in shell.splitlines()}

@@ -1,4 +1,4 @@
-"""docs/guides/marketplace.md: its commands, in order, from an empty directory."""
+"""A marketplace that is set up with the manual's commands settles a priced request."""
 
 import json
 import os
@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from tests.earlier_clock import past
+from tests.manual import section
 
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import stop_nodes
@@ -25,6 +26,18 @@ pytestmark = [
 ]
 
 TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
+
+PUBLISH = "tallystick card publish --from genai --provider openai --names-from market"
+TERMS = "--card CARD --model gpt-5-nano --tier standard"
+SALE = (
+    f"{PUBLISH} --model gpt-5-mini --as lab-research -k lab-research",
+    f"{PUBLISH} --model gpt-5-nano --as lab-speech -k lab-speech",
+    "tallystick market --usage input=1500,output=200 -k unit-sales",
+    f"tallystick reserve unit-sales.USD lab-speech.USD 0.01 USD {TERMS} -k unit-sales.spend",
+    "tallystick capture HOLD --usage input=1480,output=120 --final -k lab-speech.meter",
+    "tallystick account show lab-speech.USD -k lab-speech",
+    "tallystick cluster down --dir .",
+)
 
 
 @pytest.fixture
@@ -50,14 +63,12 @@ def run(command: list[str], directory: Path) -> dict[str, Any]:
     return found
 
 
-def test_guide_commands_settle_a_priced_request(
-    directory: Path, repository_root: Path, past: ExitStack
-) -> None:
-    page = (repository_root / "docs/guides/marketplace.md").read_text(encoding="utf-8")
+def test_guide_commands_settle_a_priced_request(directory: Path, past: ExitStack) -> None:
+    page = section("operations/membership.md", "Who can join")
     lines = re.findall(r"^\$ (.*)$", page, re.MULTILINE)
     words: dict[str, str] = {}
     answers: list[dict[str, Any]] = []
-    for line in lines:
+    for line in [*lines, *SALE]:
         first, *command = [words.get(word, word) for word in line.split()]
         if first == "cd":
             directory = directory / command[0]
@@ -78,5 +89,4 @@ def test_guide_commands_settle_a_priced_request(
             assert run(command, directory)["made"] == []
         answers.append(answer)
     assert len(answers) == 10
-    assert answers[-2]["available"] == "122000"
-    assert "0.000122 USD" in page
+    assert answers[-2]["available"] == "122000"  # at 0.05 and 0.40 USD per million tokens

@@ -1,4 +1,4 @@
-"""The programs of docs/guides/idempotency.md pay each row once, on real nodes."""
+"""The programs of docs/guides/payments.md pay each row once, on real nodes."""
 
 import json
 import re
@@ -14,6 +14,7 @@ import pytest
 from tests.client import whole_command
 from tests.cluster.test_sql_mirror import layout
 from tests.distance.ledgers import run
+from tests.manual import section
 
 from tallystick import Client
 from tallystick_cluster import manage
@@ -35,8 +36,8 @@ submitter.apply_response = kill_and_apply
 
 
 @pytest.fixture
-def examples(repository_root):
-    guide = (repository_root / "docs/guides/idempotency.md").read_text(encoding="utf-8")
+def examples():
+    guide = section("guides/payments.md", "Paying exactly once")
     _, table, outbox, payout = re.findall(r"```\w+\n(.*?)```", guide, re.DOTALL)
     return table, outbox, payout
 

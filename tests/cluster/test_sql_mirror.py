@@ -1,4 +1,4 @@
-"""The mirror of docs/guides/changes.md stays exact through kills, a failover and a restore."""
+"""The mirror of docs/guides/sdk.md stays exact through kills, a failover and a restore."""
 
 import re
 import shutil
@@ -10,6 +10,7 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 from tests.ageing.clock import wait_for
 from tests.distance.ledgers import run
+from tests.manual import section
 
 from tallystick import Client
 from tallystick_cluster import manage
@@ -45,8 +46,8 @@ def mirrored():
     return []
 
 
-def test_the_mirror_equals_the_ledger(layout, repository_root):
-    guide = (repository_root / "docs/guides/changes.md").read_text(encoding="utf-8")
+def test_the_mirror_equals_the_ledger(layout):
+    guide = section("guides/sdk.md", "Follow payments")
     program, paid = re.search(r"```python\n(.*?)```", guide, re.DOTALL)[1], []
     with Client.from_profile(layout.directory, key="alice") as client, ExitStack() as running:
 

@@ -1,4 +1,4 @@
-"""docs/guides/gateway.md lists all settings, metrics and codes, and its example runs."""
+"""The example in docs/guides/gateway.md runs, and the reference has a gateway's metrics."""
 
 import asyncio
 import importlib.util
@@ -12,23 +12,13 @@ from tests.gateway.calls.test_paid_call import HELLO
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 
-from tallystick_gateway import Gateway, Route, Settings, metrics
-from tallystick_gateway.settings import Console
+from tallystick_gateway import Gateway, metrics
 
 
 @pytest.fixture
 def quoted(repository_root: Path) -> set[str]:
-    page = (repository_root / "docs/guides/gateway.md").read_text(encoding="utf-8")
-    page += (repository_root / "docs/operations/monitoring.md").read_text(encoding="utf-8")
+    page = (repository_root / "docs/reference/metrics.md").read_text(encoding="utf-8")
     return {word for code in re.findall(r"`([^`\n]+)`", page) for word in re.findall(r"\w+", code)}
-
-
-def test_guide_lists_every_setting(quoted: set[str]) -> None:
-    names = {*Settings.model_fields, *Route.model_fields, *Console.model_fields} - {
-        "directory",
-        "routes",
-    }
-    assert names <= quoted
 
 
 async def test_guide_example_gets_a_response_and_its_cost(
@@ -75,7 +65,7 @@ async def test_every_metric_is_documented_and_updated(
                 )
             families = list(served[0].collect())
     names = {f"{each.name}_total" if each.type == "counter" else each.name for each in families}
-    assert names <= quoted
+    assert names == {name for name in quoted if name.startswith(metrics.PREFIX)}
     found = {
         (sample.name.removeprefix("tallystick_gateway_"), *sample.labels.values()): sample.value
         for family in families

@@ -25,10 +25,8 @@ def test_each_alert_has_a_runbook_a_test_and_documented_metrics(repository_root:
     headings = {each.lower().replace(" ", "-") for each in re.findall(r"### (.+)", page)}
     assert len(links) == len(alerts) > 0
     assert set(links) <= headings
-    for guide in ("gateway", "cross-ledger"):
-        page += (repository_root / f"docs/guides/{guide}.md").read_text()
-    metric = r"(?:tallystick_(?:gateway_|bridge_)?)"
-    assert set(re.findall(rf"{metric}(\w+)", rules)) <= set(re.findall(rf"`{metric}?(\w+)", page))
+    metrics = (repository_root / "docs/reference/metrics.md").read_text()
+    assert set(re.findall(r"tallystick_\w+", rules)) <= set(re.findall(r"`(\w+)`", metrics))
 
 
 def test_the_relayer_has_the_metrics_of_its_alerts_and_counts_from_zero(

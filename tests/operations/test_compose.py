@@ -14,6 +14,7 @@ import pytest
 from aiohttp import web
 from tests.cluster.nodes import until, until_async
 from tests.gateway.fake_model import FakeModel
+from tests.manual import section
 from tests.operations.compose import Compose
 from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, run
 
@@ -99,7 +100,7 @@ def scraped(network: Network) -> list[str]:
 async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
     repository_root: Path, tmp_path: Path
 ) -> None:
-    page = (repository_root / "docs/operations/containers.md").read_text()
+    page = section("operations/deploy.md", "Containers")
     async with AsyncExitStack() as stack:
         network = stack.enter_context(Network(tmp_path))
         compose = Compose(network, repository_root, tmp_path / "deploy", **VARIABLES)

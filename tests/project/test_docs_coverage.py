@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 import typer
-from prometheus_client import CollectorRegistry
 
 from tallystick_loadtests.baselines.baseline_interface import RunStatistics
 from tallystick_loadtests.baselines.comparison import Comparison, Comparisons
@@ -19,8 +18,6 @@ from tallystick_loadtests.report import OpenLoop, Report
 from tallystick_loadtests.swarm.__main__ import app as swarm_app
 from tallystick_loadtests.swarm.report_statistics import RequestStatistics, SwarmReport
 from tallystick_node.consensus.actions import AlarmKind
-from tallystick_node.fatal_errors import ExitCode
-from tallystick_node.metrics import ReplicaMetrics, WritePathMetrics
 
 
 def _quoted(page: Path) -> set[str]:
@@ -69,23 +66,8 @@ def test_every_benchmark_profile_is_documented(repository_root: Path) -> None:
     assert _missing(Profile, repository_root / "loadtests/README.md") == []
 
 
-def test_every_metric_and_alarm_is_documented(repository_root: Path) -> None:
-    registry = CollectorRegistry()
-    WritePathMetrics(registry)
-    ReplicaMetrics(registry)
-    names = set()
-    for family in registry.collect():
-        name = family.name.removeprefix("tallystick_").removesuffix("_seconds")
-        names.add(f"{name}_total" if family.type == "counter" else name)
-    assert {"sync", "applied_index", "alarms_total"} <= names
-    assert _missing(sorted(names), repository_root / "docs/operations/monitoring.md") == []
-    assert _missing(AlarmKind, repository_root / "docs/operations/troubleshooting.md") == []
-
-
-def test_every_exit_code_is_documented(repository_root: Path) -> None:
-    text = (repository_root / "docs/operations/troubleshooting.md").read_text(encoding="utf-8")
-    listed = {int(code) for code in re.findall(r"^\| (\d+) \|", text, re.MULTILINE)}
-    assert set(ExitCode) <= listed
+def test_every_alarm_is_documented(repository_root: Path) -> None:
+    assert _missing(AlarmKind, repository_root / "docs/operations/monitoring.md") == []
 
 
 def test_undocumented_name_is_detected(tmp_path: Path) -> None:

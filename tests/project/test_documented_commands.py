@@ -110,8 +110,8 @@ def test_advice_is_extracted_from_messages(tmp_path):
     assert list(_advised(source)) == [["a", "VALUE", "--c"], ["d", "--e"]]
 
 
-def test_tutorial_matches_the_commands_printed_by_cluster_up(repository_root):
-    lines = (repository_root / "docs/getting-started.md").read_text(encoding="utf-8").splitlines()
+def test_manual_matches_the_commands_printed_by_cluster_up(repository_root):
+    lines = (repository_root / "docs/operations/deploy.md").read_text(encoding="utf-8").splitlines()
     commands = [line.partition("  #")[0].rstrip() for line in lines]
     first = commands.index("tallystick cluster up") + 1
     printed = [f"tallystick {step}" for step in FIRST_PAYMENT]
@@ -138,7 +138,7 @@ def test_documented_sdk_methods_exist(repository_root):
 
 
 def test_files_named_in_the_architecture_doc_exist(repository_root):
-    page = (repository_root / "docs/architecture.md").read_text(encoding="utf-8")
+    page = (repository_root / "docs/internals/architecture.md").read_text(encoding="utf-8")
     named = set(FILE.findall(page))
     assert len(named) > 40
     packages = ("", "*/tallystick*/", "client/tallystick/*/", "core/src/kernel/*/", "tests/*/")

@@ -13,7 +13,9 @@ def load(script: Path) -> ModuleType:
     assert spec
     assert spec.loader
     module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+    with pytest.MonkeyPatch.context() as patched:
+        patched.syspath_prepend(script.parent)
+        spec.loader.exec_module(module)
     return module
 
 

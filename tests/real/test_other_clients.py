@@ -27,7 +27,7 @@ from tallystick_proto.v1 import ledger_pb2
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).resolve().parents[2]
-GUIDE = (ROOT / "docs/guides/grpc.md").read_text()
+GUIDE = (ROOT / "docs/reference/grpc.md").read_text()
 BINARIES = Path(sys.executable).parent
 NGINX = """
 daemon off; master_process off; pid pid; events {}

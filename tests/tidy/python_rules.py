@@ -109,7 +109,7 @@ FOLDER_LAYERS: Final = {
         client statements marketplace cli
     """,
     "tallystick_gateway": """
-        limits errors problems refusals
+        limits errors error_codes problems refusals
         settings background price_lists isolation billing
         metrics apis asgi upstreams store api_keys hub routing top_up customers revocations calls
         monitoring setup http runtime litellm_hook demo_model log_proxy cli

@@ -2,10 +2,10 @@
 
 For key recovery, add a RECOVERY key in advance and store it separately. It can announce a new OWNER
 key, which replaces all others after a delay. Until then, any OWNER key can veto, which revokes the
-RECOVERY key. See docs/guides/keys.md.
+RECOVERY key.
 
 AI agents get their own SPEND keys, arranged in a hierarchy. A key's spending counts against its own
-limits and those of all its ancestors. See docs/guides/limits.md.
+limits and those of all its ancestors. See docs/guides/keys.md.
 """
 
 from dataclasses import replace

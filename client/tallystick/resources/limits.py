@@ -3,7 +3,7 @@
     await client.limits.set(LimitOf.key(agent), "usd", 5_000)             # per day
 
 A limit applies to a key, an account, a principal, or one payee's holds. Its window is a day, a
-month or all time, in UTC or in a time zone published on the ledger. See docs/guides/limits.md.
+month or all time, in UTC or in a time zone published on the ledger. See docs/guides/keys.md.
 """
 
 from collections.abc import Callable

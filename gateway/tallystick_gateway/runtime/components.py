@@ -335,22 +335,14 @@ async def _prune(database: AsyncDatabase) -> None:
 
 
 def _add_gauges(parts: Components) -> None:
-    gauge, holds, database, budgets = (
-        parts.metrics.gauge,
-        parts.holds,
-        parts.database,
-        parts.budgets,
-    )
-    gauge("calls", "Calls that are running", lambda: budgets.slots.in_use)
-    gauge("buffered_bytes", "Memory of requests and responses", lambda: budgets.memory.used_bytes)
-    gauge("overloaded", "1 while overloaded", lambda: budgets.is_overloaded)
-    gauge("waiting", "Calls that wait for money", lambda: parts.queue.waiting)
-    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
-    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.health.is_unreachable)
-    gauge(
-        "database_away",
-        "1 while the database is unreachable or read-only",
-        lambda: database.is_unreachable or database.is_read_only,
-    )
-    gauge("uncharged", "Calls that were not charged", lambda: holds.settlement.uncharged)
-    gauge("journal_full", "1 while the journal cannot be written", lambda: holds.journal.is_full)
+    gauge = parts.metrics.gauge
+    holds, database, budgets = parts.holds, parts.database, parts.budgets
+    gauge("calls", lambda: budgets.slots.in_use)
+    gauge("buffered_bytes", lambda: budgets.memory.used_bytes)
+    gauge("overloaded", lambda: budgets.is_overloaded)
+    gauge("waiting", lambda: parts.queue.waiting)
+    gauge("ending", lambda: holds.ending)
+    gauge("ledger_away", lambda: holds.health.is_unreachable)
+    gauge("database_away", lambda: database.is_unreachable or database.is_read_only)
+    gauge("uncharged", lambda: holds.settlement.uncharged)
+    gauge("journal_full", lambda: holds.journal.is_full)

@@ -17,17 +17,19 @@ class Console(Section):
     """The web console, which the gateway serves at `/console`.
 
     Attributes:
-        url: The gateway's public address, such as `https://ai.example.com`. Login links and
-            snippets use it, and the console answers for no other host. None for `listen`.
+        url: The gateway's public address, such as `https://ai.example.com`, which may have a path.
+            Login links and snippets use it, and the console serves no other host name. If unset,
+            the address is `listen`.
         title: The name at the top of each page.
-        time_zone: The IANA zone that defines days and months on all pages.
-        keep_days: The days of single calls in the console's cache. Older ones are read from the
+        time_zone: The IANA zone that defines days and months on all pages, such as `Asia/Shanghai`.
+        keep_days: The days of single calls in the console's cache. Older calls are read from the
             ledger on request. A refund needs its call, for up to 90 days.
         notice: A line of text at the top of each page.
-        node_metrics: The nodes' Prometheus addresses, for the operator's disks and certificates.
-        trusted_proxies: The networks of the proxies whose `X-Forwarded-For` is believed. None for
-            all addresses that are not public.
-        oidc: Single sign-on; None for none.
+        node_metrics: The nodes' Prometheus addresses, such as `["10.0.0.1:7601"]`. The operator's
+            page reads disks and certificates there, because the gateway has no operator's key.
+        trusted_proxies: The networks of the proxies whose `X-Forwarded-For` is believed, such as
+            `["100.64.0.0/10"]`. If unset: all addresses that are not public.
+        oidc: Turns on single sign-on.
     """
 
     url: Annotated[str, AfterValidator(check_origin)] | None = None

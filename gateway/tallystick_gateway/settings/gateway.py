@@ -35,41 +35,48 @@ class Settings(Section):
 
     Attributes:
         directory: Its settings, keys and journal. Each gateway needs its own.
-        unit: The symbol of the unit that it sells in, as in the profile's address book.
-        account: The account that is paid, by id or name. It belongs to this gateway and its
-            replicas alone. A hub's commission goes there, too.
+        unit: The symbol of the unit that the gateway sells in, as in the profile's address book.
+        account: The account that is paid, by id or name. A hub's commission goes there, too. Only
+            this gateway and its replicas may use the account, because a gateway on SQLite releases
+            each open hold for the account that is not in its journal.
         routes: The models, by the names that clients use.
-        profile: The ledger's profile; None for the default locations.
+        profile: The ledger's profile. If unset, it is found as for any other command.
         key: The file of the provider's METER key, or of a key with more rights.
-        price_key: The file of its PRICE key, for routes with `prices`.
+        price_key: The file of the provider's PRICE key, for routes with `prices`.
         x402: Whether callers without an API key can pay for each call with x402.
         listen: The address for clients. Put a TLS proxy in front of anything but 127.0.0.1.
-        admin_listen: The admin API's own address; None to serve it at `listen`.
-        metrics: The address for Prometheus; None for no metrics.
+        admin_listen: The admin API's own address. If unset, the API is served at `listen`.
+        metrics: The address for Prometheus, such as `127.0.0.1:9464`.
         cors_origins: The origins whose web pages may call the gateway; `*` for all.
         max_body_bytes: The largest request.
         max_x402_body_bytes: The largest request without an API key.
         max_buffered_bytes: A worker's memory for requests and responses. At least 16 times
             `max_body_bytes` is used.
-        max_calls: Concurrent calls; more get 429.
-        max_calls_each: The same for one API key, so that no key takes all of them.
-        max_abandoned: How many calls one API key may abandon per minute before it gets 429.
+        max_calls: The most concurrent calls. Further calls get 429.
+        max_calls_each: The most concurrent calls of one API key.
+        max_abandoned: How many calls one API key may abandon per minute before it gets 429. A call
+            is abandoned if its client disconnects before any output, or leaves output unpaid. Raise
+            the limit for editors that cancel completions as the user types.
         stop_after_s: How long shutdown lets running calls finish.
         name: The name of the gateway's own provider, which `account` and `key` belong to.
-        region: Where that provider's servers are.
-        database: The URL of a PostgreSQL database; None for SQLite.
-        commission: What providers that join must pay, in percent of what customers pay them.
-        max_arrears: Routing to a provider stops while it owes more commission, in the unit.
+        region: Where the servers of the gateway's own provider are.
+        database: The URL of a PostgreSQL database. If unset, the gateway uses SQLite.
+        commission: What providers that join must pay, in percent of what customers pay them, such
+            as `"2.5"`.
+        max_arrears: The most commission that a provider may owe, in the gateway's unit. A provider
+            that owes more gets no calls.
         max_provider_output: The most output tokens of a joined provider's response, unless a route
             of the hub sets `max_output` for the model.
-        max_call_cost: The most that a joined provider is paid for one call, in the unit. None: a
-            million input and 100,000 output tokens, at the prices that the hub has accepted.
+        max_call_cost: The most that a joined provider is paid for one call, in the gateway's unit.
+            If unset: a million input and 100,000 output tokens, at the highest prices that the hub
+            has accepted.
         register_key: The file of a REGISTER key, with which the admin API adds customers.
-        console: The web console; None for no console.
-        top_up: The float that credits outside payments; None for no top-ups.
-        webhook: The receiver of alerts; None for no webhook.
+        console: Turns on the web console.
+        top_up: Turns on top-ups, and names the float that credits outside payments.
+        webhook: The receiver of alerts.
         publish_prices: Whether to publish the routes' `prices` as rate cards, which everybody on
-            the ledger can read. None: only if the list is long, or is already published.
+            the ledger can read. A new gateway has `true`. If unset, prices are published only if
+            the gateway already has cards, or if the routes need more than eight quotes.
     """
 
     directory: Path

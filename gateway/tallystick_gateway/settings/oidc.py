@@ -27,10 +27,10 @@ class OidcTeam(Section):
     """Who belongs to a team.
 
     Attributes:
-        members: The groups of its members.
-        leads: The groups of those who manage it.
-        creates_keys: Whether a first login adds a member. False: only the members that it already
-            has can log in, and its leads.
+        members: The groups of the team's members.
+        leads: The groups of the people who manage the team.
+        creates_keys: Whether a first login adds a member. If false, only existing members and the
+            leads can log in.
     """
 
     members: tuple[str, ...] = ()
@@ -43,18 +43,19 @@ class Oidc(Section):
 
     Attributes:
         issuer: The identity provider, exactly as its tokens name it.
-        client_id: The console's id there.
+        client_id: The console's id at the identity provider.
         secret_variable: The environment variable with the client secret; empty for a public client.
         label: The provider's name on the login page.
-        scopes: What to request besides `openid`.
-        groups_claim: The claim that lists a person's groups.
-        address_claim: The claim with the address by which a first login finds its member.
-        trusted_domains: The only domains whose addresses are trusted, verified or not. Empty: any
-            address that the provider has verified is trusted.
+        scopes: The scopes to request besides `openid`. Okta and Dex also need `groups`.
+        groups_claim: The top-level claim of the ID token or UserInfo that lists a person's groups.
+        address_claim: The claim with the address by which a first login finds its member. Any claim
+            other than `email` needs `trusted_domains`.
+        trusted_domains: The only domains whose addresses are trusted, verified or not. If empty,
+            the ID token or UserInfo must say `email_verified` or `xms_edov`.
         pause_after_days: The days without a login after which a person's keys pause; 0 for never.
         sellers: The groups that log in as the seller.
         operators: The groups that log in as the operator.
-        teams: By a customer's name, display name or account id.
+        teams: Who belongs to each team, by the customer's name, display name or account id.
     """
 
     issuer: Annotated[str, AfterValidator(_issuer)]

@@ -52,29 +52,33 @@ class Route(Section):
             has `upstreams`, or sets rules for the providers that have joined.
         max_output: The most output tokens of one response. It is sent upstream as the cap, and
             sizes holds. 0 for an embedding or reranking model.
-        model: The model's name on the server; None for the route's name.
-        sold_as: Its name on the provider's rate card; None for the route's name.
-        prices: Per million tokens of each meter, in the gateway's unit, or `free`. None: the
-            provider's published rate card applies.
+        model: The model's name on the server, if it is not the route's name.
+        sold_as: The model's name on the provider's rate card, if it is not the route's name.
+        prices: The price of a million tokens of each meter, in the gateway's unit, such as `{ input
+            = "0.15", cache_read = "free", output = "0.60" }`. If unset, the provider's published
+            rate card applies.
         secret_variable: The environment variable with the server's API key; empty for none.
-        running_usage: Whether the server can report usage in each chunk (`continuous_usage_stats`
-            of vLLM and SGLang).
-        stream_upstream: Whether to request a stream for non-streaming calls, and assemble it. None:
-            only with `running_usage`, or for several choices.
+        running_usage: Whether the server can report usage in each chunk, as vLLM, SGLang and other
+            Tallystick gateways do. Cancelled chat completions are then charged exactly.
+        stream_upstream: Whether to request a stream for non-streaming calls, and assemble it. If
+            unset: only with `running_usage`, or for several choices.
         finish_abandoned: Whether to let a call finish after its client has disconnected, and charge
-            all of it. For upstreams that bill it anyway.
+            the whole call. Use it for servers that bill you for the whole call anyway.
         wait_for_usage: Whether to keep reading after a disconnect, so that the call keeps its cache
-            discount. None: only on the gateway's own provider's servers.
+            discount. If unset: only on your own servers, not on those of joined providers.
         probe_usage: Whether an unreported prompt may be counted by repeating the request with a cap
-            of one token.
-        cap_field: The name of the cap in chat completions; None to detect it.
-        context_length: The model's context, in tokens; None to ask the server.
+            of one token. A paid server bills you for that request.
+        cap_field: The field that carries the output cap in chat completions. If unset:
+            `max_tokens`, until the server rejects that field. With DashScope,
+            `max_completion_tokens` also limits thinking tokens.
+        context_length: The model's context, in tokens. If unset, the gateway asks the server.
         tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds
-            are then sized by tokens instead of bytes, and joined providers' calls are recounted.
+            are then sized by tokens instead of bytes, and are about a quarter as large. Joined
+            providers' calls are recounted. Needs the `tokenizers` extra.
         recount: Whether to only `report` a lower count of the hub, or to `charge` it.
         recount_tolerance: By how many percent a provider's count may exceed the hub's.
-        hidden_reasoning: Whether joined providers are paid for reasoning that they do not send.
-            None: as the hub has accepted each provider.
+        hidden_reasoning: Whether joined providers are paid for reasoning that they do not send. If
+            unset: as the hub has accepted each provider.
         template_tokens: The tokens that a joined provider's chat template may add to a prompt.
         forward_trace: Whether to send the client's `traceparent` and `tracestate` to the server.
         max_price: The highest `input` and `output` prices at which the model is sold.
@@ -82,12 +86,13 @@ class Route(Section):
         file_tokens: The tokens to hold for a request's PDFs; 0 to refuse PDFs. They also need
             `image_tokens`.
         fields: Further request fields to forward. They must not raise the cost.
-        refused_fields: Request fields to refuse, such as one that crashes the server.
+        refused_fields: Request fields to refuse with 400, such as a field that crashes the server.
         answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
+            Keep-alives do not reset this timeout.
         first_token_timeout_s: How long to wait for a stream's first token if another upstream can
             take over.
-        provider: Who is paid for this server's calls; None for the gateway's own provider.
-        region: Where the server is; None for its provider's region.
+        provider: Who is paid for this server's calls, if not the gateway's own provider.
+        region: Where the server is, if not in its provider's region.
         order: How to choose among upstreams: by `price`, by `latency`, by `priority` as they are
             listed, or by a list of providers.
         upstreams: Further servers. Each inherits the route's settings, except its address, secret

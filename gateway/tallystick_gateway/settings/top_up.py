@@ -18,11 +18,12 @@ class PaymentLink(Section):
     """A Stripe Payment Link.
 
     Attributes:
-        id: Its id, such as `plink_1Nx`. Payments through other links are not credited.
-        url: Its address, such as `https://buy.stripe.com/abc`.
-        label: The text of its button, such as `20 USD`.
+        id: The link's id, such as `plink_1Nx`. Payments through other links are not credited.
+        url: The link's address, such as `https://buy.stripe.com/abc`.
+        label: The text of the link's button in the console, such as `20 USD`.
         credit: What each payment buys, such as `20 USD`, whatever its discount, tax and quantity.
-            None for the amount paid, less tax.
+            Set it for promotion codes and for prices that include tax, but never if customers
+            choose the amount or quantity. If unset: the amount paid, less tax.
     """
 
     id: str = Field(pattern=r"^plink_\w+$")
@@ -35,9 +36,11 @@ class Stripe(Section):
     """Top-ups through Stripe.
 
     Attributes:
-        currency: The links' currency, such as `usd`. One of it buys one of the gateway's unit.
+        currency: The links' currency, such as `usd`. Nothing is converted: a payment of 20 in this
+            currency buys 20 of the gateway's unit.
         links: The Payment Links that top up an account.
-        live_mode: Whether to credit real payments. False: only those of Stripe's test mode.
+        live_mode: Whether to credit real payments. If false, the gateway credits only payments of
+            Stripe's test mode, and logs a warning at startup. Use that only on a test ledger.
         secret_variable: The environment variable with the webhook's signing secret.
     """
 
@@ -65,9 +68,9 @@ class TopUp(Section):
     """The float: the account from which outside payments are credited.
 
     Attributes:
-        account: Its id. Its principal should own nothing else.
+        account: The account's id. Its principal should own nothing else.
         key: The file of a SPEND key of that principal, with a daily limit.
-        stripe: None for no top-ups through Stripe.
+        stripe: Turns on top-ups through Stripe.
     """
 
     account: str = Field(pattern="^[0-9a-f]{32}$")

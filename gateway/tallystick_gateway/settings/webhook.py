@@ -20,8 +20,9 @@ class Webhook(Section):
 
     Attributes:
         url: The receiver.
-        events: The actions to send. `*` matches any text.
-        low_balance: The balance, in the gateway's unit, below which a customer's is low.
+        events: The actions to send. `*` matches any text, so `["*"]` sends the whole audit log.
+        low_balance: The customer's balance, in the gateway's unit, below which `alert.low_balance`
+            is sent.
     """
 
     url: AnyHttpUrl = Field(repr=False)

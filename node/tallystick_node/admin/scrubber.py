@@ -18,7 +18,6 @@ from functools import partial
 from typing import TypeVar
 
 import structlog
-from prometheus_client import Counter
 
 from tallystick_node.admin.repair import PeerChannels, peer_addresses, restore_from_peers
 from tallystick_node.config import NodeConfig
@@ -40,18 +39,11 @@ class Scrubber:
     """Verifies and repairs the segments of one node. Use only on the event loop."""
 
     def __init__(self, config: NodeConfig, identity: NodeIdentity, metrics: NodeMetrics) -> None:
-        def counter(name: str, text: str) -> Counter:
-            return Counter(f"tallystick_{name}", text, registry=metrics.registry)
-
         self._config, self._identity = config, identity
-        self._scrubbed = counter("scrubbed_bytes", "Bytes of log that the scrubber has verified")
-        self._passes = counter("scrub_passes", "Number of completed scrubs of all segments")
-        self._repaired = counter("segments_repaired", "Number of segments repaired from peers")
-        metrics.register_gauge(
-            "damaged_segments",
-            "Number of damaged segments that are not repaired yet",
-            lambda: len(self._segments.damage.pending()),
-        )
+        self._scrubbed = metrics.register_counter("scrubbed_bytes")
+        self._passes = metrics.register_counter("scrub_passes")
+        self._repaired = metrics.register_counter("segments_repaired")
+        metrics.register_gauge("damaged_segments", lambda: len(self._segments.damage.pending()))
         self._thread = ThreadPoolExecutor(1, "scrubber")
         self._reported = asyncio.Event()
         self._alarm: Callable[[Alarm], None] = lambda _: None

@@ -13,7 +13,6 @@ from functools import partial
 from typing import TypeVar
 
 import structlog
-from prometheus_client import Counter
 from tallystick_core import block_header
 
 from tallystick_ledger.governance.members_file import History
@@ -107,30 +106,19 @@ class NodeArchive:
         self._replica, self._reads = replica, reads
         self.citations = CitationFetcher(self._store, self._alarm, replica.step_down)
         replica.has_citations = self.citations.has_citations
-        registry, store = self._metrics.registry, self._store
-        self._rounds, self._failures = (
-            Counter(f"tallystick_archive_{name}", text, registry=registry)
-            for name, text in (
-                ("rounds", "Number of finished checks of the archive"),
-                ("failures", "Number of failed steps of signing, installing or deleting"),
-            )
-        )
-        gauges: dict[str, tuple[str, Callable[[], float]]] = {
-            "verified_epoch": ("Last epoch that the node has verified", self._verified),
-            "signed_epoch": ("Last epoch that a majority has signed", lambda: self._signed),
-            "signed_age_seconds": ("Age of the oldest block in no signed epoch", self._unsigned_s),
-            "base_sequence": (
-                "First record after the snapshot from which the node replays, or 0",
-                lambda: store.base.next_sequence if store.base else 0,
-            ),
-            "first_local_sequence": (
-                "First record on the node's disk",
-                lambda: store.base.first_local_sequence if store.base else 1,
-            ),
-            "local_bytes": ("Size of the node's copies of epochs", lambda: self._local_bytes),
+        self._rounds = self._metrics.register_counter("archive_rounds")
+        self._failures = self._metrics.register_counter("archive_failures")
+        store = self._store
+        gauges: dict[str, Callable[[], float]] = {
+            "verified_epoch": self._verified,
+            "signed_epoch": lambda: self._signed,
+            "signed_age_seconds": self._unsigned_s,
+            "base_sequence": lambda: store.base.next_sequence if store.base else 0,
+            "first_local_sequence": lambda: store.base.first_local_sequence if store.base else 1,
+            "local_bytes": lambda: self._local_bytes,
         }
-        for name, (text, read) in gauges.items():
-            self._metrics.register_gauge(f"archive_{name}", text, read)
+        for name, read in gauges.items():
+            self._metrics.register_gauge(f"archive_{name}", read)
 
     async def run(self, history: Callable[[], History], members: Callable[[], Membership]) -> None:
         """Runs rounds until a snapshot is staged, given the proved and the current membership."""

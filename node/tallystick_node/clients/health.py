@@ -98,29 +98,13 @@ class Health(health.aio.HealthServicer):
         self._checking: asyncio.Task[None] | None = None
         self._is_ready = self._is_stopping = False
         watch = metrics.register_gauge
-        watch("ready", "1 if the node votes and is up to date", lambda: self._is_ready)
-        watch("next_sequence", "Sequence number of the next record", lambda: reads.next_sequence)
-        watch("disk_low", "1 while the disk is nearly full", lambda: disk.fill >= UsageLevel.LOW)
-        watch(
-            "certificate_seconds_left",
-            "Seconds until the node's TLS certificate expires",
-            lambda: seconds_left(identity),
-        )
-        watch(
-            "ca_seconds_left",
-            "Seconds until the CA that signed the node's certificate expires",
-            lambda: ca_seconds_left(identity),
-        )
-        watch(
-            "last_backup_timestamp_seconds",
-            "Unix time of the last backup that was reported to this node, or 0",
-            lambda: last_backup.at_s,
-        )
-        watch(
-            "keys_changed_timestamp_seconds",
-            "Unix time at which the node's private key was written",
-            self._keys_changed_s,
-        )
+        watch("ready", lambda: self._is_ready)
+        watch("next_sequence", lambda: reads.next_sequence)
+        watch("disk_low", lambda: disk.fill >= UsageLevel.LOW)
+        watch("certificate_seconds_left", lambda: seconds_left(identity))
+        watch("ca_seconds_left", lambda: ca_seconds_left(identity))
+        watch("last_backup_timestamp_seconds", lambda: last_backup.at_s)
+        watch("keys_changed_timestamp_seconds", self._keys_changed_s)
 
     async def start(self) -> None:
         for name in ("", wire.SERVICE):

@@ -46,16 +46,8 @@ class DiskMonitor:
         self._said = UsageLevel.AMPLE
         self._handed_over_s = -FULL_LEADER_S
         self.is_full = store.room.measure() >= UsageLevel.FULL
-        metrics.register_gauge(
-            "disk_free_bytes",
-            "Free bytes on the disk that holds the store",
-            lambda: store.room.free_bytes,
-        )
-        metrics.register_gauge(
-            "disk_full",
-            "1 while the node rejects new writes because its disk is full, otherwise 0",
-            lambda: self.is_full,
-        )
+        metrics.register_gauge("disk_free_bytes", lambda: store.room.free_bytes)
+        metrics.register_gauge("disk_full", lambda: self.is_full)
 
     async def run(self) -> None:
         while True:

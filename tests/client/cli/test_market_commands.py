@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.manual import section
 
 from tallystick import Client
 from tallystick.cli.command_table import entries
@@ -177,12 +178,12 @@ def test_unpriced_offers_include_the_reason(run: Run) -> None:
     assert run("market", "--unit", "cd" * 16, "-k", "alice", "--json").json["offers"] == []
 
 
-# --- docs/guides/selling.md ----------------------------------------------------------------------
+# --- docs/guides/price-lists.md ------------------------------------------------------------------
 
 
 @pytest.fixture
-def page(repository_root: Path) -> str:
-    return (repository_root / "docs/guides/selling.md").read_text(encoding="utf-8")
+def page() -> str:
+    return section("guides/price-lists.md", "Rate cards")
 
 
 @pytest.mark.usefixtures("market", "at_once")

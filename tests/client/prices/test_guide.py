@@ -4,10 +4,10 @@ import re
 import shlex
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 from tests.external.test_usage_prices import EXPECTED, READ
+from tests.manual import section
 
 from tallystick.cli.commands.prices import app
 from tallystick.prices import Action, PriceCatalog, import_book, parse_usage
@@ -17,8 +17,8 @@ from tallystick.prices.meters import BY_LABEL
 
 
 @pytest.fixture(scope="module")
-def document(repository_root: Path) -> str:
-    return (repository_root / "docs/guides/price-lists.md").read_text(encoding="utf-8")
+def document() -> str:
+    return section("guides/price-lists.md", "Price lists")
 
 
 def test_the_example_runs(document: str) -> None:

@@ -1,0 +1,13 @@
+"""Reads the manual, for the tests that follow it."""
+
+import re
+from pathlib import Path
+
+DOCS = Path(__file__).parents[1] / "docs"
+FENCE = re.compile(r"^```(\w*)\n(.*?)^```", re.MULTILINE | re.DOTALL)
+
+
+def section(page: str, heading: str) -> str:
+    """Returns the text under a page's second-level heading, with its subsections."""
+    _, text = (DOCS / page).read_text(encoding="utf-8").split(f"\n## {heading}\n")
+    return text.partition("\n## ")[0]
