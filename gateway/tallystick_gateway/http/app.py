@@ -26,8 +26,11 @@ from tallystick_gateway.http.routes import Dispatcher, HttpRoute
 from tallystick_gateway.metrics import Metrics
 
 _EXPOSED_HEADERS: Final = (
-    f"x-tallystick-{name}" for name in ("hold", "cost", "receipt", "dropped", "provider"),
-    "payment-required", "payment-response", "retry-after", "x-request-id",
+    *(f"x-tallystick-{name}" for name in ("hold", "cost", "receipt", "dropped", "provider")),
+    "payment-required",
+    "payment-response",
+    "retry-after",
+    "x-request-id",
 )
 
 
