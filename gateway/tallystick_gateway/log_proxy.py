@@ -1,13 +1,15 @@
 """A reverse proxy that writes the request log for `tallystick reconcile`.
 
 It runs in front of a provider's model server, and trusts nothing that the hub sends. Bodies are
-relayed unchanged. Of a request it logs only the ID and the model, and of a response only the
-numbers in `usage`. Other paths are refused, because they could run the model without a log line.
+relayed unchanged. The only texts that it logs are a request's ID and model. Other paths are
+refused, because they could run the model without a log line.
 """
 
 import json
 import logging
 import re
+import time
+from collections import deque
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -20,8 +22,8 @@ from aiohttp import web
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis import APIS
-from tallystick_gateway.apis.base import generated_text
-from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
+from tallystick_gateway.apis.base import generated_text, logprob_tokens
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in, utf8_size
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
 from tallystick_proto.transport.http_settings import http_settings
@@ -43,6 +45,46 @@ _MAX_TEXT: Final = 256  # the longest name on the ledger
 _LAST_EVENT: Final = re.compile(rb'^\[DONE]|"type": ?"(message_stop|response\.(in)?completed?)"')
 _OUTPUT: Final = ("completion_tokens", "output_tokens", "total_tokens")
 _DISCONNECTED: Final = 499  # as in nginx
+_MAX_PREAMBLE_EVENTS: Final = 8  # more may be output in a form that the proxy does not know
+_UNDELIVERED_S: Final = limits.DRAIN_S + 3  # a hub reads on after a stop; the rest is for delays
+_MAX_PAUSE_S: Final = 1.0  # a longer pause may be a stall, which also delays the hub's disconnect
+_PROMPT_FIELDS: Final = (
+    "messages",
+    "prompt",
+    "input",
+    "system",
+    "instructions",
+    "content",
+    "text",
+    "output",
+)
+_WORD: Final = re.compile(r"\w{1,8}")  # also splits scripts without spaces
+# Generous rates, so that an honest hub's estimate is above the lower bounds.
+_WORDS_PER_TOKEN: Final = 4
+_EVENTS_PER_TOKEN: Final = 2
+_BYTES_PER_TOKEN: Final = 8
+
+
+class _DeliveredOutput:
+    """The output of a stream without its last seconds, which the customer may not have received."""
+
+    def __init__(self) -> None:
+        self._recent: deque[tuple[float, int]] = deque()  # each event's time and size
+        self._last_at = self._elapsed_s = 0.0
+        self._events = self._size_bytes = 0
+
+    def add(self, text: str, now: float) -> None:
+        self._elapsed_s += min(now - self._last_at, _MAX_PAUSE_S)
+        self._last_at = now
+        self._recent.append((self._elapsed_s, utf8_size(text.strip())))
+        while self._recent[0][0] < self._elapsed_s - _UNDELIVERED_S:
+            _, size_bytes = self._recent.popleft()
+            self._events += 1
+            self._size_bytes += size_bytes
+
+    @property
+    def min_tokens(self) -> int:
+        return min(self._events // _EVENTS_PER_TOKEN, self._size_bytes // _BYTES_PER_TOKEN)
 
 
 @dataclass(slots=True)
@@ -55,13 +97,23 @@ class _Call:
     status: int = _DISCONNECTED
     events: int = 0
     counted_events: int = 0
-    has_output: bool = False
+    pings: int = 0
+    has_text: bool = False
+    has_finished: bool = False
     is_llama: bool = False
     choices: set[str] = field(default_factory=set)
     usage: Json = field(default_factory=dict)
     reports: int = 0
     outputs: int = 0
     first_report: Json = field(default_factory=dict)
+    delivered: _DeliveredOutput = field(default_factory=_DeliveredOutput)
+    started_at: float = field(default_factory=time.monotonic)
+
+    @property
+    def has_failed_early(self) -> bool:
+        """Whether the call ended before any output, so that a fallback is free."""
+        is_preamble = self.events - self.pings <= _MAX_PREAMBLE_EVENTS * max(1, len(self.choices))
+        return self.status != 200 and not self.has_text and (is_preamble or self.status >= 500)
 
     def read(self, data: bytes) -> None:
         """Reads an event or a whole body, of any API."""
@@ -69,9 +121,12 @@ class _Call:
         choices, delta = objects_in(outer.get("choices")), outer.get("delta")
         self.choices |= {str(each.get("index", 0)) for each in choices}
         self.is_llama |= "timings" in outer
-        self.has_output = self.has_output or bool(
-            generated_text([choices, delta], "text") or as_object(delta).get("partial_json")
-        )
+        self.pings += outer.get("type") == "ping"
+        self.has_finished |= any(each.get("finish_reason") for each in choices)
+        text = generated_text([choices, delta, as_object(delta).get("partial_json")], "text")
+        if text := text or "".join(logprob_tokens(each.get("logprobs")) for each in choices):
+            self.has_text = True
+            self.delivered.add(text, time.monotonic())
         body = as_object(outer.get("response") or outer.get("message")) or outer
         if self.status == _DISCONNECTED and (body.get("error") or outer.get("type") == "error"):
             self.status = 502
@@ -81,6 +136,7 @@ class _Call:
             self.usage |= {name: x for name, x in usage.items() if x or name not in self.usage}
             self.counted_events, self.reports = self.events, self.reports + 1
             self.outputs += x if type(x := usage.get("completion_tokens")) is int else 0
+            self.has_finished |= self.has_text
             self.first_report = self.first_report or usage
 
     def counts(self) -> Json | None:
@@ -96,9 +152,19 @@ class _Call:
             return usage if usage.get("cache_read_input_tokens") else None
         # What the server does not report, the hub cannot know either.
         usage = {"cached_tokens": 0, "reasoning_tokens": 0} | usage
-        if is_partial:
+        if is_partial or (self.events and self.has_failed_early):
             return {name: count for name, count in usage.items() if name not in _OUTPUT}
         return usage if "output_tokens" in usage else {"completion_tokens": 0} | usage
+
+    def lower_bounds(self, request: Json) -> Json:
+        """Returns what `reconcile` needs for a stream that the hub's customer may have stopped."""
+        is_short = time.monotonic() - self.started_at < limits.DRAIN_S
+        if not (self.events and self.has_text) or (self.status == 200 and is_short):
+            return {}
+        bounds = {"min_output_tokens": self.delivered.min_tokens}
+        if self.counts() is None:
+            bounds["min_prompt_tokens"] = _prompt_words(request) // _WORDS_PER_TOKEN
+        return bounds
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,8 +190,9 @@ class _Proxy:
                 "path": path,
                 "model": model[:_MAX_TEXT] if type(model := body.get("model")) is str else None,
                 "status": call.status,
-                "events": call.events if call.has_output or call.status < 500 else 0,
+                "events": 0 if call.has_failed_early else call.events,
                 "usage": call.counts(),
+                **call.lower_bounds(body),
             }
             self._append(json.dumps(line))
 
@@ -149,6 +216,8 @@ class _Proxy:
                     await _relay_stream(source, request, response, call)
                 else:  # read first, so that no output leaves uncounted
                     call.read(whole := await source.read())
+                    if source.status == 200 and _is_failure(whole):
+                        call.status = 502
                     await response.prepare(request)
                     await response.write(whole)
                 call.status = source.status if call.status == _DISCONNECTED else call.status
@@ -182,6 +251,28 @@ async def _relay_stream(
             if call.status == _DISCONNECTED and _LAST_EVENT.search(event):  # clients leave here
                 call.status = source.status
         await response.write(data)
+    if call.status == _DISCONNECTED and not call.has_finished:
+        call.status = 502  # the server ended the stream too early
+
+
+def _is_failure(body: bytes) -> bool:
+    """Whether a body is empty or a web page, as from a proxy in front of a failed server."""
+    return body.lstrip()[:1] in {b"", b"<"}
+
+
+def _prompt_words(part: object, depth: int = 8) -> int:
+    """Counts the words of a request, without the model's own turns, which templates may shorten."""
+    if type(part) is str:
+        return sum(1 for _ in _WORD.finditer(part, 0, limits.MAX_ENCODED_BYTES))
+    fields = as_object(part)
+    if (
+        not (part and depth)
+        or fields.get("role") == "assistant"
+        or fields.get("type") == "reasoning"
+    ):
+        return 0
+    children = part if type(part) is list else [fields.get(name) for name in _PROMPT_FIELDS]
+    return sum(_prompt_words(each, depth - 1) for each in children)
 
 
 @asynccontextmanager

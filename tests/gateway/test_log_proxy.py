@@ -1,8 +1,10 @@
 """The log of `tallystick log-proxy` has what the gateway charges, and no text."""
 
 import asyncio
+import itertools
 import json
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -147,7 +149,43 @@ CHOICES = [{"index": index, "text": "word"} for index in range(3)]
     ],
 )
 async def test_a_stream_that_fails_after_output_is_owed(tmp_path, event, is_owed):
-    assert (await logged(tmp_path, [event, ERROR])).is_owed is is_owed
+    for events in ([event, ERROR], [event]):
+        request = await logged(tmp_path, events)
+        assert (request.is_owed, request.is_interrupted) == (is_owed, True)
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        {"choices": [{"delta": {"role": "assistant"}}]},
+        {"type": "message_start", "message": {"usage": {"input_tokens": 7, "output_tokens": 1}}},
+    ],
+)
+async def test_a_hub_that_gives_up_before_the_first_token_owes_nothing(tmp_path, event):
+    async def hang(request):
+        response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+        await response.prepare(request)
+        await response.write(f"data: {json.dumps(event)}\n\n".encode())
+        await asyncio.Event().wait()
+
+    app, log = web.Application(), tmp_path / "log"
+    app.add_routes([web.post("/v1/messages", hang)])
+    async with TestServer(app) as server, proxied(f"{server.make_url('/v1')}", log) as session:
+        response = await session.post("/v1/messages", json=CHAT)
+        await response.content.readline()
+        response.close()
+    assert [request.is_owed for request in read_request_log(log)] == [False]
+
+
+@pytest.mark.parametrize(("stall_s", "min_output"), [(0, 29), (60, 33)])
+async def test_an_interrupted_stream_has_lower_bounds_without_its_last_seconds(
+    tmp_path, monkeypatch, stall_s, min_output
+):
+    times = (tick / 8 + stall_s * (tick > 90) for tick in itertools.count())
+    monkeypatch.setattr(log_proxy, "time", SimpleNamespace(monotonic=lambda: next(times)))
+    messages = [{"role": role, "content": "word " * 400} for role in ("user", "assistant")]
+    request = await logged(tmp_path, [{"choices": CHOICES[:1]}] * 100, messages=messages)
+    assert (request.min_prompt_tokens, request.min_output_tokens) == (100, min_output)
 
 
 @pytest.mark.parametrize("fields", [{"n_cmpl": 3}, {"n": 3.0}, {"n": 8, "n_cmpl": 3}])

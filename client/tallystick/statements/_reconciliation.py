@@ -2,12 +2,16 @@
 
 A call is one hold, whose ID the hub sends as the request ID. It belongs to the period in which its
 hold was created, so that both sides agree on calls at the period's boundaries. A log line of the
-period is judged even if its hold belongs to another one, because the hub chooses the ID.
+period is judged even if its hold belongs to another one, because the hub chooses the ID. A line
+without a time takes that of its hold.
+
+A hub pays for a stopped stream only as far as its customer received it, which no provider can see.
+Such a payment is therefore compared with a lower bound.
 """
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
@@ -27,6 +31,9 @@ _PLAIN: Final = {Group.INPUT_TOKENS: Meter.INPUT, Group.OUTPUT_TOKENS: Meter.OUT
 _MAX_CLOCK_SKEW_NS: Final = 300 * 10**9  # between the log and the ledger
 _MAX_PENDING_NS: Final = 3_600 * 10**9  # a hub captures within seconds of a response
 _MAX_COUNTING_REQUESTS: Final = 8  # of one hold, to tokenize its prompt and its output
+_MAX_UNDELIVERED_EVENTS: Final = 512  # what a fast server sends while a hub waits for its usage
+_STOPS_PER_LATE_STOP: Final = 20  # a late stop needs a stream that ends within one round trip
+_REUSED: Final = "logged long after its hold was paid: a reused ID, or the wrong --zone"
 _HUB_COUNT: Final = "the hub charged its own count: it recounted the call, or the call was cut off"
 NO_COUNTS: Final = "the log has no token counts"
 _ENDINGS: Final = {
@@ -47,6 +54,7 @@ class Status(StrEnum):
     NOT_CHECKED = "not_checked"
     NOT_IN_LOG = "not_in_log"
     PENDING = "pending"
+    STOPPED = "stopped"  # paid at least its lower bound
     REFUNDED = "refunded"
     MATCHED = "matched"
     NOT_OWED = "not_owed"
@@ -61,6 +69,7 @@ class Call:
 
     `expected` is the price of `logged`. It and the usages are None where unknown. `doubt` says what
     the log leaves unchecked. `is_of_period` is false if another period counts the payment.
+    `minimum` is the lowest price of a hold's only call, supposing that the call was stopped.
     """
 
     hold: bytes
@@ -76,6 +85,19 @@ class Call:
     expected: int | None = None
     doubt: str = ""
     is_of_period: bool = True
+    minimum: int | None = None
+
+    @property
+    def owed(self) -> list[Request]:
+        return [request for request in self.requests if request.is_owed]
+
+    @property
+    def is_interrupted(self) -> bool:
+        return self.minimum is not None and self.owed[0].is_interrupted
+
+    @property
+    def covers_minimum(self) -> bool:
+        return self.minimum is not None and self.paid >= self.minimum
 
     @property
     def is_estimate(self) -> bool:
@@ -84,6 +106,8 @@ class Call:
     @property
     def shortfall(self) -> int | None:
         """What is missing from the payment. Negative if too much was paid."""
+        if self.is_interrupted and self.doubt:
+            return max(0, (self.minimum or 0) - self.paid) or None
         return None if self.expected is None else self.expected - self.paid
 
 
@@ -137,8 +161,13 @@ def compute_commission(evidence: Evidence, until_ns: int) -> Commission:
     return result
 
 
-def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -> list[Call]:
-    """Compares the calls and log lines of a period in Unix nanoseconds, in `Status` order."""
+def reconcile_calls(
+    evidence: Evidence, log: Sequence[Request], period: range, *, waits_for_usage: bool = False
+) -> list[Call]:
+    """Compares the calls and log lines of a period in Unix nanoseconds, in `Status` order.
+
+    Set `waits_for_usage` if the provider lets the hub read stopped calls to their end.
+    """
     context, paid = evidence.context, _paid_calls(evidence)
     by_hold: dict[bytes, list[Request]] = defaultdict(list)
     calls = []
@@ -151,33 +180,73 @@ def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -
         call, paid_ns = paid.get(hold_id) or (Call(hold_id), 0)
         hold = context.holds.get(hold_id) or Hold(paid_ns, state="captured")
         call.is_of_period = hold.created_ns in period
-        times = [request.time_ns for request in by_hold[hold_id]]
-        if not (call.is_of_period or any(each is None or each in period for each in times)):
-            continue
-        call.requests = _with_owed_probes(by_hold[hold_id], call, hold, context)
-        _count_and_price(call, hold, context)
-        call.status, call.reason = _classify_call(call, hold, context.read_at_ns)
-        if call.is_of_period or call.status in FAULTS:
-            calls.append(call)
-        elif paid_ns and hold.state != "open":
-            calls += _reused_hold(call, paid_ns, period)
-        elif call.status in {Status.PENDING, Status.NOT_CHECKED}:
-            calls.append(call)
+        if call.is_of_period or any(_time_ns(each, hold) in period for each in by_hold[hold_id]):
+            call.requests = _with_owed_probes(by_hold[hold_id], call, hold, context)
+            if hold.state == "open":
+                calls += _judge_open_hold(call, hold, context)
+            else:
+                calls += _judge_ended_hold(call, hold, context, paid_ns, period)
+    _accept_late_stops(calls, waits_for_usage=waits_for_usage)
     order = list(Status)
     return sorted(calls, key=lambda call: order.index(call.status))
 
 
-def _reused_hold(call: Call, paid_ns: int, period: range) -> list[Call]:
-    """Returns the lines of a period that a payment of another period does not surely cover."""
-    owed = [request for request in call.requests if request.is_owed]
-    times = [each.time_ns for each in owed if each.time_ns is not None and each.time_ns in period]
-    if max(times, default=0) > paid_ns + _MAX_CLOCK_SKEW_NS:
-        reason = "logged long after its hold was paid: a reused ID, or the wrong --zone"
-        return [replace(call, status=Status.UNPAID, reason=reason, paid=0, captured=None)]
-    if any(each.time_ns is None for each in owed):
-        reason = "the line has no time, and its hold is outside the period"
-        return [replace(call, status=Status.NOT_CHECKED, reason=reason)]
-    return [call] if call.status is Status.NOT_CHECKED else []
+def _time_ns(request: Request, hold: Hold) -> int:
+    return hold.created_ns if request.time_ns is None else request.time_ns
+
+
+def _is_overdue(request: Request, hold: Hold, read_at_ns: int) -> bool:
+    return _time_ns(request, hold) < read_at_ns - _MAX_PENDING_NS
+
+
+def _judge(call: Call, hold: Hold, context: Context) -> Call:
+    _count_and_price(call, hold, context)
+    call.status, call.reason = _classify_call(call, hold, context.read_at_ns)
+    return call
+
+
+def _judge_open_hold(call: Call, hold: Hold, context: Context) -> list[Call]:
+    """Judges overdue lines apart from recent lines, which must not keep them pending."""
+    overdue = [each for each in call.requests if _is_overdue(each, hold, context.read_at_ns)]
+    recent = [each for each in call.requests if not _is_overdue(each, hold, context.read_at_ns)]
+    parts = [replace(call, requests=overdue), Call(call.hold, recent)]
+    if not all(part.owed for part in parts):
+        parts = [call]
+    return [_judge(part, hold, context) for part in parts if part.owed or part.is_of_period]
+
+
+def _judge_ended_hold(
+    call: Call, hold: Hold, context: Context, paid_ns: int, period: range
+) -> list[Call]:
+    """Returns the call, unless a payment of another period surely covers its lines."""
+    if _judge(call, hold, context).status in FAULTS:
+        return [call]
+    times = [_time_ns(request, hold) for request in call.owed]
+    if paid_ns and any(each in period and each > paid_ns + _MAX_CLOCK_SKEW_NS for each in times):
+        if call.is_of_period:
+            return [replace(call, status=Status.NOT_CHECKED, reason=_REUSED)]
+        return [replace(call, status=Status.UNPAID, reason=_REUSED, paid=0, captured=None)]
+    return [call] if call.is_of_period or call.status is Status.NOT_CHECKED else []
+
+
+def _accept_late_stops(calls: Sequence[Call], *, waits_for_usage: bool) -> None:
+    """Accepts estimates for stopped calls that the server completed.
+
+    Unless the hub waits for the usage, that happens only if a stream ends just as the hub
+    disconnects. So only a few such streams are believed.
+    """
+    late = [
+        call
+        for call in calls
+        if call.status is Status.UNDERPAID and call.is_estimate and call.covers_minimum
+    ]
+    if not waits_for_usage:
+        late = [call for call in late if call.owed[0].min_output_tokens is not None]
+        stops = sum(call.status is Status.STOPPED for call in calls)
+        if len(late) > math.ceil(stops / _STOPS_PER_LATE_STOP):
+            return
+    for call in late:
+        call.status, call.reason = Status.STOPPED, "the server completed the call after its stop"
 
 
 def _with_owed_probes(
@@ -266,9 +335,15 @@ def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
     lines = _price_lines(hold, model, context)
     meters = _meters(call, lines, context)
     call.captured = _captured_usage(call, meters)
-    owed = [request for request in call.requests if request.is_owed]
+    owed = call.owed
+    if len(owed) == 1:
+        least = _billable_usage([_as_stopped(owed[0])], Usage({}), set(meters))
+        call.minimum = _price(least, call, hold, context)
     counted = [request for request in owed if request.usage is not None]
     call.doubt = NO_COUNTS if len(counted) < len(owed) else ""
+    if call.is_interrupted and lines and not any(line.price for line in lines):
+        call.expected, call.doubt = 0, ""  # a free model needs no counts
+        return
     if not counted:
         return
     known = set(meters) if lines else {*meters, *_PLAIN.values()}
@@ -280,13 +355,39 @@ def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
         call.doubt = call.doubt or "the log does not state output tokens"
     if call.capture and call.logged == call.captured and model == hold.model:
         call.expected = call.capture.amount
-    elif lines:
-        place = (call.capture.usage if call.capture else None) or hold
-        circumstances = pricing.Served(model, place.tier, place.region, hold.created_ns)
-        quantities = {meters[meter]: count for meter, count in call.logged}
-        length_meters = context.prices[hold.card].length_meters
-        with suppress(pricing.UnpricedError):
-            call.expected = pricing.price(lines, length_meters, quantities, circumstances)
+    else:
+        call.expected = _price(call.logged, call, hold, context)
+
+
+def _price(usage: Usage, call: Call, hold: Hold, context: Context) -> int | None:
+    """Returns the price of a usage under a call's hold, or None if the hold has none."""
+    model = _served_model(call, hold, context)
+    if not (lines := _price_lines(hold, model, context)):
+        return None
+    meters = _meters(call, lines, context)
+    place = (call.capture.usage if call.capture else None) or hold
+    circumstances = pricing.Served(model, place.tier, place.region, hold.created_ns)
+    quantities = {meters[meter]: count for meter, count in usage}
+    length_meters = context.prices[hold.card].length_meters
+    try:
+        return pricing.price(lines, length_meters, quantities, circumstances)
+    except pricing.UnpricedError:
+        return None
+
+
+def _as_stopped(request: Request) -> Request:
+    """Returns a line with the lowest usage that an honest hub could charge after a stop.
+
+    The prompt counts as cached. That also allows for a hub that waits for the usage, because it
+    reads only as much unpaid output as the cache discount is worth.
+    """
+    usage = request.usage or Usage({})
+    prompt = tokens(usage, Group.INPUT_TOKENS) or request.min_prompt_tokens
+    output = request.min_output_tokens
+    if output is None:
+        counted = tokens(usage, Group.OUTPUT_TOKENS) if request.is_interrupted else 0
+        output = max(0, (request.events or counted) - _MAX_UNDELIVERED_EVENTS) // 2
+    return replace(request, usage=Usage({Meter.CACHE_READ: prompt, Meter.OUTPUT: output}))
 
 
 def _billable_usage(requests: Sequence[Request], captured: Usage, priced: set[Meter]) -> Usage:
@@ -312,7 +413,7 @@ def _billable_usage(requests: Sequence[Request], captured: Usage, priced: set[Me
 
 
 def _classify_call(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str]:
-    owed = sum(request.is_owed for request in call.requests)
+    owed = len(call.owed)
     if hold.state == "open" and (owed or call.paid):
         return _classify_open(call, hold, read_at_ns)
     if not call.paid:
@@ -324,7 +425,10 @@ def _classify_call(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str
         failure = Status.OVERPAID, "the request failed without output"
         return failure if has_failed else (Status.NOT_IN_LOG, "")
     status, reason = _classify_payment(call)
-    if call.doubt and status not in FAULTS:
+    if call.is_interrupted and (call.doubt or status is Status.UNDERPAID):
+        status = Status.STOPPED if call.covers_minimum else Status.UNDERPAID
+        reason = "" if call.covers_minimum else "stopped, and paid less than its lower bound"
+    elif call.doubt and status not in FAULTS:
         return Status.NOT_CHECKED, call.doubt
     if owed > 1 and status in {Status.UNDERPAID, Status.OVERPAID, Status.MISCOUNTED}:
         reason = f"{owed} log lines have this ID"
@@ -333,15 +437,14 @@ def _classify_call(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str
 
 def _classify_open(call: Call, hold: Hold, read_at_ns: int) -> tuple[Status, str]:
     """An open hold covers only its amount, and only while its capture can be expected."""
-    times = [each.time_ns or hold.created_ns for each in call.requests if each.is_owed]
     if call.expected is None and call.logged is not None:
         return Status.UNPRICED, "the hold is open, and has no prices for these tokens"
     if hold.maximum is not None and (call.expected or 0) > hold.maximum:
         return Status.UNDERPAID, "the hold is open, but smaller than the price"
     is_due = not call.paid or (call.shortfall or 0) > 0
-    if is_due and max(times, default=read_at_ns) < read_at_ns - _MAX_PENDING_NS:
+    if is_due and any(_is_overdue(each, hold, read_at_ns) for each in call.owed):
         return Status.UNPAID, "the hold is still open more than an hour after the call"
-    if call.doubt:
+    if call.doubt and not call.is_interrupted:
         return Status.NOT_CHECKED, call.doubt
     return Status.PENDING, "the hold is open"
 

@@ -98,6 +98,9 @@ class Request:
         model: The requested model, or empty.
         events: How many events of a stream the hub received, or 0 if unknown.
         has_output_count: Whether the line states its output tokens, even 0.
+        is_interrupted: Whether the status is a failure or a disconnect.
+        min_prompt_tokens: A lower bound on a prompt that the server has not counted.
+        min_output_tokens: A lower bound on the output that the hub must have delivered, or None.
     """
 
     line: int
@@ -111,6 +114,9 @@ class Request:
     model: str = ""
     events: int = 0
     has_output_count: bool = True
+    is_interrupted: bool = False
+    min_prompt_tokens: int = 0
+    min_output_tokens: int | None = None
 
 
 def tokens(usage: Usage, group: Group) -> int:
@@ -230,7 +236,8 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
     output, events = tokens(usage or Usage({}), Group.OUTPUT_TOKENS), _count(fields, "events") or 0
     is_short = output <= 1 and events <= (_MAX_PROBE_EVENTS if usage else 0)
     is_probe = bool(found and found[2]) and is_short
-    has_failed = bool(_FAILED.match(_first_present(fields, _STATUS))) and not (output or events)
+    is_interrupted = bool(_FAILED.match(_first_present(fields, _STATUS)))
+    has_failed = is_interrupted and not (output or events)
     is_free = not usage and bool(_FREE.match(_first_present(fields, _PATH)))
     stated = repr(_unquoted(counts))
     return Request(
@@ -245,6 +252,9 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
         _first_present(fields, ("model",)),
         events,
         bool(output or _STATES_OUTPUT.search(stated)),
+        is_interrupted,
+        _count(fields, "min_prompt_tokens") or 0,
+        _count(fields, "min_output_tokens"),
     )
 
 

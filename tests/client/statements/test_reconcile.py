@@ -162,9 +162,10 @@ def test_a_hold_of_an_earlier_period_pays_for_no_further_call(hub, run):
     hub.serve(hold, time=time.time_ns() + 600 * 10**9)  # the first call is in the previous log
     ran = run(*RECONCILE, *since, "--json")
     assert (found(ran), ran.json["earned"]) == ({hold.hex(): ("unpaid", "140000")}, "0")
+    assert verdict(run, "--strict") == (1, "Not checked: 1 not checked.")
     hub.log.write_text("")
-    hub.serve(hold)
-    assert verdict(run, *since, "--strict") == (1, "Not checked: 1 not checked.")
+    hub.serve(hold)  # without a time, so it belongs to the period of its hold
+    assert verdict(run, *since, "--strict") == (0, "Reconciled: no calls.")
     hub.serve(hold, time=time.time_ns())
     assert verdict(run, *since) == (1, "NOT RECONCILED: 1 underpaid.")
 
@@ -178,6 +179,62 @@ def test_an_open_hold_covers_only_its_amount_and_only_for_an_hour(hub, run):
     assert verdict(run, "--strict") == (0, "Reconciled: 1 pending.")
     hub.serve(hub.reserve(), time=time.time_ns() - 3_700 * 10**9)
     assert verdict(run) == (1, "NOT RECONCILED: 1 unpaid, 1 pending.")
+
+
+def test_a_recent_line_does_not_keep_older_lines_of_its_hold_pending(hub, run):
+    hold = hub.reserve()
+    for hours in (3, 2, 0):
+        hub.serve(hold, time=time.time_ns() - hours * 3_600 * 10**9)
+    ran = run(*RECONCILE, "--json")
+    calls = [(call["status"], call["lines"]) for call in ran.json["calls"]]
+    assert calls == [("unpaid", [1, 2]), ("pending", [3])]
+    assert (ran.exit_code, ran.json["missing"]) == (1, "280000")
+
+
+STOPPED = {"status": 499, "events": 300, "usage": None}
+
+
+def estimate(hub, *lines):
+    """Logs the lines under one hold, and pays 140,000 minor units as an estimate."""
+    hold = hub.reserve()
+    for line in lines:
+        hub.serve(hold, **line)
+    hub.capture(hold, CaptureSource.GATEWAY_COUNTED, input=100, output=10)
+    return hold.hex()
+
+
+def test_stopped_streams_pass_if_they_are_paid_their_lower_bound(hub, run):
+    estimate(hub, STOPPED)
+    estimate(hub, STOPPED | {"events": 9_000, "min_prompt_tokens": 200, "min_output_tokens": 30})
+    estimate(hub, STOPPED | {"status": 502, "usage": {"input_tokens": 100}})
+    estimate(hub, {"status": 499, "output": 12})  # a running count
+    hub.serve(hub.reserve(), **STOPPED)
+    assert verdict(run, "--strict") == (0, "Reconciled: 1 pending, 4 stopped.")
+
+
+def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
+    expected = {
+        estimate(hub, STOPPED | {"min_output_tokens": 36}): ("underpaid", "4000"),
+        estimate(hub, STOPPED | {"min_prompt_tokens": 1_401}): ("underpaid", "100"),
+        estimate(hub, STOPPED | {"usage": {"input_tokens": 1_402}}): ("underpaid", "200"),
+        estimate(hub, STOPPED | {"events": 712}): ("underpaid", "260000"),
+        estimate(hub, STOPPED, STOPPED): ("not_checked", None),
+        estimate(hub, STOPPED, {}): ("not_checked", "0"),
+        estimate(hub, STOPPED | {"status": 200}): ("not_checked", None),
+    }
+    assert found(run(*RECONCILE, "--json")) == expected
+
+
+def test_few_completed_streams_count_as_stopped_unless_the_hub_waits_for_usage(hub, run):
+    completed = {"status": 200, "events": 50, "output": 50, "min_output_tokens": 5}
+    estimate(hub, completed)
+    assert verdict(run) == (1, "NOT RECONCILED: 1 underpaid.")
+    estimate(hub, STOPPED)
+    assert verdict(run, "--strict") == (0, "Reconciled: 2 stopped.")
+    estimate(hub, completed)
+    assert verdict(run) == (1, "NOT RECONCILED: 2 underpaid, 1 stopped.")
+    estimate(hub, completed | {"min_output_tokens": 40})
+    assert verdict(run, "--wait-for-usage") == (1, "NOT RECONCILED: 1 underpaid, 3 stopped.")
 
 
 @pytest.mark.parametrize(

@@ -69,24 +69,18 @@ def reconcile(
     strict: Annotated[
         bool, typer.Option("--strict", help="Also exit with code 1 if a call was not checked.")
     ] = False,
+    wait_for_usage: Annotated[
+        bool, typer.Option("--wait-for-usage", help="Set this if you joined the hub with it.")
+    ] = False,
 ) -> None:
     """List calls that a provider served but that a hub did not pay, or paid differently.
 
     Also checks the hub's commission. Exits with code 1 if a call is unpaid, underpaid or
     unpriced, if too much commission was collected, or if the evidence fails verification.
     """
-    if (evidence is None) != (genesis is None):
-        raise InvalidArgument("--evidence and --genesis require each other.", advice="Pass both.")
-    if evidence and save_evidence:
-        raise InvalidArgument("Pass either --evidence or --save-evidence.", advice="Remove one.")
+    _check_files(log, save_evidence, evidence, genesis)
     if not (account or evidence):
         raise InvalidArgument("No account was specified.", advice="Add ACCOUNT or --evidence.")
-    if not (log or save_evidence):
-        raise InvalidArgument("No request log was specified.", advice="Add --log FILE.")
-    if log and save_evidence and log.resolve() == save_evidence.resolve():
-        raise InvalidArgument(
-            "--save-evidence would overwrite the log.", advice="Use another file."
-        )
     period = parse_period(since, until, zone)
     # The log is read first, so that the ledger has the hold of each request in it.
     requests = read_request_log(log, period.zone) if log else []
@@ -103,13 +97,29 @@ def reconcile(
         summary = f"Saved {counted(count, 'receipt')} to {save_evidence}."
         options.report({"file": str(save_evidence), "receipts": count}, summary)
         return
-    calls = reconcile_calls(found, requests, range(period.from_ns, period.to_ns))
+    times = range(period.from_ns, period.to_ns)
+    calls = reconcile_calls(found, requests, times, waits_for_usage=wait_for_usage)
     commission, gaps = compute_commission(found, period.to_ns), _gaps(calls, len(requests))
     report = _build_report(found, calls, commission, gaps, is_offline=bool(evidence))
     is_ok = report.data["ok"] = report.data["ok"] and not (strict and gaps)
     options.print(report)
     if not is_ok:
         raise typer.Exit(1)
+
+
+def _check_files(
+    log: Path | None, save_evidence: Path | None, evidence: Path | None, genesis: Path | None
+) -> None:
+    if (evidence is None) != (genesis is None):
+        raise InvalidArgument("--evidence and --genesis require each other.", advice="Pass both.")
+    if evidence and save_evidence:
+        raise InvalidArgument("Pass either --evidence or --save-evidence.", advice="Remove one.")
+    if not (log or save_evidence):
+        raise InvalidArgument("No request log was specified.", advice="Add --log FILE.")
+    if log and save_evidence and log.resolve() == save_evidence.resolve():
+        raise InvalidArgument(
+            "--save-evidence would overwrite the log.", advice="Use another file."
+        )
 
 
 def _gaps(calls: Sequence[Call], line_count: int) -> list[str]:
