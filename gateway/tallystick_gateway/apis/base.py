@@ -40,6 +40,7 @@ CHOICE_FIELDS: Final = ("n", "n_cmpl", "num_return_sequences", "candidate_count"
 _WORD: Final = re.compile(r"\S+\s*|\s+")
 _UNLIMITED: Final = -1  # as a cap, in llama.cpp and Ollama
 _TEMPLATE_ARGUMENTS: Final = frozenset({"chat_template", "conversation", "messages", "tokenize"})
+_SERVER_TOOL_FIELDS: Final = ("web_search_options", "enable_search", "mcp_servers")
 # Fields of a response whose strings the model has generated.
 _GENERATED: Final = frozenset(
     """
@@ -267,6 +268,7 @@ class Api(ABC):
             )
             request.choices = max([1, *filter(None, counts)])
             _check_tool_choice(given, builder, fields)
+            _require_remaining_tool(given, builder, fields)
             if route.joined and not route.hidden_reasoning:
                 _keep_reasoning_visible(builder, fields)
         self.complete(request, given)
@@ -382,6 +384,27 @@ def _check_tool_choice(given: Json, builder: RequestBuilder, fields: Json) -> No
                 builder.drop(name)
     elif "tools" in wanted:
         fields["tool_choice"] = {**wanted, "tools": remaining}
+
+
+def _require_remaining_tool(given: Json, builder: RequestBuilder, fields: Json) -> None:
+    """Rejects a request whose tools were all dropped, because its client would take plain text for
+    their results. A request that forbids tool calls loses nothing.
+    """
+    dropped = [
+        path
+        for path in builder.dropped
+        if path.startswith("tools[].")
+        or (path in _SERVER_TOOL_FIELDS and given.get(path) not in (None, False, []))
+    ]
+    if not dropped or given.get("tool_choice") in ("none", {"type": "none"}):
+        return
+    tools = objects_in(fields.get("tools") or fields.get("functions"))
+    if all(each.get("tools") == [] for each in tools):  # a namespace can be left empty
+        raise request_allowlist.unsupported(
+            dropped[0].partition("[")[0],
+            f"The request has only server-side tools, such as {dropped[0].rpartition('.')[2]!r}, "
+            "which have no price here. Use a function that the client runs, or remove the field.",
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ HELLO = [{"role": "user", "content": "Hello!"}]
 BASE = {CHAT: {"messages": HELLO}, RESPONSES: {"input": "Hi"}, MESSAGES: {"messages": HELLO}}
 BASE["completions"] = {"prompt": "Hi"}
 PNG, URL = "data:image/png;base64,AA", "http://127.0.0.1:1/secret"
+SEARCH = {"type": "web_search"}
 FUNCTION = {"type": "function", "function": {"name": "f", "parameters": {"default": None}}}
 
 
@@ -54,16 +55,16 @@ def test_fields_that_cannot_raise_the_cost_are_forwarded(field):
     ("api", "fields", "dropped"),
     [
         (CHAT, {"audio": None, "x": 1, "id_slot": 0, "store": True}, "audio x id_slot store"),
-        (CHAT, {"web_search_options": {}, "best_of": 1}, "web_search_options best_of"),
-        (CHAT, {"tools": [{"type": "web_search"}]}, "tools[].web_search"),
+        (CHAT, {"web_search_options": None, "best_of": 1}, "web_search_options best_of"),
+        (CHAT, {"tools": [SEARCH], "tool_choice": "none"}, "tools[].web_search tool_choice"),
         (CHAT, {"messages": [HELLO[0] | {"padding": URL}]}, "messages[].padding"),
         (RESPONSES, {"client_metadata": {}, "background": False}, "client_metadata background"),
-        (MESSAGES, {"mcp_servers": [{"url": URL}]}, "mcp_servers"),
+        (MESSAGES, {"mcp_servers": []}, "mcp_servers"),
         (
             MESSAGES,
             {
                 "tools": [{"type": "web_search_20250305", "name": "s"}],
-                "tool_choice": {"type": "auto"},
+                "tool_choice": {"type": "none"},
             },
             "tools[].web_search_20250305 tool_choice",
         ),
@@ -73,6 +74,12 @@ def test_other_fields_are_dropped_and_reported(api, fields, dropped):
     request = parse(api, **fields)
     assert [*request.prompt.dropped] == dropped.split()
     assert sent(request) == sent(parse(api))
+
+
+def test_server_side_tools_are_dropped_if_another_tool_remains():
+    request = parse(CHAT, tools=[SEARCH, FUNCTION], web_search_options={})
+    assert [*request.prompt.dropped] == ["tools[].web_search", "web_search_options"]
+    assert sent(request) == sent(parse(CHAT, tools=[FUNCTION]))
 
 
 @pytest.mark.parametrize(
@@ -105,6 +112,20 @@ def test_other_fields_are_dropped_and_reported(api, fields, dropped):
             },
             "tool_choice",
         ),
+        *((api, {"tools": [SEARCH]}, "tools") for api in (CHAT, RESPONSES, MESSAGES)),
+        (MESSAGES, {"tools": [SEARCH], "tool_choice": {"type": "auto"}}, "tools"),
+        (RESPONSES, {"tools": [{"type": "namespace", "name": "n", "tools": [SEARCH]}]}, "tools"),
+        (
+            RESPONSES,
+            {
+                "tools": [SEARCH, {"type": "function", "name": "f"}],
+                "tool_choice": {"type": "allowed_tools", "mode": "auto", "tools": [SEARCH]},
+            },
+            "tools",
+        ),
+        (CHAT, {"web_search_options": {}}, "web_search_options"),
+        (CHAT, {"enable_search": True}, "enable_search"),
+        (MESSAGES, {"mcp_servers": [{"url": URL}]}, "mcp_servers"),
         (MESSAGES, {"speed": "fast"}, "speed"),
         (
             MESSAGES,

@@ -78,6 +78,8 @@ def test_no_field_of_an_sdk_is_dropped_without_a_reason(path):
     base = {field: [{"role": "user", "content": "Hi"}] if field == "messages" else "Hi"}
     requests = [base | each | {"model": "m"} for kind in TYPES[path] for each in samples(kind)]
     for given in requests:
+        if "tools" in api.rules:  # or a request with only server-side tools is refused
+            given.setdefault("tool_choice", "none")
         try:
             dropped |= api.parse(given, {"m": route}).prompt.dropped.keys()
         except ApiError:
