@@ -82,6 +82,12 @@ def test_providers_share_meter_names_and_no_account_needs_a_name(run: Run, tmp_p
         "m\t1\t1,000,000 input\t1.00 USD\tbob.usd",
         "m\t1\t1,000,000 input\t0.00 USD\tcarl.usd",  # a free call is a call
     ]
+    report = ok("bill alice -k alice --json").json
+    (line,) = report["bills"][0]["models"]
+    assert (line["model"], line["charges"], line["used"]) == ("m", 2, {"input": "2000000"})
+    for shares in (line["providers"], report["providers"]):
+        charged = {share["provider"]: share["charged"] for share in shares}
+        assert charged == {"bob.usd": line["charged"], "carl.usd": "0"}
     ok("export --format invoice --principal alice -k alice --out out")
     header = (tmp_path / "out/invoice.csv").read_text().splitlines()[0]
     assert header.endswith("given_back_steps,input")

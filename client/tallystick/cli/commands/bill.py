@@ -100,6 +100,7 @@ def bill(
         found = purchases if is_buyer else found
         names = Names.of(opened)
         texts = _model_and_meter_names(opened, found)
+    _merge_namesakes(found, texts)
     if options.as_json:
         view, bills = "buyer" if is_buyer else "seller", _bills_json(found, names, texts)
         data = {"month": month, "time_zone": zone, "view": view, "bills": bills}
@@ -128,6 +129,21 @@ def _model_and_meter_names(opened: Session, bills: _Bills) -> dict[bytes, str]:
     models = {model for each in bills.values() for model in each.models}
     meters = {meter for each in bills.values() for x in each.models.values() for meter in x.used}
     return name_texts(opened, models | meters)
+
+
+def _merge_namesakes(bills: _Bills, texts: Mapping[bytes, str]) -> None:
+    """Adds up the lines of models with the same name, because each provider registers its own."""
+    ids = {text: name for name, text in texts.items()}
+    merged = {name: ids[text] for name, text in texts.items()}
+    if len(ids) == len(texts):
+        return
+    for each in bills.values():
+        models, purchases = each.models, each.purchases
+        each.models, each.purchases = {}, {}
+        for model, made in models.items():
+            each.models.setdefault(merged.get(model, model), Sum()).add(made)
+        for (provider, model), made in purchases.items():
+            each.purchases.setdefault((provider, merged.get(model, model)), Sum()).add(made)
 
 
 def _read(
@@ -290,17 +306,30 @@ def _bills_json(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list
                     strict=True,
                 )
             ),
-            "models": [
-                {
-                    "model": texts[model] if model else None,
-                    "charges": made.charges,
-                    "charged": str(made.charged),
-                    "estimated_charges": made.estimates,
-                    "estimated_amount": str(made.estimated),
-                    "used": {meter: str(count) for meter, count in _used(made, texts).items()},
-                }
-                for model, made in each.models.items()
-            ],
+            "models": [_model_json(each, model, names, texts) for model in each.models],
         }
         for (customer, unit), each in bills.items()
     ]
+
+
+def _model_json(
+    bill: Bill, model: bytes, names: Names, texts: Mapping[bytes, str]
+) -> dict[str, Any]:
+    """Returns a model's line. On a buyer's bill, the line has each provider's share."""
+    line = {"model": texts.get(model), **_sum_json(bill.models[model], texts)}
+    shares = [
+        {"provider": names.account(AccountId(provider)), **_sum_json(made, texts)}
+        for (provider, bought), made in bill.purchases.items()
+        if bought == model
+    ]
+    return line | {"providers": shares} if shares else line
+
+
+def _sum_json(made: Sum, texts: Mapping[bytes, str]) -> dict[str, Any]:
+    return {
+        "charges": made.charges,
+        "charged": str(made.charged),
+        "estimated_charges": made.estimates,
+        "estimated_amount": str(made.estimated),
+        "used": {meter: str(count) for meter, count in _used(made, texts).items()},
+    }
