@@ -65,12 +65,19 @@ def accept_provider(
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Accept a provider's new prices, and the networks in which its servers are now."""
-    found = serve_providers(
-        directory,
-        lambda x: x.accept_provider(name, hidden_reasoning=hidden_reasoning, is_dry_run=dry_run),
-    )
-    done = f"Accepted the offer of {name}."
+    """Accept a provider's new prices, and the networks in which its servers are now.
+
+    With a flag for hidden reasoning, only that setting changes.
+    """
+    if hidden_reasoning is None:
+        found = serve_providers(directory, lambda x: x.accept_provider(name, is_dry_run=dry_run))
+        done = f"Accepted the offer of {name}."
+    else:
+        found = serve_providers(
+            directory,
+            lambda x: x.set_hidden_reasoning(name, is_paid=hidden_reasoning, is_dry_run=dry_run),
+        )
+        done = f"{name} is {'paid' if hidden_reasoning else 'not paid'} for hidden reasoning."
     _report(found, "" if dry_run else done, directory).print(as_json=as_json)
 
 

@@ -45,7 +45,7 @@ def describe_models(
     models = []
     for model, route in file.routes.items():
         own, bands = settings.routes.get(model), terms.prices.get(route.sold_as or model, {})
-        limit = own.max_output if own else settings.max_provider_output
+        limit = own.max_output if own else terms.output_limit(settings)
         prices = [
             {"above": length} | {meter: amounts.decimal(price) for meter, price in band.items()}
             for length, band in bands.items()

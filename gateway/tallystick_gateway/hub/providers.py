@@ -79,12 +79,36 @@ class Providers:
         self, name: str, *, hidden_reasoning: bool | None = None, is_dry_run: bool = False
     ) -> OfferReview:
         """Accepts the prices that a provider has published, and where its host names lead now."""
+        member, unit = await self._find(name)
+        return await self._accept(member.file, unit, hidden_reasoning, is_dry_run=is_dry_run)
+
+    async def set_hidden_reasoning(
+        self, name: str, *, is_paid: bool, is_dry_run: bool = False
+    ) -> OfferReview:
+        """Decides whether hidden reasoning is paid, without accepting new prices or networks."""
+        member, unit = await self._find(name)
+        file, terms = member.file, Terms.of(member).with_hidden_reasoning(is_paid=is_paid)
+        offer = await read_offer(self._client, file, unit, self._amounts, terms)
+        if not member.terms:  # the hub would accept this offer at its next start
+            terms = offer
+        if not is_dry_run:
+            await asyncio.to_thread(self._store.add, file, terms.model_dump(mode="json"))
+        found = await review(file, terms, self._settings, self._amounts)
+        if offer != terms:
+            found.warnings.append(
+                f"{name} has a new offer, which was not accepted. See `tallystick gateway "
+                f"accept-provider {name} --dry-run`."
+            )
+        return found
+
+    async def _find(self, name: str) -> tuple[JoinedProvider, UnitId]:
+        """Returns a provider and the hub's unit."""
         members = await asyncio.to_thread(self._store.all)
-        file = next((x.file for x in members if x.file.name == name and not x.is_removed), None)
+        member = next((x for x in members if x.file.name == name and not x.is_removed), None)
         own = await self._client.accounts.get(self._settings.account)
-        if file is None or own is None:
+        if member is None or own is None:
             raise NotFound(f"Provider {name} not found.")
-        return await self._accept(file, own.unit, hidden_reasoning, is_dry_run=is_dry_run)
+        return member, own.unit
 
     async def _accept(
         self, file: ProviderFile, unit: UnitId, hidden_reasoning: bool | None, *, is_dry_run: bool
@@ -94,8 +118,7 @@ class Providers:
         known = (Terms.of(x) for x in members if x.file.account == file.account)
         before = next(known, Terms(prices={}, networks={}))
         if hidden_reasoning is not None:
-            choice = {"hidden_reasoning": hidden_reasoning, "is_inherited": False}
-            before = before.model_copy(update=choice)
+            before = before.with_hidden_reasoning(is_paid=hidden_reasoning)
         terms = await read_offer(self._client, file, unit, self._amounts, before)
         if not is_dry_run:
             await asyncio.to_thread(self._store.add, file, terms.model_dump(mode="json"))

@@ -11,7 +11,7 @@ from tallystick.texts.settings_files import Section
 from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.pricing import Pricing, pricing_from_card, split_by_model
-from tallystick_gateway.settings import FREE
+from tallystick_gateway.settings import FREE, Settings
 from tallystick_gateway.store.providers import JoinedProvider, ProviderFile
 from tallystick_gateway.upstreams.networks import NETWORKS, PUBLIC, networks_of
 
@@ -30,6 +30,7 @@ class Terms(Section):
         hidden_reasoning: Whether reasoning that the provider does not send is paid.
         is_inherited: Whether that is so only because an earlier release added the provider.
         is_paused: Whether the hub sends it no calls for now.
+        inherited_output: The output limit that the provider had before hubs had a default limit.
     """
 
     prices: dict[str, Bands]
@@ -37,14 +38,25 @@ class Terms(Section):
     hidden_reasoning: bool = False
     is_inherited: bool = False
     is_paused: bool = False
+    inherited_output: int = 0
 
     @classmethod
     def of(cls, member: JoinedProvider) -> Self:
         """Returns a provider's terms. Until it has any, those of an earlier release apply."""
-        if member.terms:
-            return cls.model_validate(member.terms)
         is_old = member.terms is None
-        return cls(prices={}, networks={}, hidden_reasoning=is_old, is_inherited=is_old)
+        stored = member.terms or {"hidden_reasoning": is_old, "is_inherited": is_old}
+        limit = max((route.max_output for route in member.file.routes.values()), default=0)
+        inherited = {"inherited_output": limit} if stored.get("is_inherited") else {}
+        return cls.model_validate({"prices": {}, "networks": {}, **inherited, **stored})
+
+    def with_hidden_reasoning(self, *, is_paid: bool) -> Self:
+        return self.model_copy(update={"hidden_reasoning": is_paid, "is_inherited": False})
+
+    def output_limit(self, settings: Settings) -> int:
+        """Returns the hub's limit on output tokens, for a model without a route of the hub."""
+        if "max_provider_output" in settings.model_fields_set:
+            return settings.max_provider_output
+        return max(settings.max_provider_output, self.inherited_output)
 
     def networks_for(self, url: str) -> frozenset[str]:
         return frozenset(self.networks.get(_host(url), [PUBLIC]))

@@ -175,8 +175,8 @@ def _configured_upstreams(
             yield model, joined if provider in terms else route, provider
         else:
             _LOG.warning("An upstream of %s is unused: no provider %s.", model, route.provider)
-    default = Route(max_output=settings.max_provider_output, order="price")
     for provider, file in ((each, each.member.file) for each in sellers if each.member):
+        default = Route(max_output=terms[provider].output_limit(settings), order="price")
         for model, route in file.routes.items():
             own = settings.routes.get(model, default)
             changes = {name: getattr(own, name) for name in _SET_BY_HUB}

@@ -119,6 +119,18 @@ def test_joining_again_changes_prices_and_keeps_everything_else(at):
     assert "asks for a commission of 2" in at("lab", f"{JOIN} input=1,output=4 --commission 1", 2)
 
 
+def test_deciding_on_hidden_reasoning_accepts_no_new_price(at):
+    at("lab", f"{JOIN} input=1,output=4")
+    accepted = at("hub", "gateway add-provider ../lab/lab.provider.json")["models"]
+    at("lab", f"{JOIN} input=100,output=400")
+    for flag, is_paid in (("--allow-hidden-reasoning", True), ("--no-hidden-reasoning", False)):
+        decided = at("hub", f"gateway accept-provider lab {flag}")
+        assert decided["models"] == accepted
+        assert "new offer, which was not accepted" in decided["warnings"][-1]
+        assert at("hub", "gateway providers")["providers"][0]["hidden_reasoning"] is is_paid
+    assert at("hub", "gateway accept-provider lab")["models"] != accepted
+
+
 def test_join_without_an_invitation_reads_the_commission_and_adopts_an_old_file(at, tmp_path):
     at("hub", "principal new old")
     line = f"gateway join old --hub shop -k old {OFFER} input=1,output=4"

@@ -104,6 +104,30 @@ async def test_what_an_older_provider_offers_at_the_upgrade_is_accepted(guide):
 
 
 @thorough
+@pytest.mark.parametrize(
+    ("stored", "settings", "limit"),
+    [
+        (None, {}, 65_536),
+        ({"prices": {}, "networks": {}, "is_inherited": True}, {}, 65_536),  # from 0.5.0
+        (None, {"max_provider_output": 32_768}, 32_768),
+    ],
+)
+async def test_an_older_provider_keeps_its_output_limit_unless_the_hub_sets_one(
+    guide, stored, settings, limit
+):
+    big = await guide.join("big", (990, 3_990), {"max_output": 65_536})
+    await guide.admin.add_provider(big.file)
+    store = ProviderStore(ApiKeys(guide.place.directory).database)
+    store.update_terms(big.file.account, lambda _: stored)
+    await guide.admin.set_hidden_reasoning("big", is_paid=False)
+    raised = big.file.routes["m-small"].model_copy(update={"max_output": 99_000})
+    await guide.admin.add_provider(big.file.model_copy(update={"routes": {"m-small": raised}}))
+    await guide.start(**settings)
+    assert served_by(await guide.chat(max_tokens=99_000)) == "big"
+    assert big.model.asked[-1].body["max_tokens"] == limit
+
+
+@thorough
 @pytest.mark.parametrize("where", ["route", "key"])
 async def test_a_route_and_an_api_key_can_have_a_price_ceiling(guide, where):
     ceiling = {"input": "1.9999999999999"}
