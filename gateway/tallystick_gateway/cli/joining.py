@@ -1,6 +1,7 @@
 """The commands with which providers and payers join a gateway, each on its own machine."""
 
 import asyncio
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count
@@ -57,7 +58,8 @@ _Upstream = Annotated[
 ]
 _Hub = Annotated[str, typer.Option(help="Without an invitation: the hub's principal.")]
 _Commission = Annotated[
-    str | None, typer.Option(help="The commission in percent. Default: the hub's.")
+    str | None,
+    typer.Option(help="The commission in percent. Default: the hub's, confirmed on a terminal."),
 ]
 _Region = Annotated[str | None, typer.Option(help="Where your server is, such as eu.")]
 _Secret = Annotated[str, typer.Option(help="The environment variable with your server's API key.")]
@@ -172,7 +174,7 @@ def join(
         if wait_for_usage:
             routes = {x: y.model_copy(update={"wait_for_usage": True}) for x, y in routes.items()}
         principal = opened.book.principal(terms.principal)
-        commission = _commission(opened, principal, terms.commission, commission)
+        commission = _agreed_commission(options, opened, principal, terms.commission, commission)
         card = (joining.find_fee_card(client, principal, commission, client.signer) or b"").hex()
         path, state = out or Path(f"{name}.provider.json"), _state(opened, name, terms, "provider")
         previous = _previous(opened, state, path, card, account)
@@ -239,8 +241,13 @@ def _joining(
         yield opened, invitation.name, invitation.hub
 
 
-def _commission(opened: Session, hub: PrincipalId, invited: str, given: str | None) -> str:
-    """Returns the commission that was passed, or is in the invitation, or was published last."""
+def _agreed_commission(
+    options: Options, opened: Session, hub: PrincipalId, invited: str, given: str | None
+) -> str:
+    """Returns the commission that was passed, or is in the invitation, or was published last.
+
+    A terminal shows the commission, and asks for consent unless it was passed.
+    """
     if given and invited and commission_rate(given) != commission_rate(invited):
         raise InvalidArgument(
             f"The invitation asks for a commission of {invited} %, not {given} %."
@@ -249,7 +256,12 @@ def _commission(opened: Session, hub: PrincipalId, invited: str, given: str | No
         rate = commission_rate(given or invited)
     else:
         rate = [0, *joining.fee_cards(opened.client, hub, opened.client.signer)][-1]
-    return format_amount(rate, "", 4).rstrip("0").removesuffix(".")
+    percent = format_amount(rate, "", 4).rstrip("0").removesuffix(".")
+    if sys.stderr.isatty():
+        typer.echo(f"The hub takes a commission of {percent} % of your sales.", err=True)
+        if rate and not (given or options.as_json) and sys.stdin.isatty():
+            typer.confirm("Agree, and join?", abort=True, err=True)
+    return percent
 
 
 def _state(opened: Session, name: str, hub: HubTerms, suffix: str) -> Path:

@@ -1,13 +1,17 @@
 """Invitations between parties that have their own directories, and may lie."""
 
 import json
+import os
+import pty
 import shutil
+import subprocess
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 from tests.client.cli.test_cli import run
 from tests.client.cluster_profile import cluster_in
+from tests.gateway.processes import TALLYSTICK
 
 from tallystick import (
     Client,
@@ -117,6 +121,25 @@ def test_joining_again_changes_prices_and_keeps_everything_else(at):
         assert len(cards) == 3
         assert [x.price for x in lab.cards.read(current.card).lines] == [10**9, 4 * 10**9]
     assert "asks for a commission of 2" in at("lab", f"{JOIN} input=1,output=4 --commission 1", 2)
+
+
+def test_join_on_a_terminal_signs_the_commission_only_with_consent(at, tmp_path):
+    def join(flags=""):
+        """Returns the number of mandates after a join in which any question is declined."""
+        screen, terminal = pty.openpty()
+        os.write(screen, b"n\n")
+        command = [TALLYSTICK, *f"{JOIN} input=1,output=4 {flags}".split()]
+        subprocess.run(command, cwd=tmp_path / "lab", stdin=terminal, stderr=terminal, check=False)
+        shown = os.read(screen, 4096)
+        os.close(terminal)
+        os.close(screen)
+        assert b"a commission of 2 %" in shown
+        with at.client("lab") as lab:
+            return len(lab.mandates())
+
+    (tmp_path / "lab").mkdir()
+    assert join() == 0
+    assert join("--commission 2") == 1
 
 
 def test_deciding_on_hidden_reasoning_accepts_no_new_price(at):
