@@ -22,6 +22,7 @@ class Outcome:
         is_empty: Whether the model should have generated, but there is neither output nor a count.
         has_read_on: Whether the response was read on after a disconnect: see `stopped_call.py`.
         is_json: Whether the server responded with a body instead of a stream.
+        cut_at_tokens: The output that was relayed, if the stream outgrew a hold that cannot grow.
     """
 
     ending: Ending
@@ -30,6 +31,7 @@ class Outcome:
     is_empty: bool = False
     has_read_on: bool = False
     is_json: bool = False
+    cut_at_tokens: int | None = None
 
 
 class Billable(Enum):

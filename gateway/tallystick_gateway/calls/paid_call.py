@@ -5,10 +5,11 @@ calls through this module.
 import logging
 from typing import Final
 
-from tallystick import Meter, TallystickError, Usage
+from tallystick import CaptureSource, Meter, TallystickError, Usage
+from tallystick.prices.meters import Group
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.apis.bounded_usage import BoundedTracker
+from tallystick_gateway.apis.bounded_usage import BoundedTracker, lowered
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold import Charge, Hold, NoHold
 from tallystick_gateway.billing.hold_journal import RecordedUsage
@@ -78,6 +79,15 @@ class PaidCall:
         self._held_prompt = usage.input_length
         self._held_output = tracker.output_tokens + headroom
         return True
+
+    def only_relayed(self, used: RecordedUsage, relayed_tokens: int) -> RecordedUsage:
+        """Returns the usage of a stream that was cut off. A joined provider chooses the size of
+        its chunks, so it is not paid for the chunk that exceeded the hold, nor for later ones.
+        """
+        if self.request.route.joined is None:
+            return used
+        counts = lowered(dict(used.usage), Group.OUTPUT_TOKENS, relayed_tokens)
+        return RecordedUsage(Usage(counts), CaptureSource.GATEWAY_COUNTED)
 
     def record(self) -> None:
         """Writes the usage so far to the journal. Call this method before sending output to the

@@ -111,6 +111,7 @@ class Relay:
         self._on_abandoned: Callable[[], None] | None = on_abandoned  # until it is called
         self._preamble = bytearray()  # events before the first token
         self._error: ApiError | None = None
+        self._cut_at_tokens: int | None = None
         self._progress = _AttemptState.TENTATIVE
         self._client = _ClientState.RECEIVING
         self._loop = asyncio.get_running_loop()
@@ -204,6 +205,7 @@ class Relay:
             is_empty=self._request.api.generates and not has_signs,
             has_read_on=self.stopped is not None,
             is_json=self._body is not None and self._body.is_json,
+            cut_at_tokens=self._cut_at_tokens,
         )
 
     def close(self) -> None:
@@ -345,11 +347,12 @@ class Relay:
         chunks, pings = tracker.chunks, reader.pings
         try:
             for event in events:
+                earlier_tokens = tracker.output_tokens
                 output = read(event)
                 if is_delivering and tracker.chunks != chunks:
                     chunks = tracker.chunks
                     if not call.is_within_hold and not await call.grow_hold():
-                        is_delivering = False
+                        is_delivering, self._cut_at_tokens = False, earlier_tokens
                         if self._client is _ClientState.RECEIVING:
                             self._client = _ClientState.CUT_OFF
                         reader.cut()

@@ -49,6 +49,8 @@ async def settle(
                 assert_never(other)
         if used is not None and call.recount is not None:
             used = await call.recount.check(used, call.hold)
+        if used is not None and outcome.cut_at_tokens is not None:
+            used = call.only_relayed(used, outcome.cut_at_tokens)
     except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
         log_bug(error)
         return SettlementResult(

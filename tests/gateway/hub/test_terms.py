@@ -147,6 +147,16 @@ async def test_a_route_and_an_api_key_can_have_a_price_ceiling(guide, where):
 
 
 @thorough
+async def test_a_chunk_that_exceeds_the_hold_is_neither_relayed_nor_paid(guide):
+    model = guide.hub.labs["lab-a"].model
+    model.prompt_tokens, model.words = 10, ("Good", " day", "x" * 100_000)
+    await guide.start(max_call_cost="0.02")
+    reply = await guide.chat(stream=True, max_tokens=100)
+    assert (" day" in reply.text, "xxx" in reply.text) == (True, False)
+    assert await guide.spent() == 10 * 1_000 + 2 * 4_000
+
+
+@thorough
 async def test_the_hub_bounds_the_output_limit_and_the_cost_of_a_call(guide):
     big = await guide.join("big", (990, 3_990), {"max_output": 10_000_000})
     assert (
