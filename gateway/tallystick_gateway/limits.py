@@ -90,6 +90,7 @@ MAX_CALL_INPUT_TOKENS: Final = 1_000_000
 MAX_CALL_OUTPUT_TOKENS: Final = 100_000
 # Images size a hold, so a provider could otherwise make it as large as it likes.
 MAX_PROVIDER_IMAGE_TOKENS: Final = 32_768
+MAX_PROVIDER_OUTPUT_TOKENS: Final = 32_768  # unless the hub sets `max_provider_output`
 # Distinct servers of one provider. `/health` asks all of them.
 MAX_PROVIDER_SERVERS: Final = 32
 # How often a hub checks that a provider's key is valid, and collects its commission. Each

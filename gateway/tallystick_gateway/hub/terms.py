@@ -54,9 +54,8 @@ class Terms(Section):
 
     def output_limit(self, settings: Settings) -> int:
         """Returns the hub's limit on output tokens, for a model without a route of the hub."""
-        if "max_provider_output" in settings.model_fields_set:
-            return settings.max_provider_output
-        return max(settings.max_provider_output, self.inherited_output)
+        default = max(limits.MAX_PROVIDER_OUTPUT_TOKENS, self.inherited_output)
+        return settings.max_provider_output or default
 
     def networks_for(self, url: str) -> frozenset[str]:
         return frozenset(self.networks.get(_host(url), [PUBLIC]))

@@ -66,7 +66,8 @@ class Settings(Section):
         max_arrears: The most commission that a provider may owe, in the gateway's unit. A provider
             that owes more gets no calls.
         max_provider_output: The most output tokens of a joined provider's response, unless a route
-            of the hub sets `max_output` for the model.
+            of the hub sets `max_output` for the model. If unset: 32,768, or the higher limit of a
+            provider that joined before this setting existed.
         max_call_cost: The most that a joined provider is paid for one call, in the gateway's unit.
             If unset: a million input and 100,000 output tokens, at the highest prices that the hub
             has accepted.
@@ -103,7 +104,7 @@ class Settings(Section):
     database: str | None = Field(default=None, repr=False)
     commission: Annotated[Price, AfterValidator(check_percent)] | None = None
     max_arrears: Price = "10"
-    max_provider_output: int = Field(default=32_768, gt=0, le=10_000_000)
+    max_provider_output: int | None = Field(default=None, gt=0, le=10_000_000)
     max_call_cost: Amount | None = None
     register_key: Path | None = None
     console: Console | None = None

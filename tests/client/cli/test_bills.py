@@ -135,6 +135,9 @@ def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
     views = [("till", "bob"), ("till", "alice"), ("alice", "alice")]
     reports = [run("bill", name, "-k", key, "--json").json for name, key in views]
     assert [each["view"] for each in reports] == ["seller", "buyer", "buyer"]
+    for report in reports[1:]:
+        (share,) = report["bills"][0]["models"][0].pop("providers")
+        assert share["provider"] == "shop"
     assert reports[0]["bills"] == reports[1]["bills"] == reports[2]["bills"]
     (bill,) = reports[0]["bills"]
     assert (bill["total"], bill["estimated_charges"]) == ("258000", 1)

@@ -38,6 +38,7 @@ DROPPED = {
     """,
     "it only concerns such tools": r"""
         caller allowed_callers max_tool_calls input\[\].environment reasoning.experimental
+        ^tool_choice
     """,
     "it refers to the seller's account, or to what is stored there": """
         store storage_routing access_programs billing_policy fallback_credit_token diagnostics
