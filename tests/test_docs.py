@@ -22,6 +22,15 @@ LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.MULTILINE | re.DOTALL)
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 DECISION = re.compile(r"^\d{4}-[a-z0-9-]+\.md$")
+# Installed alert rules link to these sections of the monitoring page, even after a rule is renamed.
+RELEASED_RUNBOOKS = """
+    alarm-raised archive-behind archive-failing backup-old calls-not-charged certificate-expiring
+    commission-in-arrears disk-nearly-full follower-lagging gateway-cannot-serve gateway-down
+    gateway-errors inflated-counts leader-unstable ledger-restored node-down node-not-ready
+    overloaded payment-stuck provider-failing provider-removed quorum-lost relayer-alarm
+    relayer-down renewal-due route-closed top-ups-stuck unaccepted-prices
+"""
+PAGE_IN_SOURCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+))?")
 
 
 def _documents(root: Path) -> list[Path]:
@@ -58,6 +67,20 @@ def test_docs_have_no_broken_hyperlinks(repository_root: Path) -> None:
     assert len(documents) > 5
     broken = [link for path in documents for link in _broken_links(repository_root, path)]
     assert not broken, "\n".join(broken)
+
+
+def test_runbooks_of_released_alerts_exist(repository_root: Path) -> None:
+    anchors = _anchors(repository_root / "docs/operations/monitoring.md")
+    assert set(RELEASED_RUNBOOKS.split()) <= anchors
+
+
+def test_pages_that_code_and_deployment_files_name_exist(repository_root: Path) -> None:
+    patterns = ("*/tallystick*/**/*.py", "console/**/*.html", "deploy/*.yaml", "deploy/systemd/*")
+    paths = [path for pattern in patterns for path in repository_root.glob(pattern)]
+    named = {each for path in paths for each in PAGE_IN_SOURCE.findall(path.read_text("utf-8"))}
+    assert len(named) > 10
+    for page, anchor in named:
+        assert anchor in {"", *_anchors(repository_root / page)}, page
 
 
 def test_broken_hyperlink_is_detected(tmp_path: Path) -> None:
