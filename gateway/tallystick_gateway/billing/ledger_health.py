@@ -110,8 +110,12 @@ class LedgerHealth:
             is_own = customer is None and (payee is None or payee.is_own)
             if is_own or isinstance(error, ConnectionFailed | NoLeader):
                 self._mark_unreachable(error)
-            if self._probe is None or self._probe.done():
-                self._probe = asyncio.create_task(self._probe_until_reachable())
+            self.start_probe()
+
+    def start_probe(self) -> None:
+        """Checks the ledger in the background, and refuses calls for as long as the check fails."""
+        if self._probe is None or self._probe.done():
+            self._probe = asyncio.create_task(self._probe_until_reachable())
 
     def _mark_unreachable(self, error: BaseException) -> None:
         if not self.is_unreachable:

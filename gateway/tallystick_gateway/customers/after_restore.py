@@ -19,17 +19,21 @@ from typing import Final
 from tallystick import (
     AccessDenied,
     AccountFlags,
+    AccountId,
     AccountRow,
     ArchiveUnavailable,
     KeyStatus,
     MandateRow,
+    PrincipalId,
     RecordRefused,
     Scope,
     Signer,
     UnknownKey,
 )
 from tallystick.building import _key_records as key_records
+from tallystick.profile import find_profile
 from tallystick.statements._restores import Restore, restore_since
+from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_gateway.billing.payer import UNLIMITED
 from tallystick_gateway.customers import budgets, custody, spend_keys
 from tallystick_gateway.customers.budgets import Budget, Limits
@@ -87,9 +91,11 @@ class RestoreHandler:
                 epoch, is_database_restored = await to_thread(_read_progress, database)
                 restore = await restore_since(client, epoch)
                 if restore or is_database_restored:
-                    await _Repair(self._teams, restore).run(self._retry_payments)
+                    repair = _Repair(self._teams, restore)
+                    await repair.run(self._retry_payments)
                     epoch = restore.epoch if restore else epoch
-                    await to_thread(audit_log.notify, database, _HANDLED, str(epoch), "")
+                    if not repair.needs_register_key:  # else the next start goes on
+                        await to_thread(audit_log.notify, database, _HANDLED, str(epoch), "")
         self._epoch = epoch
 
 
@@ -123,6 +129,7 @@ class _Repair(Customers):
 
     def __init__(self, teams: Customers, restore: Restore | None) -> None:
         super().__init__(teams.client, teams.keys, teams.settings)
+        self.needs_register_key = False
         self._restore = restore
 
     async def run(self, retry_payments: Callable[[], Awaitable[object]]) -> None:
@@ -144,7 +151,16 @@ class _Repair(Customers):
     async def _repair_managed(self, team: Customer, history: CustomerHistory) -> None:
         account = await self._read_account(team, await self.owner(team))
         if account is None and await self._may_be_lost(history.opened):
-            team = await self._open_again(team)
+            try:
+                team = await self._open_again(team)
+            except (ConfigurationError, RecordRefused, UnknownKey) as error:
+                self.needs_register_key = True
+                await self._report(
+                    team,
+                    f"Its account is lost. {error.details} Restart the gateway with a valid "
+                    "register_key, and it opens the account again.",
+                )
+                return
         elif account is None:
             await self._report(
                 team,
@@ -173,7 +189,23 @@ class _Repair(Customers):
         opened = [x.account async for x in client.rows(AccountRow, signer=owner) if x.unit == unit]
         account = opened[0] if opened else (await client.accounts.open(unit, signer=owner)).id
         ids = account.hex(), owner.principal.hex()
+        await to_thread(self._update_address_book, team, account, owner.principal)
         return await to_thread(lost_accounts.replace_account, self.database, team, *ids)
+
+    def _update_address_book(
+        self, lost: Customer, account: AccountId, principal: PrincipalId
+    ) -> None:
+        """Gives the seller's names for a customer the new IDs, if the address book is writable."""
+        with suppress(ConfigurationError):
+            if profile := find_profile(self.settings.profile):
+                book = load_book(profile.parent)
+                for name, entry in book.accounts.items():
+                    if entry.id == lost.id:
+                        book.accounts[name] = AccountEntry(account, entry.unit)
+                for name, known in book.principals.items():
+                    if known.hex() == lost.principal:
+                        book.principals[name] = principal
+                book.save(replace=True)
 
     async def _repeat_keys(
         self, ledger: SpendKeys, known: list[_KnownMember], history: CustomerHistory

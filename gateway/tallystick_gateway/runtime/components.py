@@ -122,12 +122,19 @@ class Components:
         """Created at its first use, so that calls are served even if the float's key is missing."""
         return TopUps(self.client, self.database.blocking, self.catalog.settings)
 
+    async def check_for_restore(self) -> None:
+        """Also makes an idle gateway notice an outage, so that no call precedes the repair."""
+        try:
+            with suppress(DatabaseUnavailable):
+                await self.restores.catch_up()
+        except ConnectionFailed:
+            self.holds.health.start_probe()
+
     async def retry_top_ups(self) -> None:
         """Looks for a restore first, because a payment may be for a customer that it has lost."""
 
         async def retry() -> None:
-            with suppress(ConnectionFailed, DatabaseUnavailable):
-                await self.restores.catch_up()
+            await self.check_for_restore()
             await self._retry_payments()
 
         await background.repeat(retry, RETRY_EVERY_S)

@@ -18,6 +18,7 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_gateway import Gateway
 from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.customers import after_restore
 from tallystick_gateway.customers.after_restore import LOST_CHANGE, RestoreHandler
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import NewMember
@@ -100,15 +101,39 @@ async def test_a_restored_ledger_gets_all_that_the_gateway_can_sign(shop: Shop, 
     assert len(audit_log.latest(shop.database, "restore.handled", 9)) == 1
 
 
-async def test_a_running_gateway_catches_up_before_it_takes_calls_again(shop: Shop):
+async def test_an_idle_gateway_catches_up_before_it_takes_calls_again(shop: Shop, monkeypatch):
+    async def fail(*_, **__):
+        raise ConnectionFailed("The ledger is down.")
+
     team = await shop.team("team", 100)
     async with AsyncExitStack() as stack:
-        health = (await open_components(stack, shop.settings)).holds.health
-        async with shop.losing_records():
-            await shop.customers.set_limit(team, {"daily": 3})
-        health.diagnose(ConnectionFailed("A call has failed during the outage."))
-        await health.pause(120)
+        parts = await open_components(stack, shop.settings)
+        with monkeypatch.context() as outage:
+            outage.setattr(after_restore, "restore_since", fail)
+            outage.setattr(type(parts.client), "status", fail)
+            await parts.check_for_restore()
+            await asyncio.sleep(0)
+            assert parts.holds.health.is_unreachable
+            outage.undo()
+            outage.setattr(after_restore, "restore_since", fail)
+            async with shop.losing_records():
+                await shop.customers.set_limit(team, {"daily": 3})
+        await parts.holds.health.pause(120)
         await spends_exactly(shop, "team", 3)
+
+
+async def test_a_lost_customer_comes_back_once_the_gateway_can_register_it(shop: Shop):
+    async with shop.losing_records():
+        team = await shop.team("new", 100)
+        await shop.customers.withdraw(team, RETURN, "payout", 60)
+        await shop.customers.pause(team)
+    await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+    ((_, problem),) = alerts(shop)
+    assert "Restart the gateway with a valid register_key" in problem
+    await allow_registering(shop)
+    await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+    team = await shop.customers.customer("new")
+    assert (team.state, (await shop.customers.account(team)).available) == ("paused", 40)
 
 
 async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
