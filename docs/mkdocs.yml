@@ -78,6 +78,7 @@ nav:
       - guides/proofs.md
   - Operate:
       - operations/deploy.md
+      - operations/shop.md
       - operations/gateway-database.md
       - operations/membership.md
       - operations/upgrade.md

@@ -15,6 +15,7 @@ _FULL_SIZES: Final = (
     "cluster/test_economy.py",
     "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
     "cluster/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
+    "cluster/test_shop_losses.py::*[full",
     "differential/rules/test_check_order.py::test_two_violations*[spec-",
     "gateway/top_up/test_restores.py::*[postgresql]",
     "operations/test_shop_hosts.py",

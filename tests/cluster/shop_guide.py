@@ -1,6 +1,7 @@
-"""Follows docs/guides/shop.md with its own commands, on one machine or on separate hosts."""
+"""Follows the shop's two pages with their own commands, on one machine or on separate hosts."""
 
 import json
+import os
 import re
 import shlex
 import shutil
@@ -15,6 +16,7 @@ import httpx
 import psutil
 import pytest
 from anyio.from_thread import start_blocking_portal
+from tests.console.browsing import Visitor
 from tests.console.conftest import eventually
 from tests.gateway import fake_model
 from tests.gateway.conftest import HELLO
@@ -27,9 +29,9 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway import Settings
+from tallystick_node.config import NodeConfig
 
-_GUIDE = Path(__file__).parents[2] / "docs/guides/shop.md"
+DOCS = Path(__file__).parents[2] / "docs"
 _PROCESSES: dict[Path, subprocess.Popen] = {}  # the running shops, by working directory
 
 
@@ -135,7 +137,9 @@ class Guide:
         self._saved_ns = 0
         (directory / "safe").mkdir()
         self._text = (
-            _GUIDE.read_text()
+            "".join((DOCS / part / "shop.md").read_text() for part in ("guides", "operations"))
+            .replace("\\\n", "")
+            .replace("http://127.0.0.1:8080", self.origin)
             .replace("http://127.0.0.1:8000/v1", upstream)
             .replace("/backup/shop", backup)
             .replace("/media/safe", str(directory / "safe"))
@@ -146,9 +150,9 @@ class Guide:
         (found,) = re.findall(rf"^(?:tallystick )?({start} ?[^#\n]*)", self._text, re.MULTILINE)
         return found.strip()
 
-    def shell(self, host, *starts):
+    def shell(self, directory, *starts):
         for start in starts:
-            subprocess.run(shlex.split(self.line(start)), cwd=host.home, check=True)
+            subprocess.run(shlex.split(self.line(start)), cwd=directory, check=True)
 
     def cost(self, host):
         """Makes a call, and returns its cost, or 0 if it fails."""
@@ -167,18 +171,39 @@ class Guide:
         with host.enter(), running_shop(host.home, *shlex.split(line)[1:]) as printed:
             yield printed
 
+    def _sell_first_call(self, host):
+        added = host.succeed(self.line("gateway add-customer"))
+        self._api_key = re.search(r"sk-tally-\w+", added)[0]
+        for _ in range(2):
+            host.succeed(self.line("top-up credit"))
+        variables = {"PATH": os.environ["PATH"], "API_KEY": self._api_key, "MODEL": self.model}
+        replies = []
+
+        def is_sold():
+            output = subprocess.check_output(["sh", "-c", self.line("curl")], env=variables)
+            replies.append(json.loads(output))
+            return "tallystick" in replies[-1]
+
+        eventually(is_sold)
+        left = 10 - Decimal(replies[-1]["tallystick"]["cost"].split()[0])
+        eventually(lambda: str(left) in host.succeed(self.line("gateway customer show")))
+
     @contextmanager
     def open(self, host):
-        with self.start(host, f"{self.line('shop http')} --listen {self._listen}") as (said, link):
+        """Follows the tutorial, and leaves the shop running."""
+        with self.start(host, f"{self.line('shop http')} --listen {self._listen}") as (said, _):
+            self.model = re.search(r"^  (\S+): input", said, re.MULTILINE)[1]
+            self._sell_first_call(host)
+            link = re.search(r"http\S+#\w+", host.succeed(self.line("console link")))[0]
+            seller = Visitor(self.origin, link)
+            eventually(lambda: "has no backup" in seller.get("/overview").text)
+        with self.start(host, self.line("shop --backup")) as (said, link):
             assert re.findall(r"^  shop/(\w+)", said, re.MULTILINE) == ["keys"]
-            self.shell(host, "mv shop")
+            self.shell(host.shop, "mv keys")
             online = {each.stem for each in host.shop.rglob("*.key")}
             assert online == {"meter", "price", "register", "float", "auditor"}
             assert not [*host.shop.rglob("ca-key.pem")]
-            (self.model,) = Settings.load(host.shop / "gateway").routes
-            added = host.succeed("gateway add-customer ann --managed --monthly '5 USD' --json")
-            self._api_key = json.loads(added)["api_key"]
-            host.succeed("top-up credit ann '10 USD' --id 1")
+            assert NodeConfig.load(host.shop / "node-1").archive is None  # which would delete log
             eventually(lambda: self.cost(host))
             yield said, link
 
@@ -191,7 +216,7 @@ class Guide:
         host.succeed(f"gateway add-provider {file}")
 
     def lose_under_load(self, host, next_host):
-        self.shell(next_host, "mkdir", "cp -a")
+        self.shell(next_host.home, "mkdir", "cp -a")
         stop = threading.Event()
 
         def call():

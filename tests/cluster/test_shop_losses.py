@@ -4,36 +4,34 @@ Each case damages a stopped shop, starts it, and follows the advice that it prin
 then sell with everything that it had, unless the output says what is lost.
 """
 
-import asyncio
-import json
 import random
 import re
-import shlex
 import shutil
 import signal
-import sqlite3
 import time
 from contextlib import closing
 from dataclasses import replace
-from decimal import Decimal
 from itertools import product
+from types import SimpleNamespace
 
-import httpx
 import pytest
 from nacl.exceptions import CryptoError
-from tests.cluster.shop_guide import Host, model  # noqa: F401 - a fixture
+from tests.cluster.saved_shop import SavedShop, contents_of, copy
+from tests.cluster.shop_guide import DOCS, model  # noqa: F401 - a fixture
 from tests.console.conftest import eventually
-from tests.gateway.conftest import HELLO
 
 from tallystick import SigningKey
 from tallystick_cluster.commands import shop as command
 from tallystick_cluster.interrupts import signal_handler
 from tallystick_cluster.manage import kill_node, process_of
-from tallystick_cluster.shop import backup, limits, restore, run
+from tallystick_cluster.shop import backup, fencing, limits, restore, run
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.backup_process import BackupWriter
 from tallystick_cluster.shop.directory import Shop
-from tallystick_gateway import Gateway, Settings
+from tallystick_cluster.shop.fencing import Fence
+from tallystick_gateway import Settings
+from tallystick_gateway.store import customers
+from tallystick_gateway.store.database import Database
 from tallystick_ledger.genesis import Genesis
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -47,119 +45,68 @@ CHECKED = (
     *(f"gateway/{name}.key" for name in ("meter", "price", "register", "float")),
 )
 OF_THE_NODE = ("node-1/node.toml", "node-1/identity", "node-1/INCARNATION", "node-1/db")
-DERIVED = ("backup-progress.json", "client", "gateway/journal", "gateway/lock")
-OLDER = ("gateway/gateway.db", "node-1/db")
-CASES = (*product((*CHECKED, *OF_THE_NODE, *DERIVED), DAMAGES), *product(OLDER, ["older"]))
+OF_A_RUN = ("gateway/journal", "gateway/lock")
+DERIVED = ("backup-progress.json", "last-heartbeat", "members-*.json", "client")
+IN_THE_BACKUP = {
+    "An older shop/copy-*": "shop/copy-1",
+    "The newest shop/copy-*": "shop/copy-2",
+    "shop/heartbeat": "shop/heartbeat",
+    "open/*": "open",
+    "All of shop/": "shop",
+}
 
 
-def copy(source, target):
-    """Copies a folder as if it had stayed in its place."""
-    shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(source, target, ignore=shutil.ignore_patterns("RESERVE", "lock", "*.db-*"))
+def single_cases(names):
+    """Returns each damage of each file. CI runs one damage for each file, as the `sample`."""
+    cases = []
+    for (number, name), how in product(enumerate(names), DAMAGES):
+        size = "sample" if how == DAMAGES[number % len(DAMAGES)] else "full"
+        cases.append(pytest.param(name, how, id=f"{size}-{name}-{how}"))
+    return cases
 
 
-def contents_of(folder):
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+def documented_rows():
+    """Returns the other columns of the manual's two tables, by each entry of the first column."""
+    page = (DOCS / "operations/disaster-recovery.md").read_text().replace("`", "")
+    section = page.partition("## Files of a shop")[2].partition("\n## ")[0]
+    rows = [line.split(" | ") for line in re.findall(r"(?m)^\| (?!File)(.*) \|$", section)]
+    return {name: columns for names, *columns in rows for name in names.split(", ")}
 
 
-class World:
-    """A shop whose backup has ann's 10 USD in one copy, and bob's 7 USD too in the next."""
+def row_name(file):
+    return re.sub(r"/\w+\.key", "/*.key", file)
 
-    def __init__(self, root, upstream):
-        self.root, self.host, self.keys = root, Host(root / "host"), {}
-        self.shop, self.location = Shop(self.host.shop), root / "host/backup"
-        first = f"shop {upstream} --listen 127.0.0.1:0 --backup backup"
-        for line, name, amount, saved in ((first, "ann", 10, "older"), ("shop", "bob", 7, "saved")):
-            code, said = self.start(line, lambda _, x=name, y=amount: self._add(x, y))
-            assert code == 0, said
-            with closing(sqlite3.connect(self.shop.gateway / "gateway.db")) as database:
-                database.execute("PRAGMA wal_checkpoint(TRUNCATE)")  # a command may have it open
-            copy(self.host.home, root / saved)
 
-    @property
-    def files(self):
-        return BackupFiles.of_shop(self.shop.state)
-
-    def _add(self, name, amount):
-        added = self.host.succeed(f"gateway add-customer {name} --managed --json")
-        self.keys[name] = json.loads(added)["api_key"]
-        self.host.succeed(f"top-up credit {name} '{amount} USD' --id {name}")
-        assert not self.back_up().error
-        backup.write_heartbeat(self.shop, self.files, is_running=False)
-
-    def back_up(self):
-        with closing(BackupWriter(self.shop)) as writer:
-            writer.run_round()
-        return self.shop.progress
-
-    def start(self, line, instead_of_gateway):
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(run.server, "run", lambda settings, **_: instead_of_gateway(settings))
-            return self.host.attempt(line, self.host.home)
-
-    def sell(self, settings, balances=(("ann", 10), ("bob", 7))):
-        async def call():
-            async with (
-                Gateway(settings.model_copy(update={"console": None})) as gateway,
-                httpx.AsyncClient(trust_env=False, verify=False, timeout=60) as http,
-            ):
-                body = {"model": next(iter(settings.routes)), "messages": HELLO}
-                url, headers = f"{gateway.url}/chat/completions", {"x-api-key": self.keys["ann"]}
-                for _ in range(300):
-                    reply = await http.post(url, json=body, headers=headers)
-                    if not reply.is_server_error:
-                        break
-                    await asyncio.sleep(0.2)
-                reply.raise_for_status()
-
-        for name, amount in balances:
-            shown = json.loads(self.host.succeed(f"gateway customer show {name} --json"))
-            assert Decimal(shown["available"]) == amount
-        asyncio.run(call())
-        assert not self.back_up().error
-
-    def damage(self, name, how):
-        path = self.host.shop / name
-        if how == "older":
-            (copy if path.is_dir() else shutil.copy)(self.root / "older/shop" / name, path)
-        elif how == "deleted":
-            shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
-        elif path.is_dir():
-            for each in path.iterdir():
-                self.damage(each, how)
-        else:
-            data = path.read_bytes() if path.exists() else b"something"
-            third = len(data) // 3
-            flipped = bytes(each ^ 0x95 for each in data[third : 2 * third]) + data[2 * third :]
-            path.write_bytes(data[:third] + (flipped if how == "corrupted" else b""))
-
-    def follow_advice(self):
-        """Starts the shop, and runs the commands that it advises. Returns all of its output."""
-        line, output = "shop", ""
-        for _ in range(3):
-            code, said = self.start(line, self.sell)
-            output += said
-            if not code:
-                return output
-            assert not re.search("(?i)(delete|remove) (the|it)(?! line| file)", said), said
-            advised = re.findall("`tallystick (shop [^`]*)`", said)
-            assert advised, said
-            line = advised[0].replace("BACKUP", shlex.quote(str(self.location))) + " --yes"
-        raise AssertionError(output)
-
-    def lose_all_but_the_keys(self):
-        shutil.rmtree(self.host.shop)
-        copy(self.root / "older/shop/keys", self.shop.offline_folder)
+def recover_as_documented(world, *damages):
+    """Changes the shop after its backup, damages it, and compares its recovery with the manual."""
+    settings = world.shop.gateway / "gateway.toml"
+    settings.write_text(f"{settings.read_text()}# edited\n")
+    with closing(Database(world.shop.gateway)) as database:
+        (account,) = customers.accounts_named(database, "bob")
+        customers.update(database, customers.get(database, account.hex()), "changed", contact="new")
+    for name, how in damages:
+        world.damage(name, how)
+    advised = set(re.findall(r"--restore|--release", world.follow_advice()))
+    with closing(Database(world.shop.gateway)) as database:
+        is_lost = {
+            "edits of settings": "# edited" not in settings.read_text(),
+            "changes to customers": not customers.get(database, account.hex()).contact,
+            "calls": world.balances.get("ann") == 10,
+        }
+    cures, losses = zip(*(documented_rows()[row_name(name)] for name, _ in damages), strict=True)
+    assert {"--restore"} & set(cures) <= advised <= {cure.partition(",")[0] for cure in cures}
+    assert not [what for what in is_lost if is_lost[what] and what not in " ".join(losses)]
 
 
 @pytest.fixture(scope="module")
 def saved_world(tmp_path_factory, model):  # noqa: F811
-    return World(tmp_path_factory.mktemp("losses"), model.url)
+    return SavedShop(tmp_path_factory.mktemp("losses"), model.url)
 
 
 @pytest.fixture
 def world(saved_world):
     copy(saved_world.root / "saved", saved_world.host.home)
+    saved_world.balances.clear()
     return saved_world
 
 
@@ -170,30 +117,45 @@ def _without_nodes(monkeypatch):
     monkeypatch.setattr(restore._Restore, "_restore_nodes", lambda _: None)
 
 
+def test_the_manual_has_the_files_of_the_matrix():
+    files = *CHECKED, *OF_THE_NODE, *OF_A_RUN, *DERIVED, *IN_THE_BACKUP
+    assert documented_rows().keys() == set(map(row_name, files))
+
+
 @pytest.mark.usefixtures("_without_nodes")
-@pytest.mark.parametrize(("name", "how"), [each for each in CASES if each[0] in CHECKED])
+@pytest.mark.parametrize(
+    ("name", "how"), [*single_cases(CHECKED + OF_A_RUN), ("gateway/gateway.db", "older")]
+)
 def test_a_damaged_file_is_noticed_and_comes_back(world, name, how):
-    path = world.host.shop / name
-    before = path.read_bytes()
-    world.damage(name, how)
-    damaged = [path.read_bytes()] if path.exists() else []
-    assert "--restore" in world.follow_advice()
-    assert "bob" in world.host.succeed("gateway keys")
-    if name not in {"shop.json", "gateway/gateway.db"}:
-        assert path.read_bytes() == before
-        assert [x.read_bytes() for x in world.host.shop.glob(f"replaced-*/{name}")] == damaged
+    recover_as_documented(world, (name, how))
+    if name not in {"shop.json", "gateway/gateway.db", *OF_A_RUN}:
+        saved = world.root / "saved/shop" / name
+        assert (world.host.shop / name).read_bytes() == saved.read_bytes()
+        assert any(world.host.shop.glob(f"replaced-*/{name}")) == (how != "deleted")
+
+
+@pytest.mark.usefixtures("_without_nodes")
+@pytest.mark.parametrize("name", ["encryption_key", "authentication_key"])
+def test_one_flipped_bit_in_a_key_of_the_backup_is_noticed(world, name):
+    key = getattr(world.shop.state, name)
+    world.shop.save_state(**{name: f"{int(key, 16) ^ 1:064x}"})
+    assert "moved aside for the backup's: shop.json." in world.follow_advice()
+    assert getattr(world.shop.state, name) == key
 
 
 def test_an_older_log_and_a_damaged_journal_are_replaced(world):
     world.damage("node-1/db", "older")
     assert "older than its backup" in world.start("shop", world.sell)[1]
-    world.damage("gateway/journal", "corrupted")
-    world.follow_advice()
+    recover_as_documented(world, ("node-1/db", "older"), ("gateway/journal", "corrupted"))
     assert [*world.host.shop.glob("replaced-*/node-1/db")]
 
 
-def test_a_database_and_a_log_that_are_newer_than_the_backup_are_kept(world):
+@pytest.mark.parametrize("has_log", [True, False], ids=["sample", "full"])
+def test_a_database_and_a_log_that_are_newer_than_the_backup_are_kept(world, has_log, request):
     copy(world.root / "older/backup", world.location)
+    if not has_log:
+        world.damage(world.location / "open", "deleted")
+        request.getfixturevalue("_without_ledger")
     world.damage("gateway/meter.key", "deleted")
     world.damage("node-1/identity", "deleted")
     world.follow_advice()
@@ -218,17 +180,13 @@ def test_a_lost_backup_starts_anew_and_a_stopped_node_is_restarted(world):
 
 @pytest.mark.parametrize("name", OF_THE_NODE)
 def test_further_pairs_with_a_file_of_the_node(world, name):
-    generator = random.Random(name)
-    world.damage(name, generator.choice(DAMAGES))
-    world.damage(*generator.choice([each for each in CASES if each[0] not in OF_THE_NODE]))
-    world.follow_advice()
+    choose = random.Random(name).choice
+    recover_as_documented(world, (name, choose(DAMAGES)), (choose(CHECKED), choose(DAMAGES)))
 
 
 @pytest.mark.parametrize("how", DAMAGES)
 def test_further_pairs_of_derived_files(world, how):
-    for name in DERIVED:
-        world.damage(name, how)
-    world.follow_advice()
+    recover_as_documented(world, *product(DERIVED, [how]))
 
 
 def test_without_the_manifest_and_the_newest_copy_a_newer_customer_keeps_its_money(world):
@@ -244,18 +202,10 @@ def test_without_the_manifest_and_the_newest_copy_a_newer_customer_keeps_its_mon
     assert (code, "are lost, including revocations" in said) == (0, True), said
 
 
-@pytest.mark.parametrize("how", DAMAGES)
-@pytest.mark.parametrize(
-    ("name", "message"),
-    [
-        ("shop/copy-1", "has customers, API keys and settings up to"),
-        ("shop/copy-2", "are lost, including revocations"),
-        ("shop/heartbeat", "has no heartbeat"),
-        ("shop", "so are the API keys and the settings"),
-    ],
-)
-def test_a_restore_first_says_what_a_damaged_backup_lacks(world, name, how, message):
-    world.damage(world.location / name, how)
+@pytest.mark.parametrize(("row", "how"), single_cases(IN_THE_BACKUP))
+def test_a_restore_first_says_what_a_damaged_backup_lacks(world, row, how):
+    message, _ = documented_rows()[row]
+    world.damage(world.location / IN_THE_BACKUP[row], how)
     world.lose_all_but_the_keys()
     before = contents_of(world.location)
     code, said = world.start("shop --restore backup", None)
@@ -263,14 +213,18 @@ def test_a_restore_first_says_what_a_damaged_backup_lacks(world, name, how, mess
     assert contents_of(world.location) == before
 
 
-def test_a_customer_in_damaged_log_comes_back_from_the_database(world):
+def test_a_customer_and_a_provider_in_damaged_log_come_back(world):
     copy(world.root / "older/backup/open", world.location / "open")
     world.lose_all_but_the_keys()
 
     def sell(settings):
         world.sell(settings, [("ann", 10)])
-        shown = json.loads(world.host.succeed("gateway customer show bob --json"))
-        assert Decimal(shown["available"]) == 7
+        for name in ("bob", "bob.USD"):  # the address book has both names
+            world.host.succeed(f"top-up credit {name} '1 USD' --id later-{name}")
+        assert world.available("bob") == 9
+        log = world.host.succeed("gateway audit-log --json")
+        world.host.succeed(re.search("`tallystick (gateway remove-provider lab)`", log)[1])
+        world.add_provider("lab-2")
 
     code, said = world.start("shop --restore backup --yes", sell)
     assert (code, "Damage to the backup has lost records" in said) == (0, True), said
@@ -315,6 +269,28 @@ def test_copies_follow_changes_are_bounded_and_never_take_in_damage(world):
         world.damage(f"gateway/{name}", "deleted")
         assert message in world.back_up().error
     assert contents_of(world.location) == before
+
+
+@pytest.mark.usefixtures("_without_ledger")
+@pytest.mark.parametrize("name", ["gateway/gateway.toml", "shop.json", "tallystick.toml"])
+def test_a_revocation_is_saved_with_the_last_files_that_worked(world, name):
+    def fail():
+        raise ConnectionRefusedError
+
+    path = world.host.shop / name
+    files, intact = world.files, path.read_bytes()
+    with closing(BackupWriter(world.shop)) as writer:
+        writer.run_round()
+        world.host.succeed("gateway rotate bob")
+        if name == "tallystick.toml":  # still valid, so only the connection fails
+            path.write_bytes(intact.replace(b"127.0.0.1", b"127.0.0.3"))
+            writer._copy_ledger = fail
+        else:
+            world.damage(name, "corrupted")
+        writer.run_round()
+    assert world.shop.progress.error
+    newest = files.newest_copy()
+    assert (newest.header.number, newest.decrypt(world.shop.operator_key(""))[name]) == (3, intact)
 
 
 def test_only_the_offline_folder_reads_a_copy_and_no_stranger_writes_one(world):
@@ -366,8 +342,50 @@ def test_a_copy_starts_with_release_and_then_its_original_does_not(world):
     moved = Shop(shutil.copytree(world.host.shop, world.host.home / "moved"))
     _, said = world.start("shop --dir moved", None)
     assert world.start(re.search("`tallystick (shop.*--release)`", said)[1], None)[0] == 0
-    backup.write_heartbeat(moved, world.files, is_running=True)
+    Fence(moved).write_heartbeat(is_running=True)
     assert "no longer sells" in world.start("shop", None)[1]
+    shutil.rmtree(world.location)
+    assert "no longer sells" in world.start("shop", None)[1]
+
+
+@pytest.mark.usefixtures("_without_nodes")
+def test_a_fresh_heartbeat_stops_a_clone_but_not_a_restart(world):
+    copy(world.host.shop, world.host.home / "clone")
+    Fence(world.shop).write_heartbeat(is_running=True)
+    assert "still runs" in world.start("shop --dir clone", None)[1]
+    assert world.start("shop", None)[0] == 0
+
+
+@pytest.mark.usefixtures("_without_nodes")
+def test_a_restored_shop_keeps_its_claim_without_the_note_and_its_own_state(world):
+    restored = Shop(world.host.home / "restored")
+    copy(world.shop.offline_folder, restored.offline_folder)
+    assert world.start("shop --dir restored --restore backup --yes", None)[0] == 0
+    fence = Fence(restored)
+    restored.notes.unlink()
+    fence.write_heartbeat(is_running=False)
+    world.damage(world.location / "shop/restored", "deleted")
+    assert "restored elsewhere" in world.start("shop", None)[1]
+
+
+def test_a_former_backup_does_not_restore_a_shop_that_runs_with_another(world):
+    later = world.host.home / "later"
+    run._change_backup(world.shop, str(later))
+    Fence(world.shop).write_heartbeat(is_running=True)
+    assert "still runs" in world.start("shop --restore backup --yes", None)[1]
+    shutil.rmtree(later)
+    assert f"went on with the backup {later}" in world.start("shop --restore backup", None)[1]
+
+
+def test_a_heartbeat_from_the_future_blocks_a_restore_only_while_it_changes(world, monkeypatch):
+    def beat(_seconds=0):
+        ahead = {"is_running": True, "time_ns": time.time_ns() + 86_400 * 10**9}
+        world.files.write_heartbeat(world.files.read_heartbeat().model_copy(update=ahead))
+
+    beat()
+    for sleep, message in ((beat, "still runs"), (lambda _: None, "add --yes")):
+        monkeypatch.setattr(fencing, "time", SimpleNamespace(time_ns=time.time_ns, sleep=sleep))
+        assert message in world.start("shop --restore backup", None)[1]
 
 
 @pytest.mark.usefixtures("_without_nodes")

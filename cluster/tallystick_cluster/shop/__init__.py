@@ -8,7 +8,8 @@
 | contents | says which files a backup needs, and whether they are intact |
 | backup_files | the encrypted copies, the heartbeat and the restore note in a backup |
 | backup_process | keeps the backup current |
-| backup | turns the backup on, and keeps a replaced or outdated shop from selling |
+| backup | turns the backup on, and starts its process |
+| fencing | keeps two shops from selling with one backup |
 | restore | gets the shop back |
 | run | runs all parts until a signal |
 """

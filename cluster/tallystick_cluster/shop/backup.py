@@ -1,10 +1,5 @@
-"""The shop's side of its backup: turns it on, runs it, and obeys what it finds there.
+"""The shop's side of its backup: turns it on, runs its process, and notices when it is stale."""
 
-Two shops must never sell from one backup. A restore refuses while the heartbeat is fresh, and a
-shop stops when it finds a later restore. A backup that cannot be reached decides nothing.
-"""
-
-import socket
 import subprocess
 import sys
 import time
@@ -21,14 +16,13 @@ from tallystick import (
     write_key_file,
 )
 from tallystick.cli.support.formatting import moment
-from tallystick.cli.support.output import CommandFailed
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import load_book
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.errors import ClusterError
 from tallystick_cluster.shop import limits
-from tallystick_cluster.shop.backup_files import BackupFiles, Heartbeat
+from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Progress, Shop
 from tallystick_gateway.problems import Problem, ProblemKind, translatable
 from tallystick_ledger.errors import LedgerError
@@ -40,21 +34,6 @@ from tallystick_node.peers.identity import GENESIS_FILE
 
 # What an unreachable or damaged backup, or a damaged shop, can raise.
 ERRORS: Final = (ClusterError, LedgerError, NodeError, OSError)
-
-
-class ShopReplacedError(CommandFailed):
-    """Another shop has taken this one's place. `restore_ns` is 0 if that shop is a copy."""
-
-    def __init__(self, shop: Shop, restore_ns: int) -> None:
-        if restore_ns:
-            what = f"This shop was restored elsewhere at {moment(restore_ns)}"
-        else:
-            what = "A copy of this shop was started with --release"
-        super().__init__(
-            f"{what}, so {shop.directory} no longer sells.",
-            advice=f"Keep the directory, and use the other shop. {shop.restore_advice()}",
-        )
-        self.restore_ns = restore_ns
 
 
 def describe_error(error: Exception) -> str:
@@ -109,58 +88,11 @@ def turn_on(shop: Shop, location: str) -> None:
             write_key_file(shop.auditor_key_file, auditor)
         files = BackupFiles.of_operator(location, operator)
         shop.gather_offline_folders()
-        shop.save_state(
-            encryption_key=files.encryption_key.hex(),
-            authentication_key=files.authentication_key.hex(),
-        )
+        shop.save_backup_keys(files.encryption_key, files.authentication_key)
     create_archive(shop, location)
     load_book(shop.directory).save()  # in case it was lost, because each copy needs it
     shop.save_progress(Progress())
     shop.save_state(backup=location)
-
-
-def require_not_replaced(shop: Shop, files: BackupFiles) -> Heartbeat | None:
-    """Returns the last heartbeat of this shop or of its original.
-
-    Raises:
-        ShopReplacedError: The backup has a later restore, or the heartbeat of a later shop.
-    """
-    state = shop.state
-    restore_ns = files.last_restore_ns(Genesis.decode(shop.layout.genesis))
-    if restore_ns > state.restored_ns:
-        raise ShopReplacedError(shop, restore_ns)
-    heartbeat = files.read_heartbeat()
-    if heartbeat is None or heartbeat.restored_ns != state.restored_ns:
-        return None
-    if heartbeat.released_ns > state.released_ns:
-        raise ShopReplacedError(shop, 0)
-    return heartbeat
-
-
-def require_stopped(heartbeat: Heartbeat | None) -> None:
-    """Raises `CommandFailed` if the shop that wrote a heartbeat may still sell."""
-    if heartbeat and (left_s := heartbeat.fresh_for_s(time.time_ns())):
-        raise CommandFailed(
-            f"The shop still runs on {heartbeat.host}: its last heartbeat is from "
-            f"{moment(heartbeat.time_ns)}.",
-            advice=f"Stop that shop. If it has just failed, try again in {left_s:,} s.",
-        )
-
-
-def write_heartbeat(shop: Shop, files: BackupFiles, *, is_running: bool) -> None:
-    """Raises `ShopReplacedError` instead, if another shop has taken over."""
-    require_not_replaced(shop, files)
-    state = shop.state
-    heartbeat = Heartbeat(
-        time_ns=time.time_ns(),
-        host=socket.gethostname(),
-        is_running=is_running,
-        restored_ns=state.restored_ns,
-        released_ns=state.released_ns,
-        progress=shop.progress.model_copy(update={"error": ""}),  # an error may quote a setting
-    )
-    if files.exists():
-        files.write_heartbeat(heartbeat)
 
 
 def find_problem(shop: Shop, started_ns: int) -> Problem | None:

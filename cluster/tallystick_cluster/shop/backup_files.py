@@ -44,7 +44,10 @@ _TIME_BYTES: Final = 8
 
 
 class Heartbeat(BaseModel, frozen=True):
-    """A shop's sign of life. `restored_ns` and `released_ns` come from its `ShopState`."""
+    """A shop's sign of life. `restored_ns` and `released_ns` come from its `ShopState`.
+
+    A shop that changes to another backup leaves that `next_location` in its last heartbeat.
+    """
 
     time_ns: int
     host: str
@@ -52,6 +55,7 @@ class Heartbeat(BaseModel, frozen=True):
     restored_ns: int
     released_ns: int
     progress: Progress
+    next_location: str = ""
 
     def fresh_for_s(self, now_ns: int) -> int:
         """Returns for how much longer the shop must be assumed to run, or 0."""

@@ -20,9 +20,10 @@ from tallystick.texts.text_files import locked
 from tallystick_admin.backup import MIB
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_cluster.shop import contents, limits
-from tallystick_cluster.shop.backup import ERRORS, describe_error, require_not_replaced
-from tallystick_cluster.shop.backup_files import BackupFiles, CopyHeader
+from tallystick_cluster.shop.backup import ERRORS, describe_error
+from tallystick_cluster.shop.backup_files import CopyHeader
 from tallystick_cluster.shop.directory import Shop
+from tallystick_cluster.shop.fencing import Fence
 from tallystick_gateway.store import maintenance
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.throttle import Throttle
@@ -47,12 +48,15 @@ class BackupWriter:
 
     def __init__(self, shop: Shop) -> None:
         self._shop = shop
-        self._files = BackupFiles.of_shop(shop.state)
+        self._fence = Fence(shop)
+        self._files = self._fence.files
         self._progress = shop.progress
         self._follower: _LedgerFollower | None = None
         self._newest: CopyHeader | None = None
         self._verified_s = 0.0
-        self._node_files: dict[str, bytes] = {}  # also those of a node that has since been lost
+        # The last intact versions, which stand in for files that are lost or damaged later.
+        self._shop_files: dict[str, bytes] = {}
+        self._node_files: dict[str, bytes] = {}
 
     def close(self) -> None:
         if self._follower:
@@ -62,12 +66,16 @@ class BackupWriter:
         started_ns = time.time_ns()
         self._update(error="")
         with self._noting_errors():
-            require_not_replaced(self._shop, self._files)
+            self._fence.require_not_replaced()
             if not self._files.exists():
                 raise BackupError(f"no backup found in {self._files.storage}")
-            with self._noting_errors():  # revocations must be saved while the ledger is down
+            # Revocations must also be saved while the ledger is down, or a setting is invalid.
+            with self._noting_errors():
                 self._copy_ledger()
-            self._copy_files()
+            with self._noting_errors():
+                self._read_files(has_reached_ledger=not self._progress.error)
+            if self._shop_files:
+                self._copy_files()
         if not self._progress.error:
             self._update(complete_ns=started_ns)
         with suppress(OSError):  # the shop then reports the backup as stale
@@ -93,7 +101,7 @@ class BackupWriter:
 
     def _copy_files(self) -> None:
         """Writes an encrypted copy if the database or a file differs from the newest copy."""
-        files, newest = self._read_files(), self._newest_header()
+        files, newest = self._shop_files | self._node_files, self._newest_header()
         with contents.open_database(self._shop, self._progress.audit_entry) as database:
             # Both are read before the rows, so a change in between is copied again next time.
             audit_entry = contents.last_audit_entry(database)
@@ -113,11 +121,13 @@ class BackupWriter:
         self._newest = newest
         self._update(copy_number=newest.number, audit_entry=newest.audit_entry)
 
-    def _read_files(self) -> dict[str, bytes]:
+    def _read_files(self, *, has_reached_ledger: bool) -> None:
         files, layout = contents.read_files(self._shop), self._shop.layout
+        if self._shop_files and not has_reached_ledger:
+            files |= {name: self._shop_files[name] for name in contents.CONNECTION_FILES}
+        self._shop_files = files
         for node in layout.nodes:
             self._node_files |= contents.read_node_files(layout.node_directory(node.raft_id))
-        return files | self._node_files
 
     def _fingerprint(self, files: dict[str, bytes], of_database: bytes) -> str:
         macs = (self._files.mac(f"file {name}", files[name]) for name in sorted(files))

@@ -42,6 +42,8 @@ _REQUIRED: Final = (
     CA_CERTIFICATE_FILE,
     GENESIS_FILE,
 )
+# Only a connection to the ledger shows that these files are intact.
+CONNECTION_FILES: Final = (PROFILE_FILE, CA_CERTIFICATE_FILE, GENESIS_FILE)
 # Settings, keys, certificates, tokenizers and chat templates.
 _GATEWAY_PATTERNS: Final = ("*.toml", "*.key", "*.pem", "*.json", "*.jinja", "secret", "secret.old")
 
@@ -57,6 +59,8 @@ def load_settings(shop: Shop, *, has_backup: bool) -> Settings:
     for name in (*_REQUIRED, BOOK_FILE) if has_backup else _REQUIRED:
         if not (shop.directory / name).is_file():
             raise ConfigurationError(f"{shop.directory / name} is missing.")
+    if not shop.state.is_ready:
+        raise ConfigurationError(f"{shop.notes} is damaged.")
     with _parsing(shop.directory / CLUSTER_FILE):
         layout = shop.layout
     with _parsing(shop.directory / CA_CERTIFICATE_FILE):

@@ -4,17 +4,19 @@ DIR/shop.json             the `ShopState`; mode 0600
 DIR/keys/                 the offline folder, with the CA in authority/ and the nodes' keep/
 DIR/auditor.key           the AUDIT key with which the backup reads the ledger
 DIR/backup-progress.json  the `Progress` of the backup
+DIR/last-heartbeat        the time of the last heartbeat that this directory has sent
 DIR/RESTORING             exists from the start of a restore to its end
 DIR/replaced-TIME/        what a restore has replaced. Nothing is ever deleted
 """
 
+import hashlib
 import shlex
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, Self
 
-from pydantic import BaseModel, Field, ValidationError
+from pydantic import BaseModel, Field, ValidationError, model_validator
 
 from tallystick import Client, ConfigurationError, SigningKey, read_key_file
 from tallystick.profile import KEYS_DIRECTORY
@@ -37,9 +39,10 @@ class ShopState(BaseModel, frozen=True):
         backup: The backup's location, or "".
         encryption_key: The public key to which the backup's copies are encrypted.
         authentication_key: The key of the copies' and the heartbeat's MACs.
+        key_checksum: Covers both keys, because a damaged key would make every new copy useless.
         restored_ns: The time of the last restore that this shop continues.
         released_ns: When this shop last took the place of its original, with --release.
-        replaced_ns: The time of a restore that has replaced this shop, which then never sells.
+        why_replaced: How another shop has replaced this shop, which then never sells, or "".
         is_just_restored: Whether the shop has not sold since its restore.
     """
 
@@ -48,10 +51,18 @@ class ShopState(BaseModel, frozen=True):
     backup: str = ""
     encryption_key: _HexKey = ""
     authentication_key: _HexKey = Field(default="", repr=False)
+    key_checksum: str = ""
     restored_ns: int = 0
     released_ns: int = 0
-    replaced_ns: int = 0
+    why_replaced: str = ""
     is_just_restored: bool = False
+
+    @model_validator(mode="after")
+    def _check_keys(self) -> Self:
+        keys = bytes.fromhex(self.encryption_key + self.authentication_key)
+        if (keys or self.backup) and self.key_checksum != hashlib.sha256(keys).hexdigest():
+            raise ValueError("the backup's keys do not match their checksum")
+        return self
 
 
 class Progress(BaseModel, frozen=True):
@@ -105,6 +116,10 @@ class Shop(DevMarket):
         return self.directory / "RESTORING"
 
     @property
+    def heartbeat_file(self) -> Path:
+        return self.directory / "last-heartbeat"
+
+    @property
     def progress_file(self) -> Path:
         return self.directory / "backup-progress.json"
 
@@ -116,6 +131,13 @@ class Shop(DevMarket):
 
     def save_progress(self, progress: Progress) -> None:
         write_text(self.progress_file, progress.model_dump_json() + "\n")
+
+    def save_backup_keys(self, encryption_key: bytes, authentication_key: bytes) -> None:
+        self.save_state(
+            encryption_key=encryption_key.hex(),
+            authentication_key=authentication_key.hex(),
+            key_checksum=hashlib.sha256(encryption_key + authentication_key).hexdigest(),
+        )
 
     def operator_key(self, needed_by: str) -> SigningKey:
         """Reads the operator's key, or raises `ConfigurationError` if it is offline."""

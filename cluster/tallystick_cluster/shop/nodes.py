@@ -58,7 +58,8 @@ def wait_for_leader(shop: Shop, timeout_s: float = float("inf")) -> None:
             has_explained = True
             typer.echo(
                 f"Waiting for a majority of the nodes {sorted(voters)}, or for all of them after a "
-                f"copy or a restore. See {manage.LOG_FILE} in their directories.",
+                f"copy or a restore. See {manage.LOG_FILE} in their directories. If the nodes "
+                f"have a leader, the shop's own files are damaged. {shop.restore_advice()}",
                 err=True,
             )
         time.sleep(20 * POLL_S if has_explained else 2 * POLL_S)
@@ -113,6 +114,7 @@ def set_host(shop: Shop, host: str) -> None:
     try:
         current = NodeConfig.load(directory).nodes[node.raft_id]
     except NodeError:  # it is lost, which must not keep the shop from selling
+        typer.echo(f"Warning: --host is ignored until {directory} is recovered.", err=True)
         return
     if (current.client, current.peer) == (place.client, place.peer):
         return

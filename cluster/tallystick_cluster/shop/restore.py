@@ -32,17 +32,21 @@ from tallystick_admin.commands.restore import restore as restore_ledger
 from tallystick_cluster import manage
 from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.shop import contents, limits, nodes
-from tallystick_cluster.shop.backup import ERRORS, describe_error, require_stopped
+from tallystick_cluster.shop.backup import ERRORS, describe_error
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Progress, Shop
+from tallystick_cluster.shop.fencing import require_stopped
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import journal_path
 from tallystick_gateway.store.engine import SQLITE_FILE
+from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restore_missing_files
+from tallystick_node.backups.files import BackupError, LaterFormatError, Manifest
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, INCARNATION_FILE
@@ -68,7 +72,7 @@ class _Restore:
         self._operator = shop.operator_key("--restore")
         self._backup = BackupFiles.of_operator(location, self._operator)
         self._heartbeat = self._backup.read_heartbeat()
-        require_stopped(self._heartbeat)
+        self._require_stopped()
         if (copy := self._backup.newest_copy()) is None:
             raise CommandFailed(
                 f"{location} has no intact copy of a shop that belongs to {shop.offline_folder}.",
@@ -78,9 +82,31 @@ class _Restore:
         self._header, self._files = copy.header, copy.decrypt(self._operator)
         self._database = self._files.pop(contents.DATABASE)
         self._genesis = Genesis.decode(self._files[GENESIS_FILE])
-        self._survey_archive()
+        self._fatal_damage = ""
+        try:
+            self._survey_archive()
+        except LaterFormatError:
+            raise
+        except BackupError as error:
+            self._do_without_archive(error)
         self._aside = shop.directory / f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}"
         self._local, self._running = self._find_nodes()
+        has_node_data = any(shop.directory.glob(f"node-*/{INCARNATION_FILE}"))
+        if not (self._has_majority_elsewhere or has_node_data):
+            self._require_archive()
+
+    def _require_stopped(self) -> None:
+        """Checks the heartbeat here, and in each later backup of the shop that can be read."""
+        heartbeat, visited = self._heartbeat, {"", self._location}
+        require_stopped(self._backup, heartbeat)
+        while heartbeat and heartbeat.next_location not in visited:
+            visited.add(heartbeat.next_location)
+            try:
+                later = BackupFiles.of_operator(heartbeat.next_location, self._operator)
+                heartbeat = later.read_heartbeat()
+            except (*ERRORS, TallystickError):
+                return
+            require_stopped(later, heartbeat)
 
     def _survey_archive(self) -> None:
         """Finds how much of the ledger's log survives in the backup."""
@@ -90,6 +116,25 @@ class _Restore:
             self._decisions = found.backup.restorations
             self._members, _ = read_members(found.backup, self._genesis)
         self._membership = self._manifest.membership(self._genesis)
+
+    def _do_without_archive(self, error: BackupError) -> None:
+        """Goes on as with an empty log, because nodes may still have the ledger."""
+        self._fatal_damage = describe_error(error)
+        self._manifest, self._losses, self._decisions = Manifest(), [], ()
+        self._members = MembersFile(self._genesis)
+        with suppress(LedgerError, UnicodeError):
+            content = self._backup.storage.read(file_name(self._genesis.ledger_id)) or b""
+            members = MembersFile.parse(content.decode())
+            members.verify(self._genesis)
+            self._members = members
+        self._membership = History.kept(self._members).newest
+
+    def _require_archive(self) -> None:
+        if self._fatal_damage:
+            raise CommandFailed(
+                "Damage to the backup has lost the whole ledger, and no majority of its nodes was "
+                f"found. {self._fatal_damage}"
+            )
 
     def _find_nodes(self) -> tuple[set[int], set[int]]:
         """Returns the Raft IDs of the shop's own nodes, and those of the others that run."""
@@ -122,16 +167,36 @@ class _Restore:
             )
         else:
             until_ns = max(self._header.time_ns, reached.complete_ns)
-            lines.append(f"The backup has {what} up to {moment(until_ns)}.")
+            lines.append(
+                f"The backup has {what} up to {moment(until_ns)}. Repeat any later revocation, "
+                "removal or pause."
+            )
         if self._heartbeat is None:
             lines.append("The backup has no heartbeat: make sure that the original has stopped.")
+        elif later := self._heartbeat.next_location:
+            lines.append(
+                f"The shop went on with the backup {later}. Restore from there, unless it is lost. "
+                "A restore from here does not stop the original: make sure that it has stopped."
+            )
         if self._shop.gateway.exists() or any(self._shop.directory.glob("node-*")):
             lines.append(f"A newer, intact database or log in {self._shop.directory} is kept.")
+        if differing := self._differing_files():
+            lines.append(f"These files are moved aside for the backup's: {', '.join(differing)}.")
         return "\n".join(lines)
+
+    def _differing_files(self) -> list[str]:
+        home = self._shop.directory
+        return [
+            name
+            for name, content in sorted(self._files.items())
+            if (home / name).is_file() and (home / name).read_bytes() != content
+        ]
 
     def _describe_ledger(self, reached: Progress) -> str:
         if self._has_majority_elsewhere:
             return f"Nodes {sorted(self._running)} still run the ledger, so no call is lost."
+        if self._fatal_damage:
+            return "The backup's log is unusable, so the calls come only from the shop's own nodes."
         manifest = self._manifest
         last, until_ns = manifest.next_sequence - 1, max(0, manifest.next_timestamp_ns - 1)
         missing = reached.last_sequence - last
@@ -167,10 +232,12 @@ class _Restore:
             self._set_aside(journal_path(shop.gateway, 0))
         self._require_no_new_heartbeat()
         earlier_ns = max(shop.state.restored_ns, self._backup.last_restore_ns(self._genesis))
+        if self._heartbeat:
+            earlier_ns = max(earlier_ns, self._heartbeat.restored_ns)
         restored_ns = max(time.time_ns(), earlier_ns + 1)
         shop.save_progress(Progress(copy_number=self._header.number))
         shop.save_state(
-            backup=self._location, restored_ns=restored_ns, replaced_ns=0, is_just_restored=True
+            backup=self._location, restored_ns=restored_ns, why_replaced="", is_just_restored=True
         )
         self._backup.write_restore(restored_ns, self._genesis, self._operator)
         shop.restore_marker.unlink()
@@ -181,7 +248,7 @@ class _Restore:
         if self._backup.read_heartbeat() != self._heartbeat:
             raise CommandFailed(
                 "The original shop has run again during the restore.",
-                advice="Use that shop, or stop it and repeat the restore.",
+                advice="Stop that shop, and repeat the restore.",
             )
 
     def _set_aside(self, *paths: Path) -> None:
@@ -286,6 +353,7 @@ class _Restore:
             )
 
     def _restore_ledger(self) -> None:
+        self._require_archive()
         shop = self._shop
         options = Options(profile=shop.directory, key=shop.operator_key_file.absolute())
         for directory in map(shop.layout.node_directory, sorted(self._local)):

@@ -19,9 +19,9 @@ from tallystick_admin.errors import NodeFailedError
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, write_client_profile
 from tallystick_cluster.shop import backup, contents, limits, nodes, setup
-from tallystick_cluster.shop.backup import ERRORS, BackupProcess, ShopReplacedError
-from tallystick_cluster.shop.backup_files import BackupFiles
+from tallystick_cluster.shop.backup import ERRORS, BackupProcess
 from tallystick_cluster.shop.directory import CUSTODY_SEED, Progress, Shop
+from tallystick_cluster.shop.fencing import Fence, ShopReplacedError, require_stopped
 from tallystick_gateway import ApiKeys, Settings, background
 from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers import custody
@@ -96,9 +96,19 @@ def running_ledger(shop: Shop, options: StartOptions) -> Iterator[Settings]:
             if shop.state.is_just_restored:
                 asyncio.run(_recover_customers(shop, settings))
         if options.is_new_backup(shop):
-            backup.turn_on(shop, options.backup)
+            _change_backup(shop, options.backup)
         write_client_profile(shop.layout)
         yield settings
+
+
+def _change_backup(shop: Shop, location: str) -> None:
+    """Turns on a backup. The former backup learns of it, because its heartbeat now stops."""
+    former = Fence(shop) if shop.state.backup else None
+    reached = shop.progress
+    backup.turn_on(shop, location)
+    if former:
+        with suppress(*ERRORS, TallystickError):  # often, the former backup is lost
+            _with_timeout(partial(former.leave, location, reached))
 
 
 def check(shop: Shop, options: StartOptions) -> Progress:
@@ -107,8 +117,8 @@ def check(shop: Shop, options: StartOptions) -> Progress:
         keeps_backup = bool(shop.state.backup) and not options.is_new_backup(shop)
         contents.load_settings(shop, has_backup=keeps_backup)
         contents.check_journal(shop)
-    if shop.state.replaced_ns:
-        raise ShopReplacedError(shop, shop.state.replaced_ns)
+    if shop.state.why_replaced:
+        raise ShopReplacedError(shop, shop.state.why_replaced)
     reached = _consult_backup(shop, options)
     with advising_restore(shop), suppress(DatabaseUnavailable):  # the gateway waits for PostgreSQL
         contents.check_database(shop, reached.audit_entry)
@@ -131,19 +141,17 @@ def _consult_backup(shop: Shop, options: StartOptions) -> Progress:
     if (restored_ns := max(by_hand_ns, default=0)) > state.restored_ns:  # by `tallystick restore`
         shop.save_state(restored_ns=restored_ns)
         shop.save_progress(Progress())
-    heartbeat = None
+    fence, heartbeat = Fence(shop), None
     try:
-        files = BackupFiles.of_shop(state)
         if options.backup == state.backup:
             _with_timeout(partial(backup.create_archive, shop, state.backup))
-        heartbeat = _with_timeout(partial(backup.require_not_replaced, shop, files))
-    except ShopReplacedError as error:
-        shop.save_state(replaced_ns=error.restore_ns)
+        heartbeat = _with_timeout(fence.require_not_replaced)
+    except ShopReplacedError:
         raise
     except (*ERRORS, TallystickError) as error:
         _LOG.warning("Cannot read the backup %s: %s", state.backup, backup.describe_error(error))
-    if options.releases:
-        backup.require_stopped(heartbeat)
+    if heartbeat and (options.releases or not fence.has_written(heartbeat)):
+        require_stopped(fence.files, heartbeat)
     if options.is_new_backup(shop):
         return Progress()
     known = [shop.progress, heartbeat.progress] if heartbeat else [shop.progress]
@@ -224,6 +232,7 @@ class _Monitor:
         self.replaced: ShopReplacedError | None = None
         self._shop = shop
         self._has_backup = bool(shop.state.backup)
+        self._fence = Fence(shop)
         self._process = BackupProcess(shop.directory)
         self._restarter = nodes.NodeRestarter(shop)
         self._started_ns = time.time_ns()
@@ -252,12 +261,10 @@ class _Monitor:
         self._stack.callback(stop.set)
 
     def _beat(self, stop: threading.Event) -> None:
-        files = None
         while True:
             is_running = not stop.is_set()
             try:
-                files = files or BackupFiles.of_shop(self._shop.state)
-                backup.write_heartbeat(self._shop, files, is_running=is_running)
+                self._fence.write_heartbeat(is_running=is_running)
             except ShopReplacedError as error:
                 self._stop_selling(error)
                 return
@@ -269,8 +276,6 @@ class _Monitor:
 
     def _stop_selling(self, reason: ShopReplacedError) -> None:
         self.replaced = reason
-        with suppress(OSError):
-            self._shop.save_state(replaced_ns=reason.restore_ns)
         if not self._is_closing:
             os.kill(os.getpid(), signal.SIGTERM)
 

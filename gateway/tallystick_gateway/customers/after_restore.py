@@ -58,12 +58,14 @@ from tallystick_gateway.store.customers import CLOSED, CLOSING, Customer
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.key_rows import ApiKey
 from tallystick_gateway.store.members import Member
+from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 
 LOST_CHANGE: Final = "alert.lost_change"
 _HANDLED: Final = "restore.handled"
 _LEASE: Final = "restore"  # no account has this name
 _CLOCK_MARGIN_NS: Final = 3_600 * 10**9  # between the gateway and whoever signed the restore
 _LOG: Final = logging.getLogger("tallystick.gateway")
+_Party = Customer | ProviderFile
 
 
 class RestoreHandler:
@@ -142,6 +144,7 @@ class _Repair(Customers):
                 elif self._restore:
                     await self._check_unmanaged(team, histories[team.account])
         if self._restore:
+            await self._report_lost_providers()
             await retry_payments()
             for team in await to_thread(customers.managed, self.database):
                 if not team.is_open:
@@ -286,6 +289,16 @@ class _Repair(Customers):
             for period, amount in budgets.describe(self.amounts, lost).items():
                 await self._report(team, f"Its owner must set {what} again: {period} {amount}.")
 
+    async def _report_lost_providers(self) -> None:
+        joined = await to_thread(ProviderStore(self.database).all)
+        for file in (each.file for each in joined if not each.is_removed):
+            if await self._read_account(file, file.signer(file.meter_key)) is None:
+                await self._report(
+                    file,
+                    "The provider's account or key is lost or revoked. Run `tallystick gateway "
+                    f"remove-provider {file.name}`, and invite it again under a new name.",
+                )
+
     async def _can_pay(self, team: Customer, member: Member) -> bool:
         payer = member.payer()
         if payer.signer:
@@ -293,9 +306,9 @@ class _Repair(Customers):
         mandates = [payer.mandate] if payer.mandate else []
         return not mandates or all(await self.client.rows.get(MandateRow, mandates))
 
-    async def _read_account(self, team: Customer, signer: Signer) -> AccountRow | None:
+    async def _read_account(self, party: _Party, signer: Signer) -> AccountRow | None:
         with suppress(AccessDenied):
-            return await self.client.accounts.get(team.id, signer=signer)
+            return await self.client.accounts.get(party.account, signer=signer)
         return None
 
     def _members(self, team: Customer) -> list[_KnownMember]:
@@ -341,8 +354,8 @@ class _Repair(Customers):
         except (AccessDenied, ConfigurationError, DebitPending, RecordRefused, UnknownKey) as error:
             await self._report(team, error.details)
 
-    async def _report(self, team: Customer, problem: str) -> None:
+    async def _report(self, party: _Party, problem: str) -> None:
         once = f"{self._restore.epoch if self._restore else 0} {problem}"
-        alert = partial(audit_log.notify, self.database, LOST_CHANGE, team.name, once)
-        if await to_thread(alert, account=team.account, problem=problem):
-            _LOG.warning("After the restore, %s needs attention. %s", team.name, problem)
+        alert = partial(audit_log.notify, self.database, LOST_CHANGE, party.name, once)
+        if await to_thread(alert, account=party.account, problem=problem):
+            _LOG.warning("After the restore, %s needs attention. %s", party.name, problem)
