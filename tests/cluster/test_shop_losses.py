@@ -222,8 +222,7 @@ def test_a_customer_and_a_provider_in_damaged_log_come_back(world):
         for name in ("bob", "bob.USD"):  # the address book has both names
             world.host.succeed(f"top-up credit {name} '1 USD' --id later-{name}")
         assert world.available("bob") == 9
-        log = world.host.succeed("gateway audit-log --json")
-        world.host.succeed(re.search("`tallystick (gateway remove-provider lab)`", log)[1])
+        assert "again under a new name" in world.host.succeed("gateway audit-log --json")
         world.add_provider("lab-2")
 
     code, said = world.start("shop --restore backup --yes", sell)
@@ -286,7 +285,7 @@ def test_a_revocation_is_saved_with_the_last_files_that_worked(world, name):
             path.write_bytes(intact.replace(b"127.0.0.1", b"127.0.0.3"))
             writer._copy_ledger = fail
         else:
-            world.damage(name, "corrupted")
+            path.write_bytes(intact + b"a typo")
         writer.run_round()
     assert world.shop.progress.error
     newest = files.newest_copy()

@@ -295,8 +295,8 @@ class _Repair(Customers):
             if await self._read_account(file, file.signer(file.meter_key)) is None:
                 await self._report(
                     file,
-                    "The provider's account or key is lost or revoked. Run `tallystick gateway "
-                    f"remove-provider {file.name}`, and invite it again under a new name.",
+                    "The provider's account or key is lost or revoked, so the hub removes the "
+                    "provider. Invite it again under a new name.",
                 )
 
     async def _can_pay(self, team: Customer, member: Member) -> bool:
