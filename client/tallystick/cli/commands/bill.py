@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import date
 from functools import cache
 from operator import itemgetter
-from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import typer
@@ -88,9 +87,10 @@ def bill(
             with kept.snapshot():
                 if by_key or key_names:
                     other = "" if customer == own_name else customer
-                    wanted = _customer_accounts(opened, other, key_names)
+                    listed = key_report.KeyNames.load(key_names)
+                    wanted = _customer_accounts(opened, other, listed)
                     rows = key_report.rows_by_key(
-                        opened, kept, accounts, period, key_names, wanted or None
+                        opened, kept, accounts, period, listed, wanted or None
                     )
                     options.print(key_report.report(rows, month, zone))
                     return
@@ -196,14 +196,14 @@ def _month_range(month: str) -> tuple[str, str]:
 
 
 def _customer_accounts(
-    opened: Session, customer: str, key_names: Path | None = None
+    opened: Session, customer: str, key_names: key_report.KeyNames | None = None
 ) -> set[AccountId]:
     """Returns a customer's accounts, such as `acme.USD` for the name `acme`."""
     if not customer:
         return set()
     known = opened.book.accounts.items()
     found = {entry.id for name, entry in known if name.rpartition(".")[0] == customer}
-    listed = key_report.read_customers(key_names).items()
+    listed = key_names.customers.items() if key_names else ()
     found = found or {account for account, (name, _) in listed if name == customer}
     shown = {account for account, (_, display_name) in listed if display_name == customer}
     if not found and len(shown) == 1:

@@ -254,7 +254,7 @@ class _ExportJob:
                 return count, usage
             if kind is Format.KEYS:
                 of = self.opened, self.kept, self.accounts, self.period
-                rows = key_report.rows_by_key(*of, key_names)
+                rows = key_report.rows_by_key(*of, key_report.KeyNames.load(key_names))
                 return write_rows(paths[0], key_report.COLUMNS, rows, reader), 0
             if kind is Format.INVOICE:
                 when = self.period.from_ns, self.period.to_ns, zone

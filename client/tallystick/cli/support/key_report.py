@@ -1,9 +1,10 @@
 """Sums charges by the API key that a gateway has tagged them with, for `bill` and `export`."""
 
 from collections.abc import Collection
+from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, Self
 
 import typer
 
@@ -27,17 +28,45 @@ KeyNamesOption = Annotated[
 ]
 
 
+@dataclass(frozen=True, slots=True)
+class KeyNames:
+    """The names in the output of `gateway keys --json`.
+
+    Attributes:
+        labels: What reports call each API key, by its tag.
+        customers: The name and the display name of each customer.
+    """
+
+    labels: dict[str, str] = field(default_factory=dict)
+    customers: dict[AccountId, tuple[str, str]] = field(default_factory=dict)
+
+    @classmethod
+    def load(cls, path: Path | None) -> Self:
+        if path is None:
+            return cls()
+        content = read_json(path)
+        try:
+            labels = {key["tag"]: _label_of(key) for key in content["api_keys"]}
+            customers = {
+                AccountId(bytes.fromhex(each["account"])): (str(each["name"]), each["display_name"])
+                for each in content.get("customers", [])
+            }
+        except (AttributeError, KeyError, TypeError, ValueError):
+            raise InvalidArgument(f"{path} is not the output of `gateway keys --json`.") from None
+        return cls(labels, customers)
+
+
 def rows_by_key(
     opened: Session,
     kept: Projection,
     accounts: list[AccountId],
     period: Period,
-    key_names: Path | None,
+    key_names: KeyNames,
     customers: Collection[bytes] | None = None,
 ) -> list[dict[str, str | int | Decimal]]:
     """Returns the accounts' sales and purchases, less refunds. Without a name, a key is its tag."""
-    labels = _read_names(key_names)
-    listed = {account.hex(): name for account, (name, _) in read_customers(key_names).items()}
+    labels = key_names.labels
+    listed = {account.hex(): name for account, (name, _) in key_names.customers.items()}
     names = Names.of(opened)
     rows: list[dict[str, str | int | Decimal]] = []
     for each in iter_exports(opened, kept, accounts, period):
@@ -65,22 +94,6 @@ def report(rows: list[dict[str, str | int | Decimal]], month: str, zone: str) ->
     return Report(data, f"{month}, {zone}: {counted(len(rows), 'key')}.", table=table)
 
 
-def read_customers(path: Path | None) -> dict[AccountId, tuple[str, str]]:
-    """Returns the name and the display name of each customer in a file of key names."""
-    try:
-        customers = read_json(path).get("customers", []) if path else []
-        return {
-            AccountId(bytes.fromhex(each["account"])): (str(each["name"]), each["display_name"])
-            for each in customers
-        }
-    except (AttributeError, KeyError, TypeError, ValueError):
-        raise InvalidArgument(f"{path} is not the output of `gateway keys --json`.") from None
-
-
-def _read_names(path: Path | None) -> dict[str, str]:
-    try:
-        keys = read_json(path)["api_keys"] if path else []
-        members = {x["tag"]: x["member"] for x in keys if x.get("member", "") not in {"", "*"}}
-        return {x["tag"]: str(members.get(x["tag"]) or x.get("label") or x["name"]) for x in keys}
-    except (AttributeError, KeyError, TypeError):
-        raise InvalidArgument(f"{path} is not the output of `gateway keys --json`.") from None
+def _label_of(key: dict[str, object]) -> str:
+    member = "" if key.get("member") == "*" else key.get("member")
+    return str(member or key.get("label") or key["name"])
