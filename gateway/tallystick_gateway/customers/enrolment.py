@@ -79,7 +79,7 @@ def identify(
     for request in requests:
         old = None if request.identity else by_name.get(request.name)
         # A copy has no budget of its own, so its name with a budget means a new member.
-        if old and (old.key.tag == old.member.id or not request.budget):
+        if old and (old.key.is_members_own or not request.budget):
             applicant = Applicant(request, old.member, by_tag[old.key.tag])
         else:
             is_main = request.identity == MAIN and request.is_lead
@@ -127,7 +127,7 @@ def issue(
             admitted.append(replace(member, joined_at=old.joined_at or database.now_s()))
             keys.append(key)
             given = terms.given(each.request.restrictions)
-            if member.identity == MAIN and key.tag == member.id:
+            if member.identity == MAIN and key.is_members_own:
                 key_changes.set_customer_terms(change, team, given)
             elif old.joined_at and member != old:  # its copies follow
                 key_changes.end_kept_terms(change, {} if lead else given, member_id=member.id)

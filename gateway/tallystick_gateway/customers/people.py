@@ -109,7 +109,7 @@ def unlink(teams: Teams, key: ApiKey, by: Actor | None) -> None:
     """Lets the next matching login claim a key's member. The key gets a secret that nobody knows,
     which ends the previous person's sessions and child keys. Copies of the key are revoked.
     """
-    if not rules.may_manage(by, key) or key.tag != key.member_id:
+    if not (rules.may_manage(by, key) and key.is_members_own):
         raise NotFound(f"API key {key.name} not found.")
     with teams.database.change() as change:
         teams.rotate_key(key, by)

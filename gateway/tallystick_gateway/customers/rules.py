@@ -71,7 +71,7 @@ def may_revoke(by: Actor | None, key: ApiKey) -> bool:
 
 def may_rotate(by: Actor | None, key: ApiKey) -> bool:
     """Of other members' keys, a lead rotates neither copies nor child keys."""
-    return _is_own(by, key) or (may_manage(by, key) and key.tag == key.member_id)
+    return _is_own(by, key) or (may_manage(by, key) and key.is_members_own)
 
 
 def _is_own(by: Actor | None, key: ApiKey) -> bool:
@@ -156,7 +156,7 @@ def admit(
         narrowed = terms.combine(member.terms, passed_on)
         member = replace(member, terms={**member.terms, **{x: narrowed[x] for x in passed_on}})
         return with_leads_terms(team, member, given), key
-    if not member.identity or key.tag != member.id:
+    if not (member.identity and key.is_members_own):
         return member, replace(key, terms={**(previous.terms if previous else {}), **given})
     if member.identity == MAIN:
         if given and not new.is_lead:  # the main key's terms apply to the whole team

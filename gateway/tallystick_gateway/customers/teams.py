@@ -88,6 +88,7 @@ class Teams:
         self.settings = settings
         self.amounts = AmountFormat(client, settings.unit)
         self._owner = owner
+        self._unit: UnitId | None = None
 
     async def customer(self, name_or_account: str) -> Customer:
         return await to_thread(customers.get, self.database, name_or_account)
@@ -115,7 +116,7 @@ class Teams:
             budget = rows.get(each.member.first_key, {})
             found.setdefault(each.member.id, MemberState(each.member, each.key, budget))
         limit = rows.get(team.team_key, {})
-        uncovered = await self.outside_limit(team) if limit else []
+        uncovered = await self._outside_limit(team, active) if limit else []
         return TeamState(limit, [*found.values()], [key.name for key in uncovered])
 
     async def limit(self, team: Customer) -> Limits:
@@ -123,10 +124,7 @@ class Teams:
 
     async def outside_limit(self, team: Customer) -> list[ApiKey]:
         """Returns the API keys that a limit of the team would not apply to, without child keys."""
-        active = await to_thread(self._active_keys, team)
-        outside = await spend_keys.outside_limit(self.client, team, _members_of(active))
-        ids = {member.id for member, _ in outside}
-        return [each.key for each in active if each.member.id in ids]
+        return await self._outside_limit(team, await to_thread(self._active_keys, team))
 
     async def add(
         self, team: Customer, new: Sequence[NewMember], by: Actor | None = None
@@ -406,10 +404,12 @@ class Teams:
         return [each.signer for each in payers if each.signer]
 
     async def unit(self) -> UnitId:
-        row = await self.client.accounts.get(self.settings.account)
-        if row is None:
-            raise NotFound("The gateway's own account was not found on the ledger.")
-        return row.unit
+        if self._unit is None:  # an account's unit never changes
+            row = await self.client.accounts.get(self.settings.account)
+            if row is None:
+                raise NotFound("The gateway's own account was not found on the ledger.")
+            self._unit = row.unit
+        return self._unit
 
     @asynccontextmanager
     async def _spend_keys(self, team: Customer) -> AsyncIterator[SpendKeys]:
@@ -437,6 +437,11 @@ class Teams:
                 rows = await self.client.limits(signer=reader)
                 return budgets.by_key((x for x in rows if x.amount < UNLIMITED), await self.unit())
         return {}
+
+    async def _outside_limit(self, team: Customer, active: Sequence[LoadedKey]) -> list[ApiKey]:
+        outside = await spend_keys.outside_limit(self.client, team, _members_of(active))
+        ids = {member.id for member, _ in outside}
+        return [each.key for each in active if each.member.id in ids]
 
     async def _require_same_cover(self, key: ApiKey, new: Signer) -> None:
         """Refuses a SPEND key that would take an API key out of its team's limit."""
@@ -466,7 +471,7 @@ class Teams:
         """Returns the members' own keys, and then their copies."""
         found = key_rows.select(self.database, account=team.account, revoked_at=0)
         heads = [each for each in found if not each.key.parent]
-        return sorted(heads, key=lambda each: each.key.tag != each.member.id)
+        return sorted(heads, key=lambda each: not each.key.is_members_own)
 
     def _keys_of(self, team: Customer, member: str, by: Actor | None = None) -> list[LoadedKey]:
         """Returns an active member's own key and copies, if `by` may manage that member."""

@@ -19,8 +19,19 @@ from tallystick_gateway.store.terms import Terms, combine
 _POSITION_BITS: Final = 24  # for the keys of one change
 
 
+class _KeyOfMember:
+    __slots__ = ()
+    tag: str
+    member_id: str
+
+    @property
+    def is_members_own(self) -> bool:
+        """Whether the key is neither a copy nor a child key."""
+        return self.tag == self.member_id
+
+
 @dataclass(frozen=True, slots=True)
-class StoredKey:
+class StoredKey(_KeyOfMember):
     """One secret of a member. Its row is never deleted or reused. See `ApiKey` for other fields.
 
     Attributes:
@@ -47,7 +58,7 @@ class StoredKey:
 
 
 @dataclass(frozen=True, slots=True)
-class ApiKey:
+class ApiKey(_KeyOfMember):
     """An API key with the terms that apply to it. IDs are hexadecimal, and times Unix seconds.
 
     Attributes:
@@ -190,7 +201,7 @@ def _assemble(key: StoredKey, head: StoredKey, member: Member, customer: Custome
         revoked_at=key.revoked_at,
         tag=key.tag,
         parent=key.parent,
-        label=member.label if key.tag == member.id else key.label,
+        label=member.label if key.is_members_own else key.label,
         member=member.identity if (key.parent or key.tag) == member.id else "",
         is_lead=key.is_lead,
         is_paused=customer.state == PAUSED,
