@@ -154,7 +154,8 @@ async def add_to_account(
     zone: str,
 ) -> str:
     """Adds a member without an identity to any account of `owner`, and returns its secret. It gets
-    only the limits in the request, because programs read them back from the ledger.
+    only the limits in the request, because programs read them back from the ledger. The name of
+    such a member's revoked key creates that key again.
 
     Raises:
         LookupError: It has no such account.
@@ -167,10 +168,17 @@ async def add_to_account(
     if_new = Customer(row.account.hex(), owner.principal.hex(), request.name, zone=zone)
     async with open_spend_keys(client, keys.database, if_new, owner, row.unit) as ledger:
         customers.require_open(ledger.team)
-        applicant = new_applicant(if_new, request)
+        applicant = await to_thread(_unnamed_applicant, keys.database, if_new, request)
         await ledger.register([(applicant.member, request.budget)], zone)
         ((_, secret),) = await to_thread(issue, keys.database, ledger.team, [applicant])
     return secret
+
+
+def _unnamed_applicant(database: Database, team: Customer, request: NewMember) -> Applicant:
+    for old in key_rows.select(database, account=team.account, name=request.name)[-1:]:
+        if old.key.is_members_own and old.member.seed and not old.member.identity:
+            return Applicant(request, old.member, old.stored)
+    return new_applicant(team, request)
 
 
 async def add_mandated(

@@ -162,6 +162,8 @@ class SpendKeys:
         return self.status.get(key) is KeyStatus.ACTIVE
 
     async def _adoptions(self, candidates: Sequence[Member]) -> list[Record]:
+        if not self._is_active(self.team.team_key):
+            return []
         team_key = bytes.fromhex(self.team.team_key)
         return [
             key_records.delegate(chain[-1], team_key)
@@ -271,13 +273,10 @@ async def retire(
 ) -> None:
     """Revokes an unmanaged member's SPEND key with that key itself.
 
-    A member with an identity gets an anchor key, so that its spending still counts if it returns.
-    So does a member under a parent key that the customer chose, whose limits must still apply.
-    Other members get none: their number is unbounded, and the ledger caps the active keys.
+    Where the key's limits must apply if the member returns, the key is rotated to an anchor key.
     """
-    with suppress(KeyRefused, UnknownKey):  # it is revoked already
-        needs_anchor = bool(member.identity) or await _has_own_parent(client, team, spender)
-        if needs_anchor and not member.anchor_key:
+    with suppress(KeyRefused, UnknownKey, AccessDenied):  # it is revoked already
+        if await _needs_anchor(client, database, team, member, spender):
             anchor = new_key()
             anchored = replace(member, anchor_key=anchor.public_key.hex())
             await to_thread(members.save_spend_keys, database, [anchored])
@@ -287,13 +286,33 @@ async def retire(
         await client.keys.revoke(spender.public_key, signer=spender)
 
 
-async def _has_own_parent(client: AsyncClient, team: Customer, spender: Signer) -> bool:
-    """Whether a SPEND key has an ancestor other than its team's key."""
-    try:
-        chain = await delegation_chain(client, spender)
-    except AccessDenied:  # it is revoked already
+async def _needs_anchor(
+    client: AsyncClient, database: Database, team: Customer, member: Member, spender: Signer
+) -> bool:
+    """An anchor counts towards the ledger's cap on active keys, and the number of members without
+    an identity is unbounded. So such a member gets an anchor only if it has something to preserve.
+    """
+    if member.anchor_key:  # a failure or a restore can have lost the rotation
+        anchor = bytes.fromhex(member.anchor_key)
+        return await client.rows.get(KeyRow, [anchor], signer=spender) == [None]
+    if member.identity:
+        return True
+    ancestors = (await delegation_chain(client, spender))[1:]
+    if any(each.hex() != team.team_key for each in ancestors):  # the customer chose that parent
+        return True
+    if not await _has_spending_to_keep(client, member, spender):
         return False
-    return any(each.hex() != team.team_key for each in chain[1:])
+    others = await to_thread(members.select, database, principal=member.principal, identity="")
+    return sum(bool(each.anchor_key) for each in others) < limits.MAX_UNNAMED_ANCHORS
+
+
+async def _has_spending_to_keep(client: AsyncClient, member: Member, spender: Signer) -> bool:
+    rows = await client.limits.of_key(signer=spender)
+    own = (row for row in rows if row.subject.hex() == member.first_key)
+    if not any(row.used_at(client.now_ns()) for row in own):
+        return False
+    (key,) = await client.rows.get(KeyRow, [spender.public_key], signer=spender)
+    return key is not None and not key.until_ns  # an anchor's expiry would end the next key too
 
 
 def new_key() -> SigningKey:

@@ -152,13 +152,13 @@ class Teams:
             raise Rejected("This key does not belong to %(name)s.", name=team.name)
         is_adopted = team_key and team_key != team.team_key and not await self.limit(team)
         budget = await self._budget_of(team, spender.public_key.hex())
+        # The SPEND key brings its own budget, so the request can never mean a revoked copy.
+        new = replace(new, budget={**budgets.LIFTED, **budget})
 
         def store() -> str:
             with self.database.change() as change:
                 (applicant,) = enrolment.identify(self.database, team, [new])
                 _require_spend_key(applicant.member, new.name)
-                if applicant.previous and applicant.previous.acts_for:
-                    acting.require_no_budget(applicant.member.identity, budget)
                 member = applicant.member.with_spend_key(spender.key)
                 members.save_spend_keys(self.database, [member])
                 if is_adopted:

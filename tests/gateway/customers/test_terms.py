@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 from tests.gateway.customers.test_teams import ANN, add, spend_all
 
-from tallystick import KeyStatus, LimitOf, Scope, Signer, SigningKey
+from tallystick import ConnectionFailed, KeyStatus, LimitOf, Scope, Signer, SigningKey
 from tallystick.texts.address_book import load_book
-from tallystick_gateway import Gateway, Payer, Restrictions
+from tallystick_gateway import Gateway, Payer, Restrictions, limits
+from tallystick_gateway.customers import enrolment
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound, Rejected
@@ -83,6 +84,47 @@ async def test_replacing_the_revoked_key_of_a_daily_customer_gives_no_more(selle
     key = seller.service.keys.get("acme")
     assert (key.rate_limit, key.is_lead) == (99, False)
     assert 0 < seller.place.earned <= 500
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_interrupted):
+    async def fail(*_, **__):
+        raise ConnectionFailed("The ledger is unreachable.")
+
+    team, _ = await unmanaged(seller, daily=500)
+    service = seller.service
+    async with Gateway(seller.settings) as gateway:
+        await spend_all(seller, gateway, service.keys.rotate("acme"))
+        if is_interrupted:
+            with monkeypatch.context() as patch:
+                patch.setattr(type(service.client.keys), "rotate", fail)
+                with pytest.raises(ConnectionFailed):
+                    await service.revoke("acme")
+        await service.revoke("acme")
+    await service.replace_key(team)
+    await service.set_budget(team, "acme", {"total": 500})
+    assert await seller.used(team, "acme", "total") == seller.place.earned > 0
+
+
+async def test_key_for_an_account_keeps_its_spending_within_the_cap_on_anchors(seller, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_UNNAMED_ANCHORS", 1)
+    client, keys, market = seller.service.client, seller.service.keys, seller.place.market
+    _, owner = await unmanaged(seller, daily=500)
+    account = (await client.accounts.open(market.unit, signer=owner)).id
+    await market.client.units.issue(market.unit, account, 10_000, signer=market.payer)
+
+    async def issue(name):
+        new = NewMember("", {"total": 500}, name)
+        return await enrolment.add_to_account(client, keys, account, owner, new, "UTC")
+
+    await seller.service.revoke("acme")  # it has spent nothing, so it takes no anchor
+    async with Gateway(seller.settings) as gateway:
+        for name, status in (("within", 402), ("beyond", 200)):
+            await spend_all(seller, gateway, await issue(name))
+            keys.restrict(name, Restrictions(expires_at=LATER))
+            await seller.service.revoke(name)
+            assert (await seller.chat(gateway, await issue(name))).status == status
+            assert keys.get(name).expires_at == LATER
 
 
 async def test_limit_covers_parentless_keys_and_names_the_others(seller):
@@ -279,6 +321,18 @@ async def test_the_name_of_a_revoked_copy_does_not_change_its_members_budget(sel
     await service.revoke("ci")
     await service.add(team, [NewMember("", {"monthly": 9_000}, "ci")])
     assert (await seller.members(team))[ANN].budget["monthly"].amount == 500
+
+
+async def test_the_name_of_a_revoked_copy_does_not_replace_its_members_spend_key(seller):
+    team, owner = await unmanaged(seller, monthly=5_000)
+    service, key = seller.service, SigningKey(b"x" * 32)
+    await service.add(team, [NewMember(ANN, {"monthly": 500}, "bot")])
+    before = service.keys.get("bot")
+    service.keys.make_copy("ci", "bot")
+    await service.revoke("ci")
+    await service.client.keys.add(key, Scope.SPEND, signer=owner)
+    await service.add_authorized(team, NewMember("", name="ci"), Signer(key, owner.principal), "")
+    assert service.keys.get("bot") == before
 
 
 async def test_an_ordinary_key_with_the_main_keys_name_does_not_set_the_teams_terms(seller):

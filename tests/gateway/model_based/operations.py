@@ -19,7 +19,7 @@ from tests.gateway.model_based.arguments import (
 )
 from tests.gateway.model_based.customers import issue_key_by_mandate, issue_own_key
 from tests.gateway.model_based.interfaces import RefusedError
-from tests.gateway.model_based.reference import LATER, PAST, PERIODS, PRICES, Budget, Customer, Key
+from tests.gateway.model_based.reference import LATER, PAST, PERIODS, PRICES, Customer, Key
 from tests.gateway.model_based.sequence import Sequence
 
 from tallystick_gateway import Restrictions
@@ -337,14 +337,12 @@ def revoke_twice(run: Sequence, key: Key, via: str) -> None:
 
 @operation("command", "api")
 def revoke_and_create_again(run: Sequence, key: Key, via: str) -> None:
-    """The member keeps its budget and its terms."""
-    member, customer = key.member, key.customer
+    """The member keeps its budget, its spending and its terms."""
+    customer = key.customer
     assume(key.kind == "original")
     _assume_owner_key(customer, via)
     _revoke(run, key, via)
     run.check(key)
-    if member.kind == "own" and all(each.is_revoked for each in member.keys):
-        member.budget = Budget(member.budget.amounts)  # the ledger has revoked its SPEND key
     if via == "command":
         options = f"--customer {customer.name} {owner_flag(customer)}"
         added = run.shop.command(f"new-key {key.name} {options} {'--lead' if key.is_lead else ''}")
