@@ -31,6 +31,7 @@ class Person:
         subject: The subject as a member's identity: `oidc:SUBJECT`.
         address: The address that the seller trusts, if there is one.
         claimed_addresses: All of the person's addresses, trusted or not.
+        user_names: The person's untrusted names without a domain, in lower case.
         name: For display only, because people can often choose their own.
         groups: The values of the groups claim.
     """
@@ -40,13 +41,15 @@ class Person:
     subject: str
     address: str
     claimed_addresses: frozenset[str]
+    user_names: frozenset[str]
     name: str
     groups: frozenset[str]
 
     @classmethod
     def of(cls, claims: Mapping[str, Any], settings: Oidc) -> Self:
         subject = quote(claims["sub"], safe="|:", errors="backslashreplace")
-        claimed = (_address(claims.get(x)) for x in (settings.address_claim, *_ADDRESS_CLAIMS))
+        claimed = [claims.get(x) for x in (settings.address_claim, *_ADDRESS_CLAIMS)]
+        user_names = (x.partition("@")[0].casefold() for x in claimed if isinstance(x, str))
         groups = claims.get(settings.groups_claim)
         groups = groups if isinstance(groups, list) else [groups]
         return cls(
@@ -54,7 +57,8 @@ class Person:
             issuer=settings.issuer,
             subject=normalize(SUBJECT_PREFIX + subject),
             address=trusted_address(claims, settings),
-            claimed_addresses=frozenset(filter(None, claimed)),
+            claimed_addresses=frozenset(filter(None, map(_address, claimed))),
+            user_names=frozenset(filter(None, user_names)),
             name=_name(claims, has_address=bool(trusted_address(claims, settings))),
             groups=frozenset(group for group in groups if isinstance(group, str)),
         )
@@ -124,7 +128,7 @@ def first_match(person: Person, candidates: Sequence[Candidate]) -> Candidate | 
         )
     unmatched = [x for x in candidates if "@" in x.identity and not x.people]
     similar = [x for x in candidates if x.identity in person.claimed_addresses]
-    if not person.address and (similar or any(x.is_active for x in unmatched)):
+    if not person.address and (similar or unmatched):
         raise Rejected(
             "Your identity provider has sent no trusted e-mail address, so it is unclear which "
             "member you are. Ask the seller to set trusted_domains and address_claim. If you are "
@@ -146,7 +150,7 @@ def _has_name_of(person: Person, member: Candidate) -> bool:
     """Whether a member has the person's full name, or was imported by the person's user name."""
     if member.label and member.label.casefold() == person.name.casefold():
         return True
-    return any(each.partition("@")[0] == member.identity for each in person.claimed_addresses)
+    return member.identity.casefold() in person.user_names
 
 
 def _address(value: object) -> str:

@@ -55,9 +55,10 @@ def test_an_untrusted_address_neither_matches_nor_adds_a_member(id_token, user_i
     assert first_match(doubtful, [Candidate("bot")]) is None
 
 
-def test_an_untrusted_address_does_not_undo_a_removal():
+@pytest.mark.parametrize("claims", [EMAIL, {"email": "other@home.org"}, {}])
+def test_an_untrusted_address_does_not_undo_a_removal(claims):
     with pytest.raises(Rejected, match="no trusted"):
-        first_match(person(EMAIL), [Candidate(ANN.identity, is_active=False)])
+        first_match(person(claims), [Candidate(ANN.identity, is_active=False)])
 
 
 @pytest.mark.parametrize("hint", [{"upn": "ann@x.org"}, {"name": "ann lee"}])
@@ -81,7 +82,10 @@ def test_invalid_settings_are_named(settings):
         person({}, **settings)
 
 
-@pytest.mark.parametrize("imported", [Candidate("ann"), Candidate("alee", "Ann Lee")])
+@pytest.mark.parametrize(
+    "imported", [*map(Candidate, ["ann", "Ann", "al7"]), Candidate("alee", "Ann Lee")]
+)
 def test_a_member_without_an_address_is_not_duplicated(imported):
+    names = {"name": "Ann Lee", "preferred_username": "AL7"}
     with pytest.raises(Rejected, match="may already be"):
-        first_match(person(EMAIL | VERIFIED | {"name": "Ann Lee"}), [imported])
+        first_match(person(EMAIL | VERIFIED | names), [imported])
