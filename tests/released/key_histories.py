@@ -106,11 +106,25 @@ class History:
         self.random.choice(changes)()
 
 
+def remove_before_the_team_changes(keys, seed):
+    """The key `removed` has its own rate limit, and the terms that its team once had."""
+    team = History(keys, seed).team
+    main = teams.NewMember("*", {}, "changed", "", Restrictions(regions=["eu"]), True)
+    for new in (main, teams.NewMember("ann", {}, "removed", "", Restrictions(rate_limit=5))):
+        key = teams.new_key(team, new, members.keys_of(keys, team.account).get("*"))
+        members.issue(keys, team, [(teams.new_member(team, new.identity), key, {})])
+    keys.set_discount("changed", 2_000)
+    keys.revoke("removed")
+    keys.set_discount("changed", 0)
+    keys.restrict("changed", Restrictions(models=["a"], regions=["us"]))
+
+
 def main(directory, count):
     keys = ApiKeys(directory)
     with keys.database.change():
         for seed in range(count):
             History(keys, seed).run()
+        remove_before_the_team_changes(keys, count)
     found = [
         asdict(key) | {"first_key": members.first_keys(keys.database, key.account).get(key.member)}
         for key in keys.all()

@@ -11,7 +11,9 @@ import pytest
 from tests.released.programs import RELEASES, python_sources
 
 from tallystick_gateway import ApiKeys
-from tallystick_gateway.store import members
+from tallystick_gateway.customers import enrolment
+from tallystick_gateway.customers.rules import NewMember
+from tallystick_gateway.store import customers, members
 
 pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 SHOWN_IN_REPORTS = ("name", "account", "tag", "parent", "label", "member", "made_at", "revoked_at")
@@ -38,3 +40,9 @@ def test_no_key_gains_or_loses_anything(tmp_path, customer_count):
             assert (signer.public_key.hex() if signer else "") == old["spend_key"]
         if first_key:  # the ledger counts the member's spending on this key
             assert members.find(keys.database, key.member_id).first_key == first_key
+
+    team = customers.get(keys.database, "changed")
+    returning = enrolment.identify(keys.database, team, [NewMember("ann", name="again")])
+    enrolment.issue(keys.database, team, returning)
+    key = keys.get("again")
+    assert (key.models, key.regions, key.discount, key.rate_limit) == (("a",), ("us",), 0, 5)

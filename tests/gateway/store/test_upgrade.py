@@ -131,6 +131,16 @@ def test_every_kind_of_document_moves_into_its_table(old):
     assert not codes.is_revoked(credited)
 
 
+@on_both
+def test_an_upgrade_ends_the_sessions_that_a_lost_role_could_not(old):
+    with old.transaction() as connection, migrations.open_blueprint(5) as blueprint:
+        writer = migrations.Migration(connection, blueprint, old.first_cipher())
+        (anonymous,) = writer.rows("logins")
+        session = anonymous | {"hash": "session", "person": "ann@example.com"}
+        writer.put("logins", [session, session | {"hash": "link", "is_link": True}])
+    assert {row["hash"] for row in reopen(old).rows(schema.LOGINS)} == {anonymous["hash"], "link"}
+
+
 def test_a_debit_and_its_document_become_one_row(old):
     more = {"sequence": 5, "may_be_lost": True, "repeated_amount": 1, "shortfall": 2**70}
     documents = {"debit cd 1": more | {"envelope": "ab"}, "debits epoch": 2}

@@ -4,6 +4,9 @@ Schema 5 has each key's combined terms. Those of a main key become its customer'
 the terms that differ from those, and any other key keeps all of its own. Where combining these
 layers could give a key anything else than it had, `kept_terms` has the old value. So no key gains
 or loses a power, and nothing changes on the ledger.
+
+A revoked key has missed the later changes to its team's terms. So it keeps nothing that it may have
+inherited, and follows the team's current terms if it is created again.
 """
 
 import hashlib
@@ -58,11 +61,14 @@ CREATE TABLE customer_leases (
 
 @dataclass(slots=True)
 class _History:
-    """What the audit log says about the API keys with one tag."""
+    """What the audit log says about the API keys with one tag. `former_terms` has each
+    field and value that a change has replaced.
+    """
 
     made_at: int = 0
     made_by: str = ""
     set_by_leads: set[str] = field(default_factory=set)
+    former_terms: list[tuple[str, Any]] = field(default_factory=list)
 
 
 def migrate(migration: Migration) -> None:
@@ -105,8 +111,10 @@ def _read_history(entries: list[_Row]) -> dict[str, _History]:
         tag = tags[entry["subject"]] = details["tag"]
         role, _, login = entry["actor"].partition(":")
         lead = tags.get(login.partition(":")[0], "") if role == "customer" else ""
+        found[tag].former_terms.extend(details.get("before", {}).items())
         if entry["action"] == "key.created":
-            found[tag] = _History(entry["time"], lead, {*_SET_BY_LEADS} if lead else set())
+            set_by_leads = {*_SET_BY_LEADS} if lead else set()
+            found[tag] = _History(entry["time"], lead, set_by_leads, found[tag].former_terms)
         elif entry["action"] == "key.rotated":
             found[tag].made_by = found[tag].made_by if lead == tag else lead
         elif lead:
@@ -133,8 +141,10 @@ def _named_members(
         member = found.get((account, identity))
         if member is None or (not key["revoked_at"] and key["seed"] != member["seed"]):
             member = _new_member(key["tag"], key, b"" if key["revoked_at"] else key["seed"])
-        inherited = customers[account]["terms"]
-        own = {name: key[name] for name in _TERMS if key[name] and key[name] != inherited.get(name)}
+        inherited = [*customers[account]["terms"].items()]
+        if key["revoked_at"] and (main := newest.get((account, _MAIN))):
+            inherited += history[main["tag"]].former_terms
+        own = {x: key[x] for x in _TERMS if key[x] and (x, key[x]) not in inherited}
         by_leads = history[key["tag"]].set_by_leads
         found[account, identity] = member | {
             "identity": identity,
@@ -213,7 +223,7 @@ def _convert_key(key: _Row, member: _Row, customer: _Row, history: _History) -> 
         "label": key["label"] if key["parent"] else "",
         "is_lead": bool(key["is_lead"]),
         "terms": own,
-        "kept_terms": kept,
+        "kept_terms": {} if key["revoked_at"] else kept,
         "made_by": history.made_by,
         "acts_for": "",
     }

@@ -11,6 +11,8 @@ CREATE TABLE people (
 CREATE INDEX ix_people_member_id ON people (member_id);
 ALTER TABLE logins ADD person_id TEXT NOT NULL DEFAULT ''
 """
+# These sessions have no `person_id`, so a later login could not end them when a role is lost.
+_END_PERSONAL_SESSIONS: Final = "DELETE FROM logins WHERE person <> '' AND NOT is_link"
 
 
 def migrate(migration: Migration) -> None:
@@ -18,6 +20,7 @@ def migrate(migration: Migration) -> None:
     is bound to no member, and so stays removed.
     """
     migration.run(_TABLES)
+    migration.run(_END_PERSONAL_SESSIONS)
     member_ids = {(row["account"], row["identity"]): row["id"] for row in migration.rows("members")}
     rows = []
     for name, identity in migration.documents("member ").items():
