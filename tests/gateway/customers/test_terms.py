@@ -6,7 +6,15 @@ from dataclasses import replace
 import pytest
 from tests.gateway.customers.test_teams import ANN, add, spend_all
 
-from tallystick import ConnectionFailed, KeyStatus, LimitOf, Scope, Signer, SigningKey
+from tallystick import (
+    ConnectionFailed,
+    InvalidArgument,
+    KeyStatus,
+    LimitOf,
+    Scope,
+    Signer,
+    SigningKey,
+)
 from tallystick.texts.address_book import load_book
 from tallystick_gateway import Gateway, Payer, Restrictions, limits
 from tallystick_gateway.customers import enrolment
@@ -361,3 +369,49 @@ async def test_a_copy_that_could_call_no_model_is_refused(seller):
     with pytest.raises(ConfigurationError, match="no model"):
         keys.make_copy("copy", "bot", Restrictions(models=["b"]))
     assert not keys.select(name="copy")
+
+
+async def test_a_migrated_key_keeps_a_term_only_until_the_seller_sets_that_term(seller):
+    keys, (team, _) = seller.service.keys, await seller.team()
+    await seller.service.add(team, [NewMember("bot", name="bot")])
+    keys.make_copy("copy", "bot")
+    for name in ("acme", "bot", "copy"):
+        with keys.database.change() as change:
+            keys.update(change, keys.get("copy"), kept_terms={"models": [], "rate_limit": 9})
+        keys.restrict(name, Restrictions(models=["a"]))
+        assert (keys.get("copy").models, keys.get("copy").rate_limit) == (("a",), 9)
+
+
+async def test_a_lead_rotates_neither_copies_nor_children_of_other_members(seller):
+    keys, (team, _) = seller.service.keys, await seller.team()
+    await seller.service.add(team, [NewMember("bot", name="bot")])
+    keys.make_copy("copy", "bot")
+    keys.make_child(keys.get("bot"), "laptop")
+    for key in (keys.get("copy"), *keys.children(keys.get("bot"))):
+        with pytest.raises(NotFound):
+            seller.service.rotate_key(key, Actor(keys.get("acme"), is_lead=True))
+
+
+async def test_a_returning_member_gets_neither_the_leads_terms_nor_the_default_budget(seller):
+    service, (team, _) = seller.service, await seller.team()
+    lead = await add_lead(service, team, models=["a", "b"], expires_at=LATER + 1)
+    own = Restrictions(models=["a"], expires_at=LATER)
+    await service.add(team, [NewMember(ANN, {"total": 5}, restrictions=own)])
+    await service.set_default_budget(team, {"total": 900})
+    await service.remove(team, ANN, lead)
+    await service.add(team, [NewMember(ANN)], lead)
+    ann = (await seller.members(team))[ANN]
+    assert (ann.key.models, ann.key.expires_at, ann.budget["total"].amount) == (("a",), LATER, 5)
+
+
+async def test_an_attached_spend_key_must_stay_under_the_teams_limit(seller):
+    team, owner = await unmanaged(seller, daily=500)
+    service, client, key = seller.service, seller.service.client, SigningKey(b"x" * 32)
+    await service.set_limit(team, {"total": 900})
+    await client.keys.add(key, Scope.SPEND, signer=owner)
+    await client.limits.set(LimitOf.key(key.public_key), await service.unit(), 500, signer=owner)
+    with pytest.raises(InvalidArgument, match="not under the limit"):
+        await service.attach("acme", set(), key)
+    await client.keys.delegate(key.public_key, bytes.fromhex(team.team_key), signer=owner)
+    await service.attach("acme", set(), key)
+    assert service.keys.get("acme").spend_key == key.public_key.hex()
