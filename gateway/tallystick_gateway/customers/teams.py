@@ -367,7 +367,8 @@ class Teams:
                 raise InvalidArgument(f"That is not a valid SPEND key of the customer of {name}.")
             rows = await self.client.limits(signer=signer)
             limited = {row.subject.hex() for row in rows if row.amount < UNLIMITED}
-            if key.spend_key in limited and signer.public_key.hex() not in limited:
+            member = await to_thread(members.find, self.database, key.member_id)
+            if member and member.first_key in limited and signer.public_key.hex() not in limited:
                 raise InvalidArgument(
                     f"The SPEND key of {name} has a spending limit, but the new one has none.",
                     advice="Its owner sets one with `tallystick limit set --of-key`.",

@@ -99,7 +99,7 @@ async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_in
     async def fail(*_, **__):
         raise ConnectionFailed("The ledger is unreachable.")
 
-    team, _ = await unmanaged(seller, daily=500)
+    team, owner = await unmanaged(seller, daily=500)
     service = seller.service
     async with Gateway(seller.settings) as gateway:
         await spend_all(seller, gateway, service.keys.rotate("acme"))
@@ -112,6 +112,10 @@ async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_in
     await service.replace_key(team)
     await service.set_budget(team, "acme", {"total": 500})
     assert await seller.used(team, "acme", "total") == seller.place.earned > 0
+
+    await service.client.keys.add(unlimited := SigningKey(b"x" * 32), Scope.SPEND, signer=owner)
+    with pytest.raises(InvalidArgument, match="the new one has none"):
+        await service.attach("acme", set(), unlimited)
 
 
 async def test_key_for_an_account_keeps_its_spending_within_the_cap_on_anchors(seller, monkeypatch):
