@@ -139,7 +139,8 @@ def invite(
 
 
 async def _team_keys(service: Customers, team: Customer) -> TeamKeys:
-    outside = {key.name: key.spend_key for key in await service.outside_limit(team)}
+    # Giving a later key a new parent could take it out of the budget on the first key.
+    outside = {x.key.name: x.member.first_key for x in await service.outside_limit(team)}
     return TeamKeys(account=team.account, team_key=team.team_key, outside=outside)
 
 

@@ -117,12 +117,12 @@ class Teams:
             found.setdefault(each.member.id, MemberState(each.member, each.key, budget))
         limit = rows.get(team.team_key, {})
         uncovered = await self._outside_limit(team, active) if limit else []
-        return TeamState(limit, [*found.values()], [key.name for key in uncovered])
+        return TeamState(limit, [*found.values()], [each.key.name for each in uncovered])
 
     async def limit(self, team: Customer) -> Limits:
         return (await self._limits_in_force(team)).get(team.team_key, {})
 
-    async def outside_limit(self, team: Customer) -> list[ApiKey]:
+    async def outside_limit(self, team: Customer) -> list[LoadedKey]:
         """Returns the API keys that a limit of the team would not apply to, without child keys."""
         return await self._outside_limit(team, await to_thread(self._active_keys, team))
 
@@ -439,10 +439,10 @@ class Teams:
                 return budgets.by_key((x for x in rows if x.amount < UNLIMITED), await self.unit())
         return {}
 
-    async def _outside_limit(self, team: Customer, active: Sequence[LoadedKey]) -> list[ApiKey]:
+    async def _outside_limit(self, team: Customer, active: Sequence[LoadedKey]) -> list[LoadedKey]:
         outside = await spend_keys.outside_limit(self.client, team, _members_of(active))
         ids = {member.id for member, _ in outside}
-        return [each.key for each in active if each.member.id in ids]
+        return [each for each in active if each.member.id in ids]
 
     async def _require_same_cover(self, key: ApiKey, new: Signer) -> None:
         """Refuses a SPEND key that would take an API key out of its team's limit."""

@@ -17,6 +17,7 @@ from tallystick import (
 )
 from tallystick.texts.address_book import load_book
 from tallystick_gateway import Gateway, Payer, Restrictions, limits
+from tallystick_gateway.cli.joining import _team_keys
 from tallystick_gateway.customers import enrolment
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import Actor, NewMember
@@ -164,6 +165,7 @@ async def test_limit_covers_parentless_keys_and_names_the_others(seller):
     ((_, again),) = await service.add(team, [NewMember("", name="nested")])
     async with Gateway(seller.settings) as gateway:  # the customer's parent key still limits it
         assert (await seller.chat(gateway, again)).error == (402, "limit_reached")
+    assert (await _team_keys(service, team)).outside["nested"] == nested.public_key.hex()
 
 
 async def test_new_member_works_after_the_customer_revoked_its_team_key(seller):
