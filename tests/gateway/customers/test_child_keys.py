@@ -11,6 +11,7 @@ from tests.gateway.hub.test_hub import eventually
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.store.changes import changes_since
 
 _OWNER = PrincipalId(b"p" * 16)
 _PAYER = Payer(AccountId(b"a" * 16), _OWNER, Signer(SigningKey(b"s" * 32), _OWNER))
@@ -43,6 +44,14 @@ def test_child_pays_like_its_parent_and_follows_its_changes(keys):
         x: getattr(child, x) for x in ("id", "name", "hash", "tag", "made_at", "parent", "label")
     }
     assert keys.children(stale) == [replace(keys.get("ann"), **own)]
+
+
+def test_workers_reload_a_child_when_its_parents_terms_change(keys):
+    child = _child(keys)
+    revision, _, _ = changes_since(keys.database, 0)
+    keys.restrict("ann", Restrictions(expires_at=1))
+    _, _, names = changes_since(keys.database, revision)
+    assert child.name in names
 
 
 def test_child_cannot_be_widened_or_copied_or_have_children(keys):
