@@ -9,7 +9,6 @@ A hub pays for a stopped stream only as far as its customer received it, which n
 Such a payment is therefore compared with a lower bound.
 """
 
-import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -243,7 +242,7 @@ def _accept_late_stops(calls: Sequence[Call], *, waits_for_usage: bool) -> None:
     if not waits_for_usage:
         late = [call for call in late if call.owed[0].min_output_tokens is not None]
         stops = sum(call.status is Status.STOPPED for call in calls)
-        if len(late) > math.ceil(stops / _STOPS_PER_LATE_STOP):
+        if len(late) > (stops + _STOPS_PER_LATE_STOP - 1) // _STOPS_PER_LATE_STOP:
             return
     for call in late:
         call.status, call.reason = Status.STOPPED, "the server completed the call after its stop"
