@@ -202,6 +202,8 @@ EPOCH_CHUNK_BYTES: Final = 256 * _KIB
 # An epoch gets a snapshot after this many times the last snapshot's size in log, or this time.
 SNAPSHOT_LOG_FACTOR: Final = 8
 SNAPSHOT_EVERY_NS: Final = 14 * 86_400 * 10**9
+# The newest notes in which a survey looks for proof of lost log or restores. Each takes a request.
+SURVEYED_NOTES: Final = 32
 # Decompressed chunks kept in memory: usually 8 MiB, and 40 MiB with the largest blocks.
 CACHED_CHUNKS: Final = 32
 # The scrubber's default rate, which covers 180 GB of log a day, and its pause after each pass.

@@ -246,12 +246,14 @@ class Nodes:
         return found + [f"refused: {code}" for code in witness.refused]
 
 
-def until(condition: Callable[[], T | None], what: str, timeout_s: float = WAIT_S) -> T:
+def until(
+    condition: Callable[[], T | None], what: str, timeout_s: float = WAIT_S, poll_s: float = POLL_S
+) -> T:
     """Waits until a condition returns a truthy value, and returns it."""
     deadline_s = time.monotonic() + timeout_s
     while not (found := condition()):
         assert time.monotonic() < deadline_s, f"in vain: {what}"
-        time.sleep(POLL_S)
+        time.sleep(poll_s)
     return found
 
 

@@ -37,6 +37,7 @@ from tallystick_admin.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.archiver import Archiver
+from tallystick_node.backups.check import signed_start
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, LaterFormatError
 from tallystick_node.backups.restore import append_node_log, node_blocks_from
 from tallystick_node.backups.writer import BackupWriter
@@ -59,6 +60,11 @@ from tallystick_node.throttle import Throttle
 
 _UNSIGNED: Final = (
     "by no node: the newest records are valid, but only --signed files can confirm them"
+)
+
+_NO_SIGNED_START: Final = (
+    "This archive cannot be restored until a majority has signed its epochs. Set `url` in each "
+    "node's [archive] section to this archive, and run `backup --follow`."
 )
 
 _Location = Annotated[
@@ -310,21 +316,26 @@ def _copy(client: Client, found: Backup, pace: Throttle, quorum: int | None) -> 
         raise CommandFailed(f"The backup is damaged: {error}.") from error
     except LedgerForked as error:
         raise CommandFailed(
-            f"{_describe_extent(found)}, but the ledger's log no longer contains all of it: "
+            f"{describe_extent(found)}, but the ledger's log no longer contains all of it: "
             f"{error.details}"
         ) from error
     except (NodeError, OSError, TallystickError) as error:
         why = error.details if isinstance(error, TallystickError) else f"{error_text(error)}."
         raise CommandFailed(
-            f"{_describe_extent(found)}, but could not be extended: {why}"
+            f"{describe_extent(found)}, but could not be extended: {why}"
         ) from error
     for complaint in failed:
         typer.echo(f"tallystick: switched to another node: {for_terminal(complaint)}", err=True)
 
 
-def _describe_extent(found: Backup) -> str:
+def describe_extent(found: Backup) -> str:
     last = found.contents.next_sequence - 1
-    return (f"The backup is complete up to record {last:,}") if last else ("The backup is empty")
+    if not last:
+        return "The backup is empty"
+    with suppress(StorageError, OSError):  # the caller may be reporting that very failure
+        if found.lost.epochs:
+            return f"The backup reaches record {last:,}, without the history that was declared lost"
+    return f"The backup is complete up to record {last:,}"
 
 
 def describe_backup(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
@@ -362,12 +373,26 @@ def describe_backup(found: Backup) -> tuple[dict[str, object], list[tuple[str, s
     return data, [*facts, ("private keys", held)]
 
 
+def _lacks_signed_start(found: Backup) -> bool:
+    """Returns whether history is lost, and no signed snapshot follows it."""
+    if not (lost := found.lost.epochs):
+        return False
+    _, history = read_members(found, found.genesis)
+    try:
+        return signed_start(found, found.genesis, found.restorations, history).epoch < max(lost)
+    except BackupError:
+        return True
+
+
 def _build_report(found: Backup, added: int) -> Report:
     with command_errors():
         data, facts = describe_backup(found)
+        if _lacks_signed_start(found):
+            data["warnings"] = [_NO_SIGNED_START]
+            facts.append(("warning", _NO_SIGNED_START))
     came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
     return Report(
         {**data, "added": added},
-        f"{_describe_extent(found)}; {came} added since the last run.",
+        f"{describe_extent(found)}; {came} added since the last run.",
         facts,
     )

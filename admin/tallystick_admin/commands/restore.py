@@ -27,14 +27,16 @@ from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.commands.audit import read_signed, signed_roots
 from tallystick_admin.commands.audit_start import describe_trust
-from tallystick_admin.commands.backup import AcceptLoss, describe_backup
+from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.progress import progress
 from tallystick_admin.commands.restore_damage import (
     describe_damage,
     needed_days,
-    require_consent,
+    needs_consent,
+    request_for_consent,
     require_intact,
+    require_intact_tail,
 )
 from tallystick_admin.commands.restore_signer import operator_signer
 from tallystick_admin.local_cluster import find_local_cluster
@@ -241,12 +243,13 @@ class _Restore:
                 surveyed = stack.enter_context(survey(self.storage, scope))
             if self._is_check:
                 require_intact(surveyed)
+                require_intact_tail(surveyed, scope)
             elif self.accepts_loss:
                 surveyed.declare_losses()
-            elif surveyed.lost_end and read_days == 0:  # ask only once all losses are known
-                raise DamagedBackupError(surveyed.lost_end)
-            else:
-                require_consent(surveyed, needed_days(self.nodes))
+            elif needs_consent(surveyed, needed_days(self.nodes)):
+                if read_days == 0:  # ask only once all losses are known
+                    raise DamagedBackupError(surveyed.losses[0])
+                raise request_for_consent(surveyed)
             self._verify_and_restore(surveyed, ends)
 
     def _given_members(self, genesis: Genesis) -> MembersFile | None:
@@ -394,7 +397,7 @@ def _describe_data_loss(
 def _describe_state(found: Backup, notes: Sequence[Note], audited: AuditResult) -> str:
     last = found.contents.next_sequence - 1
     if not notes or not _is_here(found, notes[-1]):
-        return f"The backup is complete up to record {last:,}. Nothing was restored."
+        return f"{describe_extent(found)}. Nothing was restored."
     if awaited := _describe_missing_signatures(found, notes[-1], audited):
         return f"{awaited}: `tallystick restore {found.storage} --decide`."
     return f"Restore approved: the ledger continues after record {last:,}."
@@ -459,9 +462,9 @@ def _confirm_data_loss(
         )
     for label, value in facts:
         typer.echo(f"{label}  {for_terminal(value)}", err=True)
-    known = f", {counted(lost[-1].size - found.contents.tree.size, 'envelope')} at least" * bool(
-        lost
-    )
+    known = ""
+    if lost:
+        known = f", {counted(lost[-1].size - found.contents.tree.size, 'envelope')} at least"
     typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
 

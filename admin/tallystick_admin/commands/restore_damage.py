@@ -1,6 +1,7 @@
 """What `tallystick restore` says about damaged files, and when it needs consent to go on."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +11,8 @@ from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
-from tallystick_node.salvage.survey import Survey, first_needed_epoch
+from tallystick_node.object_store.storage import CONTENTS_FILE
+from tallystick_node.salvage.survey import Scope, Survey, first_needed_epoch, survey
 
 # Enough to show a pattern, such as the work of a lifecycle rule.
 _SHOWN_FILES: Final = 10
@@ -49,19 +51,33 @@ def require_intact(surveyed: Survey) -> None:
     )
 
 
-def require_consent(surveyed: Survey, keep_days: int | None) -> None:
-    """Raises `CommandFailed` if nodes that keep this much log would lack any of it."""
-    backup = surveyed.backup
-    first = first_needed_epoch(backup.epochs, surveyed.start.epoch, keep_days)
+def require_intact_tail(surveyed: Survey, scope: Scope) -> None:
+    """Raises `CommandFailed` if a restore would meet damage beyond an outdated manifest."""
+    files = surveyed.files
+    if not files.has_new_manifest() and surveyed.has_later_log():
+        with survey(files.original, replace(scope, read_days=0, keeps_tail=True)) as longer:
+            # A running writer's next files can look like a gap.
+            if longer.lost_end and not files.has_new_manifest():
+                longer.files.damage[CONTENTS_FILE] = f"the log beyond {CONTENTS_FILE} has a gap"
+                require_intact(longer)
+
+
+def needs_consent(surveyed: Survey, keep_days: int | None) -> bool:
+    """Returns whether nodes that keep this much log would lack any of it."""
+    first = first_needed_epoch(surveyed.backup.epochs, surveyed.start.epoch, keep_days)
     gaps = surveyed.lost.epochs - surveyed.declared.epochs
-    if surveyed.lost_end or max(gaps, default=0) >= first:
-        raise CommandFailed(
-            f"{backup.storage} is damaged: {'; '.join(_shortened(surveyed.damage))}. A restore "
-            f"would lose {', and '.join(surveyed.losses)}.",
-            advice="If a second copy has these files, put them back. If a node survives, run "
-            f"`tallystick backup {backup.storage} --repair --from NODE`. Otherwise add "
-            "--accept-loss.",
-        )
+    return bool(surveyed.lost_end) or max(gaps, default=0) >= first
+
+
+def request_for_consent(surveyed: Survey) -> CommandFailed:
+    backup = surveyed.backup
+    return CommandFailed(
+        f"{backup.storage} is damaged: {'; '.join(_shortened(surveyed.damage))}. A restore "
+        f"would lose {', and '.join(surveyed.losses)}.",
+        advice="If a second copy has these files, put them back. If a node survives, run "
+        f"`tallystick backup {backup.storage} --repair --from NODE`. Otherwise add "
+        "--accept-loss.",
+    )
 
 
 def describe_damage(
@@ -71,6 +87,9 @@ def describe_damage(
     data |= {"damage": surveyed.damage, "losses": surveyed.losses}
     facts += [("damaged", each) for each in _shortened(surveyed.damage)]
     facts += [("lost", each) for each in surveyed.losses]
+    if surveyed.unknown_end:
+        data["possible_loss"] = surveyed.unknown_end
+        facts.append(("lost", surveyed.unknown_end))
 
 
 def _is_signed(backup: Backup) -> bool:

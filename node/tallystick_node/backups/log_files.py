@@ -11,7 +11,6 @@ import zlib
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import accumulate
@@ -160,6 +159,7 @@ class UnlistedFile:
     def __init__(self, file: IO[bytes], name: str) -> None:
         self._file, self._is_compressed = file, name.endswith(".gz")
         self._buffer, self._position = bytearray(), 0
+        self.has_met_damage = False
 
     def seek(self, at: int) -> int:
         self.read(at - self._position)
@@ -174,9 +174,16 @@ class UnlistedFile:
         return found
 
     def _next_chunk(self) -> bytes:
-        with suppress(zlib.error):
-            return _decompress(self._file) if self._is_compressed else self._file.read(CHUNK_BYTES)
-        return b""
+        if not self._is_compressed:
+            return self._file.read(CHUNK_BYTES)
+        start = self._file.tell()
+        try:
+            chunk = _decompress(self._file)
+        except zlib.error:
+            chunk = b""
+        if not chunk and self._file.tell() > start:
+            self.has_met_damage = True
+        return chunk
 
 
 class _Files(Protocol):

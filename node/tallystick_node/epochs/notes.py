@@ -117,6 +117,9 @@ class SignedEpoch:
         """Returns the voters at the note's tree size whose signatures are valid."""
         return _signers(self.note, history)
 
+    def has_majority(self, history: History) -> bool:
+        return len(self.signers(history)) >= history.at(self.tree_size).majority
+
     def is_unanimous(self, history: History) -> bool:
         """Returns whether `unanimous` is a note of this ledger that all its voters signed."""
         with suppress(ProofError):

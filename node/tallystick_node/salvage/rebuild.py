@@ -61,8 +61,8 @@ def rebuild_manifest(
         for block in log.blocks(replay, fetch_until):
             applied = replay.apply(block)
             row = encode_applied(applied)
-            tree = tree.extended(leaf_hashes(block, row))
-            if old.checkpoint and tree.size == old.tree.size and tree != old.tree:
+            size_before, tree = tree.size, tree.extended(leaf_hashes(block, row))
+            if old.checkpoint and size_before < old.tree.size <= tree.size and tree != old.tree:
                 raise BackupError("the log does not match the checkpoint that nodes signed")
             if record := find_members_record(block, row):
                 changes.append(record.hex())

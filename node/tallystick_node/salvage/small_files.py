@@ -1,7 +1,7 @@
 """Recovers a backup's genesis, members file, restore decisions and note from their copies."""
 
 import io
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import reduce
 
@@ -9,7 +9,7 @@ from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
-from tallystick_ledger.governance.restore import check, check_all, encode_all, parse_all
+from tallystick_ledger.governance.restore import check, check_all, encode_all, hash_of, parse_all
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import BackupError, Manifest, parse_decisions
 from tallystick_node.epochs.evidence import Evidence, FileKind, files_of_kind, read_evidence
@@ -67,14 +67,19 @@ def recover_members(files: SurvivingFiles, given: MembersFile) -> MembersFile:
 
 
 def recover_decisions(
-    files: SurvivingFiles, genesis: Genesis, manifest: Manifest | None, given: Sequence[Note] | None
+    files: SurvivingFiles,
+    genesis: Genesis,
+    manifest: Manifest | None,
+    given: Sequence[Note] | None,
+    signed_after: Collection[bytes],
 ) -> tuple[Note, ...]:
     """Makes `RESTORED` start with the completed restores, and returns those.
 
-    `given` are the restores that a node reports, or None if no node was asked.
+    `given` are the restores that a node reports, or None if no node was asked. `signed_after`
+    has the hashes of the decisions under which a majority has signed an epoch.
 
     Raises:
-        BackupError: A decision is lost.
+        BackupError: A decision is lost, or the node does not know a completed restore.
     """
     completed = tuple(given or ())
     for evidence in read_evidence(files, files.names(), FileKind.RESTORED):
@@ -82,6 +87,11 @@ def recover_decisions(
             notes = parse_all(evidence.content.decode())
             check_all(notes, genesis)
             completed = max(completed, notes, key=len)
+    if given is not None and len(given) < len(completed):
+        raise BackupError(
+            "the node is from before the ledger's last restore, which may have discarded its "
+            "log. Use a node of the restored ledger"
+        )
     advice = "Copy the file from a node's directory, or from the operator who signed it"
     try:
         stored = parse_decisions(files.read(RESTORED_FILE), genesis)
@@ -97,8 +107,14 @@ def recover_decisions(
         _replace(files, RESTORED_FILE, encode_all(completed).encode())
     count = (manifest.restore_count or 0) if manifest else 0
     if count > len(stored):
-        raise BackupError(f"{RESTORED_FILE} lacks restore {count} of {CONTENTS_FILE}. {advice}")
-    return stored[: max(count, len(completed))]
+        raise BackupError(
+            f"{RESTORED_FILE} lacks restore {count} of {CONTENTS_FILE}. {advice}. If there was no "
+            f"such restore, move the corrupt {CONTENTS_FILE} aside"
+        )
+    hashes = [b"", *map(hash_of, stored)]
+    if any(each not in hashes for each in signed_after):
+        raise BackupError(f"{RESTORED_FILE} lacks a restore that a signed epoch names. {advice}")
+    return stored[: max(count, len(completed), *map(hashes.index, signed_after))]
 
 
 def recover_note(
@@ -123,21 +139,42 @@ def recover_note(
 
 
 def recover_evidence(
-    files: SurvivingFiles, members: MembersFile, completed: Sequence[Note], note: SignedEpoch | None
+    files: SurvivingFiles,
+    manifest: Manifest,
+    members: MembersFile,
+    completed: Sequence[Note],
+    note: SignedEpoch | None,
 ) -> None:
     """Stores the immutable copies that an archive lacks. Earlier releases wrote none."""
-    wanted = [Evidence.of_restores(completed)] if completed else []
-    wanted += [Evidence.of_note(note)] if note else []
-    if not any(read_evidence(files.original, files.listed, FileKind.MEMBERS)):
-        wanted.append(Evidence.of_members(members, len(completed)))
-    for evidence in wanted:
+    had_copies = _has_evidence(files) or manifest.restore_count is not None
+
+    def store(evidence: Evidence, *, is_expected: bool = True) -> None:
         if not evidence.is_in(files.original):
             files.put_file(evidence.path, io.BytesIO(evidence.content))
-            if _has_evidence(files):
+            if is_expected and had_copies:
                 files.damage[evidence.path] = f"{evidence.path} is missing or corrupt"
+
+    if completed:
+        store(Evidence.of_restores(completed))
+    if note is not None:
+        store(Evidence.of_note(note))
+    if not _has_copy_of(files, members):
+        copy = Evidence.of_members(members, len(completed))
+        # The archive cannot be blamed for lacking a newer members file from elsewhere.
+        stored = files.original.read(file_name(members.genesis.ledger_id))
+        store(copy, is_expected=stored == copy.content or not members.steps)
+
+
+def _has_copy_of(files: SurvivingFiles, members: MembersFile) -> bool:
+    """Returns whether the archive's newest immutable members file has all these changes."""
+    for evidence in read_evidence(files.original, files.listed, FileKind.MEMBERS):
+        with suppress(ProofError):
+            return len(parse_members(evidence.content, members.genesis).steps) >= len(members.steps)
+    return False
 
 
 def _has_evidence(files: SurvivingFiles) -> bool:
+    """Returns whether the archive's writer stores immutable copies."""
     return any(files_of_kind(files.listed, kind) for kind in (FileKind.MEMBERS, FileKind.NOTE))
 
 

@@ -18,6 +18,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from enum import Enum, auto
+from itertools import islice
 from pathlib import Path
 
 from tallystick_core import block_header
@@ -41,10 +42,12 @@ from tallystick_node.backups.files import (
     parse_decisions,
 )
 from tallystick_node.backups.log_files import JoinedFiles
+from tallystick_node.epochs.boundaries import Summary
 from tallystick_node.epochs.chain import Epochs
 from tallystick_node.epochs.lost_history import LOST_FILE, LostHistory
 from tallystick_node.epochs.signed_chain import newest_signed_chain, stored_notes
 from tallystick_node.epochs.table_file import DamagedFileError
+from tallystick_node.limits import SURVEYED_NOTES
 from tallystick_node.object_store.storage import CONTENTS_FILE, Storage
 from tallystick_node.peers.identity import RESTORED_FILE
 from tallystick_node.salvage import small_files
@@ -96,6 +99,8 @@ class Survey:
         declared: The history that an operator has declared lost.
         lost: The history that is lost, whether declared or not.
         lost_end: What is lost at the end of the log, or "".
+        unknown_end: What else may be lost because no manifest says where the log ended, or "".
+        has_later_log: Looks for blocks beyond the end of `backup`.
     """
 
     backup: Backup
@@ -104,6 +109,8 @@ class Survey:
     declared: LostHistory
     lost: LostHistory
     lost_end: str
+    unknown_end: str
+    has_later_log: Callable[[], bool]
 
     @property
     def damage(self) -> list[str]:
@@ -161,10 +168,15 @@ class _Surveyor:
         self._known = History.kept(given)
         self._members = small_files.recover_members(files, given)
         # Before the manifest, so that a running writer cannot make the manifest look outdated.
-        self._first_note = next(stored_notes(files, ()), None)
+        newest_notes = islice(stored_notes(files, files.listed), SURVEYED_NOTES)
+        notes = [*stored_notes(files, ()), *newest_notes]
+        self._history = History.kept(self._members)
+        self._notes = [each for each in notes if each.has_majority(self._history)]
         self._stored = self._open_manifest()
         manifest = self._stored.contents if self._stored else None
-        self._completed = small_files.recover_decisions(files, genesis, manifest, scope.restores)
+        self._completed = small_files.recover_decisions(
+            files, genesis, manifest, scope.restores, {each.restoration for each in self._notes}
+        )
         if manifest is not None and self._is_superseded(manifest):
             files.damage[CONTENTS_FILE] = f"{CONTENTS_FILE} is from before the last restore"
             self._stored = None
@@ -173,30 +185,43 @@ class _Surveyor:
         self._log = SurvivingLog(files, genesis, restores, scope.nodes)
         self._declared = LostHistory.read(files)
         self._signed_size = 0
+        self._signed_epochs: Sequence[Summary] = ()
+        self._named_epochs: Sequence[Summary] = ()  # by a note, or later by the manifest
 
     def run(self) -> Survey:
         files, stored = self._files, self._stored
         decisions = parse_decisions(files.read(RESTORED_FILE), self._genesis)
         decisions = self._decisions if stored else decisions
-        history, size = History.kept(self._members), stored.contents.tree.size if stored else 0
-        note = small_files.recover_note(files, history, decisions, size)
-        with suppress(ProofError):
-            if self._first_note and self._first_note.verify(history, decisions):
-                self._signed_size = self._first_note.tree_size
-        if stored is not None and self._is_intact(stored) and not self._has_later_log(stored):
+        size = stored.contents.tree.size if stored else 0
+        note = small_files.recover_note(files, self._history, decisions, size)
+        for signed in self._notes:
+            with suppress(ProofError):
+                if signed.tree_size > self._signed_size and signed.verify(self._history, decisions):
+                    self._signed_size = signed.tree_size
+        if stored is not None and self._is_intact(stored) and not self._takes_later_log(stored):
             self._backup = stored
         else:
-            self._rebuild_end(self._signed_snapshot(decisions))
+            self._rebuild_end(decisions)
         start, lost, has_damage = self._recover_history()
         # Later blocks may follow a gap, or cite an epoch that is lost or has just been rebuilt.
         has_gap = lost.epochs - self._declared.epochs or max(lost.epochs, default=0) > start.epoch
         if has_gap or (has_damage and self._lost_end):
-            self._rebuild_end(start.epoch)
+            self._rebuild_end(decisions, start.epoch)
             start, lost, _ = self._recover_history()
-        if self._backup.contents.epoch is not None:
-            small_files.recover_evidence(files, self._members, self._completed, note)
-        lost_end = self._lost_end or self._lost_signature
-        return Survey(self._backup, files, start, self._declared, lost, lost_end)
+        contents = self._backup.contents
+        if contents.epoch is not None:
+            small_files.recover_evidence(files, contents, self._members, self._completed, note)
+        self._withdraw_false_declaration(lost)
+        return Survey(
+            self._backup,
+            files,
+            start,
+            self._declared,
+            lost,
+            lost_end=self._lost_end or self._lost_signature,
+            unknown_end=_describe_unknown_end(contents) if self._is_end_unknown else "",
+            has_later_log=lambda: self._has_later_log(contents),
+        )
 
     # -- the end of the log ----------------------------------------------------------------------
 
@@ -236,31 +261,61 @@ class _Surveyor:
             damage[CONTENTS_FILE] = f"{CONTENTS_FILE} is corrupt or outdated"
         return CONTENTS_FILE not in damage
 
-    def _has_later_log(self, stored: Backup) -> bool:
-        scope, contents = self._scope, stored.contents
-        takes_epochs = (scope.keeps_tail or scope.copies) and (contents.epoch or not contents.parts)
-        if takes_epochs and self._log.end_of_epochs() > contents.next_sequence:
+    @property
+    def _is_end_unknown(self) -> bool:
+        return CONTENTS_FILE in self._files.damage and not self._scope.nodes
+
+    def _takes_later_log(self, stored: Backup) -> bool:
+        if self._scope.keeps_tail:
+            return self._has_later_log(stored.contents)
+        return bool(self._scope.copies) and self._has_later_epochs(stored.contents)
+
+    def _has_later_log(self, contents: Manifest) -> bool:
+        if self._has_later_epochs(contents):
             return True
-        return scope.keeps_tail and self._log.end_of_log_files() > contents.next_sequence
+        return self._log.end_of_log_files() > contents.next_sequence
+
+    def _has_later_epochs(self, contents: Manifest) -> bool:
+        can_have_epochs = contents.epoch is not None or not contents.parts
+        return can_have_epochs and self._log.end_of_epochs() > contents.next_sequence
 
     def _signed_snapshot(self, decisions: Sequence[Note]) -> int | None:
         """Prefers the files of the signed chain, and returns the latest start that it allows."""
         with suppress(ProofError, DamagedFileError):
             if chain := newest_signed_chain(self._files, self._genesis, decisions, self._known):
-                numbers = range(1, chain.signed.number + 1)
-                self._log.preferred |= {chain.epochs.path(each)[0] for each in numbers}
+                self._signed_epochs = chain.epochs.summaries
+                self._prefer(chain.epochs)
                 if self._scope.start is not Start.ANY_SNAPSHOT:
                     return chain.epochs.newest_snapshot()
         return None
 
-    def _rebuild_end(self, latest_start: int | None) -> None:
+    def _prefer_listed_files(self, stored: Backup) -> None:
+        """Prefers a manifest's files, which are current even if a decision has a wrong time."""
+        contents = stored.contents
+        if all(Restoration.parse(each.text).size < contents.tree.size for each in self._decisions):
+            self._log.prefer(part.name for part in contents.parts)
+        with suppress(BackupError):
+            if _starts_with(stored.epochs.summaries, self._signed_epochs):
+                self._prefer(stored.epochs)
+
+    def _prefer(self, chain: Epochs) -> None:
+        self._named_epochs = chain.summaries
+        self._log.prefer(chain.path(each + 1)[0] for each in range(len(chain.summaries)))
+
+    def _rebuild_end(self, decisions: Sequence[Note], latest_start: int | None = None) -> None:
         """Replaces the manifest by one for all blocks that follow the newest usable snapshot."""
+        signed_snapshot = self._signed_snapshot(decisions)
+        if latest_start is None:
+            latest_start = signed_snapshot
+        if self._stored is not None:
+            self._prefer_listed_files(self._stored)
         log, old = self._log, self._old_manifest()
         known_end = max(log.end_of_log_files(), log.end_of_epochs() if old.epoch else 1)
         new = self._longest_manifest(old, latest_start, max(known_end, old.next_sequence))
         if new.tree.size < old.tree.size:
             known_end = max(known_end, old.next_sequence)
-        known_end = max(known_end, new.next_sequence + self._signed_size - new.tree.size)
+        lost_envelopes = max(self._signed_size, old.tree.size) - new.tree.size
+        known_end = max(known_end, new.next_sequence + lost_envelopes)
         if not new.tree.size and known_end > 1:
             cause = min(self._files.damage.values(), default="files are missing")
             raise BackupError(
@@ -274,9 +329,20 @@ class _Surveyor:
                 f"record {new.next_sequence - 1:,} is unsigned and dated in the future. Check this "
                 "machine's clock, and who can write to the backup"
             )
-        self._lost_end = _describe_lost_end(new, known_end) if known_end > new.next_sequence else ""
+        self._lost_end = self._describe_lost_end(new, known_end)
         self._files.write(CONTENTS_FILE, new.encode())
         self._backup = Backup(self._files)
+
+    def _describe_lost_end(self, kept: Manifest, known_end: int) -> str:
+        first = kept.next_sequence
+        if known_end > first:
+            last = f"{known_end - 1:,}"
+        elif self._is_end_unknown and (path := self._log.file_that_breaks_off(first)):
+            self._files.damage[path] = f"{path} is truncated or corrupt"
+            last = "the end of the log"
+        else:
+            return ""
+        return f"records {first:,} to {last}, with all payments after {_end_time(kept)}"
 
     def _old_manifest(self) -> Manifest:
         """Returns the stored manifest or an empty one, in the format that the files have."""
@@ -289,15 +355,32 @@ class _Surveyor:
         )
 
     def _longest_manifest(self, old: Manifest, latest_start: int | None, until: int) -> Manifest:
-        limit = latest_start if old.epoch else 0
-        starts = (x for x in self._log.starts() if limit is None or len(x.summaries) <= limit)
-        new = rebuild_manifest(self._log, next(starts), old, self._members, until)
+        def rebuild(start: Epochs) -> Manifest:
+            return rebuild_manifest(self._log, start, old, self._members, until)
+
+        def is_named(start: Epochs) -> bool:
+            return _starts_with(self._named_epochs, start.summaries)
+
+        starts = self._starts(latest_start if old.epoch else 0)
+        newest, named = next(starts), filter(is_named, starts)
+        new = rebuild(newest if is_named(newest) else next(named))
+        # Anybody may have made a snapshot that nothing names, so use it only to get past a gap.
+        if new.next_sequence < newest.end.next_sequence:
+            return rebuild(newest)
         # An epoch ends only with the next block. A restored ledger may add to it instead.
         is_for_restore = self._scope.start is not Start.ANY_SNAPSHOT
-        if is_for_restore and not new.parts and (earlier := next(starts, None)):
-            reopened = rebuild_manifest(self._log, earlier, old, self._members, until)
+        if is_for_restore and not new.parts and (earlier := next(named, None)):
+            reopened = rebuild(earlier)
             return reopened if reopened.tree == new.tree else new
         return new
+
+    def _starts(self, latest: int | None) -> Iterator[Epochs]:
+        """Yields the starts up to an epoch that do not contradict the signed chain."""
+        for start in self._log.starts():
+            count = len(start.summaries)
+            is_too_late = latest is not None and count > latest
+            if not is_too_late and _starts_with(start.summaries, self._signed_epochs[:count]):
+                yield start
 
     # -- older epochs ----------------------------------------------------------------------------
 
@@ -319,6 +402,13 @@ class _Surveyor:
         epochs = frozenset(each for each in damaged if not has_log(each))
         snapshots = frozenset(x for x in damaged - epochs if not self._log.has_files(chain, x))
         return self._start() if wanted else start, LostHistory(epochs, snapshots), bool(damaged)
+
+    def _withdraw_false_declaration(self, lost: LostHistory) -> None:
+        """Removes intact epochs from `lost.json`, because new nodes would not copy them."""
+        declared = self._declared.epochs
+        if intact := declared - lost.epochs:
+            self._files.damage[LOST_FILE] = f"{LOST_FILE} wrongly lists epoch {min(intact)}"
+            self._files.write(LOST_FILE, replace(lost, epochs=declared - intact).encode())
 
     def _start(self) -> Trusted:
         backup = self._backup
@@ -358,9 +448,13 @@ def _describes_its_log(backup: Backup) -> bool:
     return end == (contents.next_sequence, contents.next_timestamp_ns, contents.rules_version)
 
 
-def _describe_lost_end(kept: Manifest, known_end: int) -> str:
-    since = datetime.fromtimestamp(kept.next_timestamp_ns // 10**9, UTC)
-    return (
-        f"records {kept.next_sequence:,} to {known_end - 1:,}, with all payments after "
-        f"{since:%Y-%m-%d %H:%M:%S} UTC"
-    )
+def _starts_with(chain: Sequence[Summary], start: Sequence[Summary]) -> bool:
+    return [*chain[: len(start)]] == [*start]
+
+
+def _describe_unknown_end(kept: Manifest) -> str:
+    return f"any payments after {_end_time(kept)}, because no file says where the log ended"
+
+
+def _end_time(kept: Manifest) -> str:
+    return f"{datetime.fromtimestamp(kept.next_timestamp_ns // 10**9, UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -79,6 +79,10 @@ class SurvivingFiles(DirectoryStorage):
                     break
         return self._is_intact[path]
 
+    def has_new_manifest(self) -> bool:
+        """Returns whether a writer has replaced the manifest of `original` since the start."""
+        return self.original.read(CONTENTS_FILE) != self._manifest
+
     def commit(self) -> list[str]:
         """Writes the changes to `original`, the manifest last, and returns their paths.
 
@@ -88,7 +92,7 @@ class SurvivingFiles(DirectoryStorage):
         paths = sorted(self._changed, key=lambda x: (x != GENESIS_FILE, x == CONTENTS_FILE, x))
         has_manifest = CONTENTS_FILE in paths
         with self.original.lock() if has_manifest else nullcontext():
-            if has_manifest and self.original.read(CONTENTS_FILE) != self._manifest:
+            if has_manifest and self.has_new_manifest():
                 raise StorageError(IN_USE)
             for path in paths:
                 self._commit_file(path)

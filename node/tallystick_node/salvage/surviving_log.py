@@ -8,7 +8,7 @@ import secrets
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cache, partial
 from itertools import takewhile
 from typing import Final
 
@@ -34,11 +34,7 @@ _SEED_BYTES: Final = 32
 
 
 class SurvivingLog:
-    """The blocks in `files` and on `nodes`, without those that the `restores` have discarded.
-
-    Attributes:
-        preferred: The paths that a valid note names as part of the current log.
-    """
+    """The blocks in `files` and on `nodes`, without those that the `restores` have discarded."""
 
     def __init__(
         self,
@@ -48,14 +44,22 @@ class SurvivingLog:
         nodes: Sequence[Fetch],
     ) -> None:
         self.files, self.genesis = files, genesis
-        self.preferred: set[str] = set()
+        self._preferred: set[str] = set()
         self._restores, self._nodes = restores, nodes
         self._paths = [*files.names()]
         self._epoch_files: dict[int, dict[str, bytes]] = defaultdict(dict)  # newest first
         for number, name, path in files_of_kind(self._paths, FileKind.EPOCH):
             self._epoch_files[number][path] = name
+        self._log_files = cache(self._find_log_files)
         self._on_no_node: set[int] = set()  # asking again would take another timeout
         self._ends: dict[str, int] = {}  # the next sequence number of each exhausted log file
+        self._broken_off: dict[str, int] = {}  # the same for those that end with unreadable bytes
+
+    def prefer(self, paths: Iterable[str]) -> None:
+        """Reads these files first and whole, because they are known to have current log."""
+        self._preferred.update(paths)
+        self._ends.clear()
+        self._log_files.cache_clear()
 
     def starts(self) -> Iterator[Epochs]:
         """Yields the chains that end with an intact snapshot, newest first, then the empty one."""
@@ -81,9 +85,14 @@ class SurvivingLog:
 
     def end_of_log_files(self) -> int:
         """Returns the sequence number after the last intact block of the newest log file."""
-        if not self._log_files:
-            return 1
-        return max(map(next_sequence, self._read_log_file(self._log_files[0][1])), default=1)
+        for _, path in self._log_files():
+            return max(map(next_sequence, self._read_log_file(path)), default=1)
+        return 1
+
+    def file_that_breaks_off(self, sequence: int) -> str | None:
+        """Returns a log file whose unreadable rest may start with this record."""
+        paths = (path for path, end in self._broken_off.items() if end in {0, sequence})
+        return min(paths, default=None)
 
     def blocks(self, replay: EpochReplay, fetch_until: int) -> Iterator[bytes]:
         """Yields each valid block that continues `replay`. The caller applies it before the next.
@@ -102,12 +111,12 @@ class SurvivingLog:
     def _sources(self, epoch: int, sequence: int, fetch_until: int) -> Iterator[Iterable[bytes]]:
         """Yields the sources that may have the record after the known part of an epoch."""
         names = self._epoch_files.get(epoch + 1, {}) | self._epoch_files.get(epoch, {})
-        for path in sorted(names, key=lambda each: each not in self.preferred):
+        for path in sorted(names, key=lambda each: each not in self._preferred):
             yield self._read_epoch(path, names[path])
-        earlier = [path for first, path in self._log_files if first <= sequence]
+        earlier = [path for first, path in self._log_files() if first <= sequence]
         slots = [path for path in earlier if path.startswith("open/")]
         numbered = [path for path in earlier if path.startswith("log/")]  # these do not overlap
-        for path in sorted(slots + numbered[:1], key=lambda each: each not in self.preferred):
+        for path in sorted(slots + numbered[:1], key=lambda each: each not in self._preferred):
             if sequence < self._ends.get(path, sequence + 1):
                 yield self._read_log_file(path)
         if sequence >= fetch_until or sequence in self._on_no_node:
@@ -116,9 +125,8 @@ class SurvivingLog:
             yield takewhile(lambda x: block_header(x).first_sequence < fetch_until, fetch(sequence))
         self._on_no_node.add(sequence)
 
-    @cached_property
-    def _log_files(self) -> list[tuple[int, str]]:
-        """The first sequence number and path of each log file with a block, newest first."""
+    def _find_log_files(self) -> list[tuple[int, str]]:
+        """Returns the first sequence number and path of each log file, newest first."""
         paths = (each for each in self._paths if each.startswith(("open/", "log/")))
         firsts = ((next(self._read_log_file(path), b""), path) for path in paths)
         found = [(block_header(block).first_sequence, path) for block, path in firsts if block]
@@ -140,10 +148,14 @@ class SurvivingLog:
 
     def _read_log_file(self, path: str) -> Iterator[bytes]:
         end = 0
-        with suppress(FileNotFoundError, AuditError, ValueError), self.files.open(path) as file:
-            for block in self._current_blocks(path, FileBlocks(UnlistedFile(file, path))):
-                yield block
-                end = next_sequence(block)
+        with suppress(FileNotFoundError), self.files.open(path) as file:
+            log = UnlistedFile(file, path)
+            with suppress(AuditError, ValueError):
+                for block in self._current_blocks(path, FileBlocks(log)):
+                    yield block
+                    end = next_sequence(block)
+            if log.has_met_damage:
+                self._broken_off[path] = end
         self._ends[path] = end
 
     def _current_blocks(self, path: str, blocks: Iterable[bytes]) -> Iterator[bytes]:
@@ -155,7 +167,7 @@ class SurvivingLog:
 
     def _is_current(self, path: str, sequence: int, time_ns: int) -> bool:
         """Returns False for a record that follows a restore point, but precedes its decision."""
-        return path in self.preferred or not any(
+        return path in self._preferred or not any(
             sequence > each.last_sequence and time_ns < each.time_ns for each in self._restores
         )
 

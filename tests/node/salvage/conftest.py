@@ -8,10 +8,15 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 from tests.earlier_clock import earlier_clock
+from tests.ledger.governance.test_members_file import OPERATORS
+from tests.node.backups.fake_ledger import FakeLedger
 from tests.node.salvage.small_ledger import DAYS, Site
 
 from tallystick import ArchiveUnavailable
+from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_cluster.layout import create_cluster
+from tallystick_ledger.ids import NO_ID
+from tallystick_node.backups.files import Backup
 from tallystick_node.writing.tick_proposer import Ticker
 
 DAY_S = 86_400
@@ -19,9 +24,11 @@ DAY_S = 86_400
 
 def _set_environment(patch):
     patch.setenv("TALLYSTICK_RAFT__LEAD_WITH_ANY_CLOCK", "true")
+    patch.setenv("TALLYSTICK_RAFT__ELECTION_TICKS", "3")  # the only node has no rival
     patch.delenv("TALLYSTICK_PROFILE", raising=False)
     patch.setattr(Ticker, "is_tick_due", lambda *_: False)  # so that each record is a known one
     patch.setattr("os.fsync", lambda _: None)
+    patch.setattr("tallystick_node.storage.disk_space.RESERVE_STEP_BYTES", 4_096)  # less to copy
 
 
 @pytest.fixture(scope="session")
@@ -48,3 +55,12 @@ def site(prepared, tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(prepared.folder, tmp_path / "site"))
     with capture_logs():  # or the node's log would mix with the commands' output
         yield prepared
+
+
+@pytest.fixture
+def backup(tmp_path, monkeypatch):
+    """An empty `archive` for a `FakeLedger`, beside `operator.key` in the working directory."""
+    _set_environment(monkeypatch)
+    monkeypatch.chdir(tmp_path)
+    write_key_file(tmp_path / "operator.key", KeyFile(OPERATORS[0], NO_ID))
+    return Backup.create(tmp_path / "archive", FakeLedger(0).genesis)

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from anyio.from_thread import start_blocking_portal
-from tests.cluster.nodes import until
+from tests.cluster import nodes
 from tests.node.archive_tools import archive_once
 from tests.node.history_tools import node_at
 from typer.testing import CliRunner
@@ -32,6 +32,8 @@ CHECK = "restore archive --keep cluster/keep"
 RESTORE = f"restore archive {NODE} --decide --yes -k cluster/keys/operator.key"
 AS_AUDITOR = "-k auditor -p cluster"
 
+until = partial(nodes.until, poll_s=0.01)  # these conditions are cheap
+
 
 def attempt(line):
     """Returns a command's JSON output, or its error as text."""
@@ -46,6 +48,12 @@ def run(line):
     output = attempt(line)
     assert isinstance(output, dict), output
     return output
+
+
+def remove(*patterns):
+    for pattern in patterns:
+        for path in ARCHIVE.glob(pattern):
+            path.unlink()
 
 
 def contents_of(directory):

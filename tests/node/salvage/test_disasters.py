@@ -1,4 +1,4 @@
-"""Whole archives are lost, restores are rehearsed or interrupted, and notes are forged."""
+"""Whole archives are lost, restores are rehearsed or interrupted, and old files come back."""
 
 import shutil
 from collections import Counter
@@ -16,13 +16,16 @@ from tests.node.salvage.small_ledger import (
     client_of,
     contents_of,
     publish,
+    remove,
     run,
     running,
 )
 
 from tallystick import ArchiveUnavailable, CorrectionTooLate
+from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_node.backups import restore
 from tallystick_node.backups.files import Backup
+from tallystick_node.epochs.evidence import Evidence
 from tallystick_node.epochs.notes import SignedEpoch
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.storage import Store
@@ -30,17 +33,11 @@ from tallystick_node.storage import Store
 pytestmark = pytest.mark.thorough
 
 
-def remove(*patterns):
-    for pattern in patterns:
-        for path in ARCHIVE.glob(pattern):
-            path.unlink()
-
-
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
 def test_a_new_archive_starts_at_the_base_of_a_node(site, is_running):
     def with_consent(line):
         assert f"the history of records 1 to {site.payments[3]}. " in attempt(line)
-        run(f"{line} --accept-loss")
+        assert "warnings" not in run(f"{line} --accept-loss")
 
     unanimous = SignedEpoch.decode((ARCHIVE / "signed.json").read_bytes()).unanimous
     shutil.rmtree(ARCHIVE)
@@ -111,6 +108,23 @@ def test_a_refund_of_lost_history_is_refused_and_payments_go_on(site):
         with pytest.raises(CorrectionTooLate):
             client.refund(site.payments[4], 1, deadline_s=60)
         client.refund(site.payments[5], 1)
+
+
+def test_the_request_for_consent_names_all_that_is_then_lost(site):
+    remove("epochs/*03-*.epoch")
+    next(ARCHIVE.glob("epochs/*04-*.epoch")).write_bytes(b"corrupt")
+    line = "restore archive --decide --yes -k cluster/keys/operator.key"
+    loss = f"the history of records {site.payments[3]} to {site.payments[4]}"
+    assert loss in attempt(line)
+    assert run(f"{line} --accept-loss")["losses"] == [loss]
+
+
+@pytest.mark.usefixtures("site")
+def test_an_earlier_members_file_does_not_stand_in_for_a_missing_one():
+    remove("epochs/*.members")
+    backup = Backup(ARCHIVE)
+    backup.keep(Evidence.of_members(MembersFile(backup.genesis), 1))
+    assert ".members is missing" in attempt(CHECK)
 
 
 def test_discarded_log_does_not_come_back(site):
