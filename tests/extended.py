@@ -23,6 +23,7 @@ _FULL_SIZES: Final = (
     "faults/test_failing_calls.py::*[fdatasync ENOSPC]",
     "faults/test_failing_calls.py::test_leader*[pwrite EIO]",
     "faults/test_failing_calls.py::test_no_write*[pwrite EIO]",
+    "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )

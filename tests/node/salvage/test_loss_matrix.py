@@ -5,7 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
-from contextlib import chdir
+from contextlib import chdir, suppress
 from pathlib import Path
 
 import pytest
@@ -20,8 +20,10 @@ from tests.node.salvage.small_ledger import (
     publish,
     run,
     running,
+    until,
 )
 
+from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.backups.files import Backup
 
 pytestmark = pytest.mark.thorough
@@ -48,23 +50,55 @@ ARCHIVE_FILES = {
     "open/*": "open/*",
 }
 NODE_FILES = (
-    *("node.toml", "genesis.bin", "identity/ledger.seed", "identity/node.pem"),
-    *("identity/node-key.pem", "identity/ca.pem", "INCARNATION", "RESTORED", "members-*.json"),
-    *("reads.sqlite", "db/SYNCED", "db/checkpoints/*", "db/epochs/*.snapshot", "db/epochs/*.epoch"),
-    *("db/epochs/*.note", "db/rocks/CURRENT", "db/rocks/MANIFEST-*", "db/rocks/*.sst"),
+    "node.toml",
+    "genesis.bin",
+    "identity/ledger.seed",
+    "identity/node.pem",
+    "identity/node-key.pem",
+    "identity/ca.pem",
+    "INCARNATION",
+    "RESTORED",
+    "members-*.json",
+    "reads.sqlite",
+    "db/SYNCED",
+    "db/checkpoints/*",
+    "db/segments/*",
+    "db/epochs/*.snapshot",
+    "db/epochs/*.epoch",
+    "db/epochs/*.note",
+    "db/rocks/CURRENT",
+    "db/rocks/MANIFEST-*",
+    "db/rocks/*.log",
+    "db/rocks/*.sst",
+)
+# CI runs these cases, and the extended tests run all others.
+RESTORE_SAMPLE = (
+    (("backup.json", "older"),),
+    (("The newest snapshot", "corrupted"),),
+    (("A later epoch", "deleted"), ("signed.json", "truncated")),
+)
+REPAIR_SAMPLE = ((("open/*", "truncated"), ("An epoch that nodes keep", "deleted")),)
+NODE_SAMPLE = (
+    (("db/rocks/*.log", "truncated"),),
+    (("db/segments/*", "corrupted"),),
+    (("db/epochs/*.snapshot", "deleted"), ("db/checkpoints/*", "truncated")),
 )
 
 
-def cases(kinds, pair_count):
-    """Returns one damage for each kind of file, and then the other damages and seeded pairs."""
+def damages_of(kind):
+    """Returns the damages that apply. A file in `epochs/` has no older version."""
+    return DAMAGES[:-1] if "epochs/" in ARCHIVE_FILES.get(kind, kind) else DAMAGES
+
+
+def further_cases(kinds, pair_count, sample):
+    """Returns each damage of each kind of file, and seeded pairs, without the sample."""
     generator = random.Random(1)
-    sample = [((kind, DAMAGES[at % 3]),) for at, kind in enumerate(kinds)]
-    singles = [((kind, how),) for kind in kinds for how in DAMAGES]
+    singles = [((kind, how),) for kind in kinds for how in damages_of(kind)]
     pairs = [
-        tuple((kind, generator.choice(DAMAGES)) for kind in generator.sample([*kinds], 2))
+        tuple((x, generator.choice(damages_of(x))) for x in generator.sample([*kinds], 2))
         for _ in range(pair_count)
     ]
-    return sample, [each for each in singles if each not in sample] + pairs
+    return [each for each in singles + pairs if each not in sample]
 
 
 def named(prefix, some):
@@ -102,10 +136,10 @@ def documented_loss(kind, column, section="Files of an archive"):
     return next(row[column] for row in rows if kind in row[0].split(", "))
 
 
-SAMPLE, REST = cases(ARCHIVE_FILES, 16)
+REST = further_cases(ARCHIVE_FILES, 12, RESTORE_SAMPLE)
 
 
-@pytest.mark.parametrize("case", named("sample", SAMPLE) + named("full", REST))
+@pytest.mark.parametrize("case", named("sample", RESTORE_SAMPLE) + named("full", REST))
 def test_archive_is_damaged_and_all_nodes_are_lost(site, case):
     if not damage_archive(site, case):
         return
@@ -122,7 +156,7 @@ def test_archive_is_damaged_and_all_nodes_are_lost(site, case):
         assert all(each in warning for each in restored["losses"])
     last, losses = restored["last_sequence"], " ".join(restored["losses"])
     if last < max(site.changes):
-        assert f"records {last + 1} to " in losses or "backup.json" in str(restored["damage"])
+        assert f"records {last + 1} to " in losses or "possible_loss" in restored
     if len(case) == 1:
         for word in ("history", "payments"):
             assert word not in losses or word in documented_loss(case[0][0], 2)
@@ -133,7 +167,7 @@ def test_archive_is_damaged_and_all_nodes_are_lost(site, case):
         publish(node)
 
 
-@pytest.mark.parametrize("case", named("sample", SAMPLE[::5]) + named("full", REST[::3]))
+@pytest.mark.parametrize("case", named("sample", REPAIR_SAMPLE) + named("full", REST[::2]))
 def test_archive_is_damaged_while_the_ledger_runs(site, case):
     damage_archive(site, case)
     if not isinstance(checked := attempt(CHECK), str):
@@ -151,27 +185,55 @@ def test_archive_is_damaged_while_the_ledger_runs(site, case):
         assert any("history" in documented_loss(kind, 1) for kind, _ in case)
 
 
-@pytest.mark.parametrize("some", cases(NODE_FILES, 8), ids=["sample", "full"])
+def crash_after_payments(site):
+    """Leaves the node as a power cut would, with log in a segment and in the write-ahead log.
+
+    Returns the last record, which the archive has too.
+    """
+
+    def unchanging_files():
+        with suppress(FileNotFoundError):  # RocksDB is compacting
+            files = contents_of(NODE)
+            return files if files == contents_of(NODE) else None
+
+    with running() as node:
+        site.pay()
+        store = node.store
+        entry_count = store.last_index + 1 - store.first_unsealed_index
+        SegmentBuilder(store, segment_entries=entry_count).write_next_batch(store.last_index)
+        last = max(site.pay() for _ in range(3))
+        publish(node)
+        files = until(unchanging_files, "the node's files rest")
+    shutil.rmtree(NODE / "db/rocks")
+    shutil.rmtree(NODE / "db/checkpoints")
+    for path, content in files.items():
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(content)
+    return last
+
+
+@pytest.mark.parametrize(
+    "some", [NODE_SAMPLE, further_cases(NODE_FILES, 8, NODE_SAMPLE)], ids=["sample", "full"]
+)
 def test_node_is_damaged(site, some, tmp_path):
     """It starts with all payments, or refuses with advice that brings them back."""
-    folders = {}
+    last, folders = crash_after_payments(site), {}
     for number, case in enumerate(some):
-        with chdir(folder := shutil.copytree(site.folder, tmp_path / str(number))):
+        with chdir(folder := shutil.copytree(Path.cwd(), tmp_path / str(number))):
             if sum(damage(site, max(NODE.glob(kind)), how) for kind, how in case):
                 folders[case] = folder
     command = [sys.executable, "-m", "tests.node.salvage.start_nodes"]
     subprocess.run([*command, *(x / NODE for x in folders.values())], cwd=ROOT, check=True)
     outcomes = {case: (x / NODE / "outcome").read_text() for case, x in folders.items()}
-    started = f"started at record {Backup(ARCHIVE).contents.next_sequence - 1}\n"
-    refused = {case: text for case, text in outcomes.items() if started not in text}
+    refused = {case: x for case, x in outcomes.items() if f"started at record {last}\n" not in x}
     for case, text in refused.items():
+        documented = [documented_loss(kind, 1, "Files of a node") for kind, _ in case]
         assert "key backup" in text, f"{case}: {text}"
-        assert any("refuses" in documented_loss(kind, 1, "Files of a node") for kind, _ in case), (
-            case
-        )
+        assert any("refuses" in each for each in documented), f"{case}: {text}"
+    assert all(case in refused for case in some if "db/rocks/*.log" in dict(case))
     # The advice needs nothing from the damaged directory, so following it once covers all cases.
     with chdir(folders[next(iter(refused))]):
         NODE.rename("aside")
         run(RESTORE)
         with running():
-            site.require_balance()
+            assert site.pay() == last + 1
