@@ -212,11 +212,14 @@ class _Restore:
 
     def run(self) -> None:
         ends = self._append_ended_log()
-        # Creating a node verifies the older files that it needs, so a restore reads them in
-        # advance only after it has met damage.
-        reads_ahead = self._is_check or self.accepts_loss
+        if self._is_check:
+            read_days = needed_days(self.kept)
+        elif self.accepts_loss:  # finds the same losses as the request for consent did
+            read_days = None
+        else:  # creating a node verifies the older files that it needs
+            read_days = 0
         try:
-            self._attempt(needed_days(self.nodes or self.kept) if reads_ahead else 0, ends)
+            self._attempt(read_days, ends)
         except (DamagedBackupError, ArchiveUnavailableError):
             self._attempt(None, ends)
 
