@@ -100,7 +100,7 @@ nav:
       - reference/glossary.md
       - Changelog: repository/CHANGELOG.md
   - Internals:
-      - internals/architecture.md
+      - architecture.md
       - benchmarks.md
       - internals/format.md
       - internals/semantics.md

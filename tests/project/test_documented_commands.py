@@ -138,7 +138,7 @@ def test_documented_sdk_methods_exist(repository_root):
 
 
 def test_files_named_in_the_architecture_doc_exist(repository_root):
-    page = (repository_root / "docs/internals/architecture.md").read_text(encoding="utf-8")
+    page = (repository_root / "docs/architecture.md").read_text(encoding="utf-8")
     named = set(FILE.findall(page))
     assert len(named) > 40
     packages = ("", "*/tallystick*/", "client/tallystick/*/", "core/src/kernel/*/", "tests/*/")
