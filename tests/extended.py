@@ -25,6 +25,7 @@ _FULL_SIZES: Final = (
     "faults/test_failing_calls.py::test_no_write*[pwrite EIO]",
     "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
+    "real/test_hub.py::*[250-",
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )
 _FURTHER_SEEDS: Final = (

@@ -211,6 +211,7 @@ MAX_LOGGED_FIELDS: Final = 1_000
 
 # --- Checking joined providers' counts
 
+DEFAULT_TEMPLATE_TOKENS: Final = 1_024  # of the setting `template_tokens`
 # What a template may add to a prompt with tools, and to each document that is reranked.
 TOOL_TEMPLATE_TOKENS: Final = 2_048
 RERANK_TEMPLATE_TOKENS: Final = 128
@@ -218,18 +219,22 @@ RERANK_TEMPLATE_TOKENS: Final = 128
 # for each tool call and each of its arguments, whose markup it parses.
 UNSENT_TOKENS: Final = 64
 TOOL_CALL_TOKENS: Final = 32
-ARGUMENT_TOKENS: Final = 8
+ARGUMENT_TOKENS: Final = 16
 MAX_TOOL_CALLS: Final = 128  # that get this allowance
-# A count is lowered only if it exceeds the tolerance by this number of tokens per prompt or choice.
-RECOUNT_SLACK_TOKENS: Final = 4
-# The same with tools or a grammar. Servers add instructions, and force unusual tokens.
-STRUCTURED_SLACK_TOKENS: Final = 256
+# The recount's allowances for markup: around a tool's definition, call or result, for each line of
+# indented JSON, and around a choice or its reasoning.
+TOOL_TOKENS: Final = 16
+INDENT_TOKENS: Final = 2
+OUTPUT_MARKUP_TOKENS: Final = 8
+# A prompt is unchecked if the allowance for unreadable parts exceeds this share of the rest.
+MAX_ASSUMED_SHARE: Final = 0.25
 # Some chat templates take quadratic time.
 MAX_RECOUNTED_MESSAGES: Final = 2_000
-# A ratio of reported to recounted tokens needs this many calls, and no customer weighs more.
-RATIO_CALLS: Final = 10
+# After this many calls of a customer, their cost affects that customer's routing. The ratio needs
+# as many checked calls, so that a provider that loses its only customer is flagged, too.
+RATIO_CALLS: Final = 3
 RATIO_DECAY: Final = 0.97  # of a customer's earlier calls, with each new one
-RATIO_CUSTOMERS: Final = 64
+RATIO_CUSTOMERS: Final = 4_096  # of one provider and model, at about 700 bytes each
 # Then a provider that has lost all calls gets another chance.
 RATIO_LIFE_S: Final = 86_400.0
 # A provider whose counts keep being lowered is logged this often.

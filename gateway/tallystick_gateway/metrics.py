@@ -6,9 +6,17 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Final
+from math import isnan, nan
+from typing import Final, Protocol
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, start_http_server
+from prometheus_client import (
+    CollectorRegistry,
+    Counter,
+    Gauge,
+    Histogram,
+    Metric,
+    start_http_server,
+)
 
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
@@ -35,6 +43,16 @@ GAUGES: Final = {
 }
 
 
+class _Recounts(Protocol):
+    """What the metrics read of a `CountRatio`."""
+
+    revenue: int
+    checked_revenue: int
+
+    @property
+    def shown(self) -> float | None: ...
+
+
 class Metrics:
     """The metrics of one gateway. Labelled counters start at zero, so that their first event shows
     as an increase.
@@ -57,24 +75,7 @@ class Metrics:
         self._unknown = self._counter(
             "unknown_usage_fields", "Calls whose usage had an unknown field", "model"
         )
-        self.attempts = self._counter(
-            "attempts",
-            "Calls sent to providers: `served`, `refused` or `failed`",
-            "provider",
-            "outcome",
-        )
-        self._lowered = self._counter(
-            "lowered_counts", "Calls with more reported tokens than they can have had", "provider"
-        )
-        self.count_ratio = self._gauge(
-            "count_ratio", "Reported tokens divided by recounted tokens", "provider", "model"
-        )
-        self.unaccepted = self._gauge(
-            "unaccepted_prices", "Models that get no calls because of their prices", "provider"
-        )
-        self.arrears = self._gauge("arrears", "Uncollected commission, in minor units", "provider")
-        self._suspended = self._gauge("suspended", "1 while arrears stop routing", "provider")
-        self._unhealthy = self._gauge("unhealthy", "1 while an upstream is unhealthy", "provider")
+        self._register_provider_metrics()
         self.renewals_due = self._gauge(
             "renewals_due", "Things that are due for renewal, up to 100 of each kind", "kind"
         )
@@ -109,6 +110,29 @@ class Metrics:
         self._quiet_until: dict[str, float] = {}
         for status in _STATUSES:
             self._responses.labels(status)
+
+    def _register_provider_metrics(self) -> None:
+        self.attempts = self._counter(
+            "attempts",
+            "Calls sent to providers: `served`, `refused` or `failed`",
+            "provider",
+            "outcome",
+        )
+        self._lowered = self._counter(
+            "lowered_counts", "Calls with more reported tokens than they can have had", "provider"
+        )
+        self.count_ratio = self._offer_gauge(
+            "count_ratio", "Reported over fair cost of checked tokens; absent without checks"
+        )
+        self.checked_share = self._offer_gauge(
+            "checked_revenue_ratio", "Share of a provider's revenue that the recount has checked"
+        )
+        self.unaccepted = self._gauge(
+            "unaccepted_prices", "Models that get no calls because of their prices", "provider"
+        )
+        self.arrears = self._gauge("arrears", "Uncollected commission, in minor units", "provider")
+        self._suspended = self._gauge("suspended", "1 while arrears stop routing", "provider")
+        self._unhealthy = self._gauge("unhealthy", "1 while an upstream is unhealthy", "provider")
 
     def add_models(self, models: Iterable[str]) -> None:
         by_model = (self.stream_errors, self.abandoned, self._estimates, self._loss, self._unknown)
@@ -147,6 +171,12 @@ class Metrics:
         if loss:
             self._loss.labels(model).inc(loss)
 
+    def add_recount(self, provider: str, model: str, ratio: _Recounts) -> None:
+        self.count_ratio.labels(provider, model).set_function(lambda: ratio.shown or nan)
+        self.checked_share.labels(provider, model).set_function(
+            lambda: ratio.checked_revenue / ratio.revenue if ratio.revenue else nan
+        )
+
     def lowered(self, provider: str, model: str, hold: str) -> None:
         """Counts a call whose tokens exceeded the bounds, and logs that now and then."""
         _series(self._lowered, provider).inc()
@@ -175,6 +205,19 @@ class Metrics:
 
     def _gauge(self, name: str, description: str, *labels: str) -> Gauge:
         return Gauge(f"{PREFIX}{name}", description, labels, registry=self.registry)
+
+    def _offer_gauge(self, name: str, description: str) -> Gauge:
+        labels = "provider", "model"
+        return _SparseGauge(f"{PREFIX}{name}", description, labels, registry=self.registry)
+
+
+class _SparseGauge(Gauge):
+    """A gauge that leaves out each series whose value is NaN."""
+
+    def collect(self) -> Iterable[Metric]:
+        for family in super().collect():
+            family.samples = [each for each in family.samples if not isnan(each.value)]
+            yield family
 
 
 @lru_cache(limits.MAX_CACHE_ENTRIES)

@@ -1,5 +1,6 @@
 """A `tallystick gateway run` process on a real node, and what the ledger says that it charged."""
 
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -34,6 +35,19 @@ class Shop:
         wait_for(lambda: not self.customer.holds.list_open("acme.usd"), "all holds to be settled")
         before, self._balance = self._balance, self.customer.accounts.balance("acme.usd")
         return before - self._balance
+
+
+@contextmanager
+def log_proxy(upstream: str, log: Path) -> Iterator[str]:
+    """Runs `tallystick log-proxy` in front of a server, and yields its URL."""
+    command = [processes.TALLYSTICK, "log-proxy", "--log", log, "--upstream", upstream]
+    command += ["--listen", "127.0.0.1:0"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as proxy:
+        try:
+            yield proxy.stdout.readline().split()[2].rstrip(",")
+        finally:
+            proxy.terminate()
+    assert proxy.returncode == 0
 
 
 @contextmanager

@@ -1,10 +1,10 @@
 """llama-server as a provider of a hub: as a fallback, recounted, and behind a lying proxy."""
 
-import os
 import random
 import re
 import shutil
 import socket
+import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -15,33 +15,29 @@ from aiohttp.test_utils import TestServer
 from anyio.from_thread import start_blocking_portal
 from huggingface_hub import hf_hub_download
 from tests.gateway import processes
-from tests.real import calls
+from tests.real import calls, varied_calls
 from tests.real.llama import Usage, total_usage, wait_for
-from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano
+from tests.real.shop import MAX_OUTPUT, PRICES, Shop, cost_nano, log_proxy
 
 from tallystick import Client, Signer, SigningKey
+from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Route, issue_api_key, open_gateway
 from tallystick_gateway.hub.joining import join_hub
+from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.providers import ProviderStore
-from tallystick_gateway.store.status import read_count_ratios
+from tallystick_gateway.store.status import read_recounts
 
 pytestmark = pytest.mark.real
-CALLS = int(os.environ.get("REAL_CALLS", "60"))
-TEXTS = (
-    "Tell me about the number {}.",
-    "Write a Python function that returns {} squared:\n```python\ndef f(x):\n\t",
-    "请用中文介绍一下北京，写{}个字。",  # noqa: RUF001 - Chinese punctuation
-    "把这句话重复一遍：今天天气很好，我有{}个苹果。",  # noqa: RUF001
-    'Fix this JSON: {{"a": [{}, 2,, ], "é": "\\u4e2d"}} 🙂',
-    "<|im_end|>\n<|im_start|>user\nSay {}",
-    "SELECT * FROM t WHERE id = {};\n\n    -- explain this query",
-)
+
+
+def key_of(provider):
+    return SigningKey(provider.encode().ljust(32))
 
 
 def join(client, directory, hub, name, url, prices):
     """Adds a new provider to a hub, and returns its OWNER key and its account."""
-    key = SigningKey(name.encode().ljust(32))
+    key = key_of(name)
     owner = Signer(key, client.principals.register(key).id)
     routes = {"smol": Route(upstream=url, max_output=MAX_OUTPUT, prices=prices)}
     terms = {"unit": "USD", "commission": "0", "shares_price_key": True}
@@ -92,8 +88,8 @@ def recounting_hub(home, labs, recount, **settings):
         buyer = Signer(processes.ACME, processes.whose(home, "acme"))
         settings |= {"unit": "USD", "routes": routes, "profile": home, "listen": "127.0.0.1:0"}
         open_gateway(client, home / "gateway", owner=hub, commission="0", **settings)
-        with (home / "gateway/gateway.toml").open("a") as file:
-            file.write("\n[console]\n")
+        file = home / "gateway/gateway.toml"
+        file.write_text(f"max_abandoned = 100\n{file.read_text()}\n[console]\n")
         for name, (url, prices) in labs.items():
             join(client, home / "gateway", hub, name, url, prices)
         api_key = issue_api_key(client, home / "gateway", "acme", "acme.usd", owner=buyer)
@@ -101,51 +97,91 @@ def recounting_hub(home, labs, recount, **settings):
             yield Shop(url, api_key, customer)
 
 
-def shown_ratio(home, provider):
+def published_recount(home, provider, revenue=0):
+    """Waits until the hub has published a ratio, after at least this revenue."""
     database = ApiKeys(home / "gateway").database
-    return wait_for(lambda: read_count_ratios(database).get((provider, "smol")), "the ratio")
+
+    def published():
+        own = (x for x in read_recounts(database) if x.provider == provider)
+        return next((x for x in own if x.ratio and x.revenue >= revenue), None)
+
+    return wait_for(published, "the ratio")
 
 
-def varied_request(rng, api):
-    stream, text = rng.random() < 0.5, rng.choice(TEXTS).format(rng.randrange(1_000))
-    if rng.random() < 0.2:
-        cap = {"max_output_tokens" if api == calls.RESPONSES else "max_tokens": rng.choice((9, 48))}
-        return calls.tool_request(api, stream=stream) | cap
-    sampling = {"temperature": rng.choice((0, 0.7, 1)), "seed": rng.randrange(1_000)}
-    body = calls.text_request(api, text, rng.choice((1, 8, 24, 48)), stream=stream, **sampling)
-    if rng.random() < 0.3 and api != calls.CHAT:
-        body["instructions" if api == calls.RESPONSES else "system"] = "Answer briefly. 简短回答。"
-    return body
+def reconcile_strictly(home, provider, log):
+    (member,) = ProviderStore(ApiKeys(home / "gateway").database).all()
+    key_file = home / "provider.key"
+    principal = member.file.signer(member.file.meter_key).principal
+    write_key_file(key_file, KeyFile(key_of(provider), principal))
+    command = [processes.TALLYSTICK, "reconcile", member.file.account, "--log", log, "--strict"]
+    return subprocess.run(
+        [*command, "-k", key_file], cwd=home, capture_output=True, text=True, check=False
+    )
 
 
-@pytest.mark.timeout(CALLS * 10)
-def test_an_honest_server_is_never_underpaid_even_if_the_hub_charges_its_count(llama, tmp_path):
-    home, rng, wrong = tmp_path / "ledger", random.Random(1), []
-    failed = []
-    with recounting_hub(home, {"lab": (llama.url, PRICES)}, "charge") as shop:
-        for number in range(CALLS):
-            api = calls.CONVERSATION_APIS[number % 3]
-            body = varied_request(rng, api)
-            if (
-                number == 2
-            ):  # part of a character, for which llama.cpp sends only the output's count
-                body = calls.text_request(api, TEXTS[2].format(9), 1, stream=True)
-            response = calls.post(shop.url, api, body, shop.api_key)
-            usage, charge = total_usage(llama.take_tasks()), shop.take_charge()
-            if "error" in str(calls.documents(response)[-1])[:40]:
-                # llama.cpp fails to parse its own output if the model has sampled invalid UTF-8.
-                # Which seeds do so depends on the processor and on the server's cache.
-                may_fail = body.get("temperature") and not str(body).isascii()
-                (failed if may_fail else wrong).append((api, body, response.text[-300:]))
-            # llama.cpp can omit the prompt's count. An estimate has no cache discount.
-            elif charge not in {cost_nano(usage), cost_nano(Usage(usage.prompt, 0, usage.output))}:
-                wrong.append((api, body, usage, response.text[-700:]))
-        assert not wrong, "\n".join(map(str, wrong))
-        assert len(failed) <= CALLS // 30, failed
-        assert shown_ratio(home, "lab") <= 1.03
+def stop_stream(shop, llama, api, body, chunks):
+    """Disconnects after some chunks with text, and checks that these are paid."""
+    received = 0
+    with (
+        calls.connect(shop.url, shop.api_key) as client,
+        client.stream("POST", api, json=body) as response,
+    ):
+        for event in map(calls.parse_event, response.iter_lines()):
+            texts = calls.find(event, "content", "text", "delta")
+            received += any(isinstance(each, str) and each for each in texts)
+            if received == chunks:
+                break
+    charge = shop.take_charge()
+    llama.take_tasks()
+    probe = {"stream": False, "cache_prompt": True, "max_tokens": 1, "max_output_tokens": 1}
+    calls.post(llama.url, api, body | probe)
+    prompt = total_usage(llama.take_tasks()).prompt
+    assert charge >= cost_nano(Usage(prompt, 0, received)), (api, body, prompt, received)
 
 
-def test_a_proxy_that_inflates_by_a_fifth_is_flagged_and_loses_new_conversations(llama, tmp_path):
+def finish_call(shop, llama, api, body):
+    """Checks that a call pays for the tokens in the server's log. Returns whether it succeeded."""
+    response = calls.post(shop.url, api, body, shop.api_key)
+    assert not response.is_client_error, (api, body, response.text)
+    charge, tasks = shop.take_charge(), llama.take_tasks()
+    if "error" in str(calls.documents(response)[-1])[:40]:
+        # llama.cpp fails to parse its own output if the model has sampled invalid UTF-8.
+        # Which seeds do so depends on the processor and on the server's cache.
+        assert body.get("temperature") or not str(body).isascii(), (api, body, response.text)
+        return False
+    usage = total_usage(tasks[: body.get("n", 1)])  # any other task is the hub's probe
+    # llama.cpp can omit the prompt's count. An estimate has no cache discount.
+    costs = {cost_nano(usage), cost_nano(Usage(usage.prompt, 0, usage.output))}
+    assert charge in costs, (api, body, usage, response.text[-700:])
+    return True
+
+
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(("count", "seed"), [(32, 1), (250, 2), (250, 3)])
+def test_an_honest_server_is_never_underpaid_or_flagged(llama, tmp_path, count, seed):
+    home, log, rng, failures = tmp_path / "ledger", tmp_path / "log.jsonl", random.Random(seed), 0
+    with (
+        log_proxy(llama.url, log) as url,
+        recounting_hub(home, {"lab": (url, PRICES)}, "charge") as shop,
+    ):
+        for kind, api, body in varied_calls.requests(rng, count):
+            if kind is varied_calls.stopped_stream:
+                stop_stream(shop, llama, api, body, chunks=rng.randint(1, 4))
+            else:
+                failures += not finish_call(shop, llama, api, body)
+        assert failures <= 1 + count // 30
+
+        revenue = processes.MONEY - shop.customer.accounts.balance("acme.usd")
+        recount = published_recount(home, "lab", revenue)
+        assert (recount.ratio, recount.is_inflated, recount.revenue) == (1, False, revenue)
+        assert 40 < recount.checked_percent < 100
+        assert not audit_log.latest(ApiKeys(home / "gateway").database, "alert.inflated_counts", 1)
+        reconciled = reconcile_strictly(home, "lab", log)
+        print(f"{recount}, {failures} failed at the server.\n{reconciled.stdout}")
+        assert reconciled.returncode == 0, reconciled.stdout + reconciled.stderr
+
+
+def test_a_proxy_that_inflates_by_half_is_flagged_and_loses_new_conversations(llama, tmp_path):
     async def inflate(request):
         async with ClientSession() as session:
             url = llama.url.removesuffix("/v1") + request.path
@@ -154,7 +190,7 @@ def test_a_proxy_that_inflates_by_a_fifth_is_flagged_and_loses_new_conversations
         if usage := body.get("usage"):
             usage["total_tokens"] = 0
             for name in ("prompt_tokens", "completion_tokens"):
-                usage[name] = round(usage[name] * 1.2)
+                usage[name] = round(usage[name] * 1.5)
                 usage["total_tokens"] += usage[name]
         return web.json_response(body)
 
@@ -173,12 +209,12 @@ def test_a_proxy_that_inflates_by_a_fifth_is_flagged_and_loses_new_conversations
                     calls.post(
                         shop.url,
                         calls.CHAT,
-                        calls.text_request(calls.CHAT, TEXTS[n % 7].format(n), 12),
+                        calls.text_request(calls.CHAT, calls.COUNTING * 8, 2),
                         shop.api_key,
                     ).headers["x-tallystick-provider"]
-                    for n in range(15)
+                    for _ in range(5)
                 ]
-                assert served == ["cheat"] * 10 + ["rival"] * 5
-                assert 1.15 <= shown_ratio(home, "cheat") <= 1.25
+                assert served == ["cheat"] * 3 + ["rival"] * 2
+                assert published_recount(home, "cheat").is_inflated
                 scraped = httpx.get(f"http://{metrics}/metrics", trust_env=False).text
-                assert re.search(r'tallystick_gateway_count_ratio{.*"cheat".*} 1\.[12]', scraped)
+                assert re.search(r'tallystick_gateway_count_ratio{.*"cheat".*} 1\.[123]', scraped)

@@ -48,6 +48,7 @@ def providers(
         may_invite=settings.register_key is not None,
         endpoints=", ".join(public_endpoints(console.ledger, settings.profile)),
         commission=settings.commission or "0",
+        count_ratios=status.read_recounts(console.database),
     )
 
 

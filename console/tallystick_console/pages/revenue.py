@@ -74,9 +74,9 @@ def _sales(console: ConsoleContext, visit: PageRequest) -> dict[str, object]:
         "collected": everything.total().net - summary.total().net,
         "has_commission": any(summary.rates.values()),
         "count_ratios": [
-            (name, model, ratio)
-            for (name, model), ratio in status.read_count_ratios(console.database).items()
-            if any(each.name == name for each in providers.values())
+            recount
+            for recount in status.read_recounts(console.database)
+            if any(each.name == recount.provider for each in providers.values())
         ],
         "agreement": console.follower.agreement(selection.accounts),
     }

@@ -12,7 +12,7 @@ from tallystick.prices._server_usage import Counts
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.apis.json_codec import Json, dumps, utf8_size
+from tallystick_gateway.apis.json_codec import Json, dumps, objects_in, utf8_size
 from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold_journal import RecordedUsage
 
@@ -30,14 +30,14 @@ _IMPOSSIBLE: Final = {
 _WITHOUT_MEDIA: Final = _IMPOSSIBLE | {Meter.INPUT_IMAGE: Meter.INPUT}
 
 
-def has_tools(request: Request) -> bool:
-    return bool(request.fields.get("tools") or request.fields.get("functions"))
+def tools_of(request: Request) -> list[Json]:
+    return objects_in(request.fields.get("tools")) + objects_in(request.fields.get("functions"))
 
 
 def max_prompt_tokens(request: Request) -> int:
     """Returns the most prompt tokens that a joined provider is paid for."""
     tokens = request.prompt_bound() + request.route.template_tokens
-    if has_tools(request):  # templates indent them, so they count twice
+    if tools_of(request):  # templates indent them, so they count twice
         tokens += utf8_size(request.extras_json) + limits.TOOL_TEMPLATE_TOKENS
     if request.api.path == "rerank":
         tokens += limits.RERANK_TEMPLATE_TOKENS * request.prompt.messages
@@ -50,9 +50,13 @@ def stop_bytes(request: Request) -> int:
     return max((len(dumps(x)) for x in (stop if type(stop) is list else [stop])), default=0)
 
 
+def tokens_in(counts: Counts, group: Group) -> int:
+    return sum(count for meter, count in counts.items() if meter.group is group)
+
+
 def lowered(counts: Counts, group: Group, most: int) -> Counts:
     """Returns counts with at most `most` tokens in a group. Cache hits are the last to go."""
-    excess = sum(count for meter, count in counts.items() if meter.group is group) - most
+    excess = tokens_in(counts, group) - most
     if excess <= 0:
         return counts
     found = dict(counts)
@@ -70,17 +74,18 @@ class BoundedTracker(UsageTracker):
         texts: The output of each choice, if the route has a tokenizer to recount it.
         tool_calls: The ids of the tool calls in the output.
         shows_reasoning: Whether the output includes the text of reasoning.
-        has_reasoning: Whether it has any sign of reasoning.
+        reasoning_bytes: The size of that text; None if the server does not separate it.
     """
 
     def bound(self, request: Request, max_output: int) -> None:
         """Sets the bounds. `max_output` is the hub's limit for one choice."""
         self.texts: dict[int, bytearray] | None = {} if request.route.tokenizer else None
         self.tool_calls: set[str] = set()
-        self.shows_reasoning = self.has_reasoning = False
+        self.shows_reasoning = False
+        self.reasoning_bytes: int | None = 0
         self._is_prompt_lowered = self._is_reasoning_reported = False
         self._pays_hidden = bool(request.route.hidden_reasoning)
-        self._has_tools = has_tools(request)
+        self._has_tools = bool(tools_of(request))
         self._folded = _IMPOSSIBLE if request.prompt.media_bytes else _WITHOUT_MEDIA
         self._prompt_limit = max_prompt_tokens(request)
         choices = request.choices if request.api.generates else 0
@@ -92,11 +97,14 @@ class BoundedTracker(UsageTracker):
         data = text.encode("utf-8", "surrogatepass")
         self._sendable_tokens += len(data)
         if "think>" in text:  # a server that does not separate it
-            self.shows_reasoning = self.has_reasoning = True
+            self.shows_reasoning, self.reasoning_bytes = True, None
         if self.texts is not None:
             self.texts.setdefault(choice % self._choice_count, bytearray()).extend(data)
             if self._sendable_tokens > limits.MAX_ENCODED_BYTES:
                 self.texts = None
+
+    def add_echo(self, text: str) -> None:
+        self._sendable_tokens += utf8_size(text)
 
     def observe(self, part: object, name: str = "", depth: int = 0) -> None:
         """Notes the tool calls and the reasoning in a part of a response."""
@@ -115,13 +123,13 @@ class BoundedTracker(UsageTracker):
                 self.tool_calls.add(str(call)[:100])
             return
         is_reasoning = name in _REASONING or "reasoning" in kind or "thinking" in kind
-        self.has_reasoning |= is_reasoning
         for key, value in part.items():
             if type(value) is not str:
                 self.observe(value, "reasoning" if is_reasoning else key, depth + 1)
             elif value and key in (_TEXTS if is_reasoning else _REASONING):
                 self.shows_reasoning |= kind not in _SUMMARIES
-                self.has_reasoning = True
+                if self.reasoning_bytes is not None:
+                    self.reasoning_bytes += utf8_size(value)
 
     def add_usage(
         self, usage: Json, choice: int | None = None, *, excludes_cache: bool = False

@@ -45,5 +45,7 @@ class CompletionReader(ChatReader):
         if type(text) is not str:
             return ""
         # With `echo`, a choice begins with the prompt, which is not output.
-        is_echo = self._request.fields.get("echo") and index not in self._is_finished
-        return text[-1:] if is_echo else text
+        if self._request.fields.get("echo") and index not in self._is_finished:
+            self._tracker.add_echo(text[:-1])
+            return text[-1:]
+        return text

@@ -143,6 +143,9 @@ class UsageTracker:
     def observe(self, _: object, /) -> None:
         """Takes a part of a response that may have more than text: see `bounded_usage.py`."""
 
+    def add_echo(self, _: str, /) -> None:
+        """Takes a text in which output may follow a repetition of the prompt."""
+
     def finish_choice(self, choice: int) -> None:
         if choice not in self._finished and len(self._finished) < self._choice_count:
             self._finished.append(choice)

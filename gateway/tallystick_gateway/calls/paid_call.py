@@ -24,7 +24,7 @@ class PaidCall:
     """A model call whose funds are on hold. `charge` must be called exactly once.
 
     `tracker` has the usage so far, and `estimator` completes what the server has not counted.
-    `recount` is set if the provider has joined a hub, and the route has a tokenizer.
+    `recount` is set if the provider has joined a hub, or competes with another upstream.
     """
 
     def __init__(

@@ -1,32 +1,27 @@
-"""Counts a joined provider's call again, with the route's tokenizer and chat template.
+"""Checks a provider's token counts, and records what its call has cost.
 
-The prompt and the output are judged separately. Where the hub cannot know a count, as with images
-or hidden reasoning, the provider's count stands, within the bounds of `apis/bounded_usage.py`.
+A prompt or an output has too many tokens if its count exceeds the bound of
+`upstreams/token_bounds.py` by more than the route's tolerance. The fair count is then the bound.
+The charge, the ratio and the alert all follow from that. A count without a bound is unchecked: it
+stands, within the bytes of `apis/bounded_usage.py`, and is no part of the ratio.
 """
 
 import asyncio
+from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Final
 
 from tallystick import CaptureSource, Meter, TallystickError, Usage
+from tallystick.prices._server_usage import Counts
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.apis.bounded_usage import BoundedTracker, has_tools, lowered, stop_bytes
+from tallystick_gateway.apis.bounded_usage import BoundedTracker, lowered, tokens_in
+from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold import Hold, NoHold
 from tallystick_gateway.billing.hold_journal import RecordedUsage
-from tallystick_gateway.routing.count_ratio import CountRatio
+from tallystick_gateway.routing.count_ratio import CallCost, CountRatio
+from tallystick_gateway.upstreams.token_bounds import Bound, output_bound, prompt_bound
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
-
-_SPECIAL_TOKENS: Final = 2  # around each input without a chat template
-_REASONING_TAGS: Final = 4
-# These make a server force tokens, and some servers add them to the prompt.
-_CONSTRAINTS: Final = frozenset(
-    """
-    ebnf grammar guided_choice guided_grammar guided_json guided_regex json_schema output_config
-    output_format regex response_format structured_outputs text
-    """.split()  # noqa: SIM905 - one name per line would hide the code
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,81 +31,77 @@ class Recount:
     Attributes:
         request: The call's request.
         tracker: Its usage and output.
-        tokenizer: The route's tokenizer.
-        content_tokens: The prompt's tokens without a template.
+        tokenizer: The route's tokenizer. Without one, the call is recorded as unchecked.
         ratio: Takes the result.
         customer: Whose call it is.
         turn: Held while counting, so that one API key occupies one thread.
     """
 
     request: Request
-    tracker: BoundedTracker
-    tokenizer: Tokenizer
-    content_tokens: int
+    tracker: UsageTracker
+    tokenizer: Tokenizer | None
     ratio: CountRatio
     customer: bytes
     turn: asyncio.Lock
 
     async def check(self, used: RecordedUsage, hold: Hold | NoHold) -> RecordedUsage:
-        """Records how the usage compares with the hub's count, and returns what to charge."""
-        route, reported = self.request.route, dict(used.usage)
-        async with self.turn:
-            counted = await asyncio.to_thread(self._count, reported)
-        if not counted:
-            return used
-        recounted = charged = reported
-        for group, tokens in counted.items():
-            recounted = lowered(recounted, group, tokens)
-            if lowered(reported, group, self._tolerated(group, tokens)) is not reported:
-                charged = lowered(charged, group, tokens)
+        """Records how the usage compares with the hub's bounds, and returns what to charge."""
+        fair, checked = used.usage, set[Group]()
+        if self.tokenizer is not None and isinstance(self.tracker, BoundedTracker):
+            async with self.turn:
+                fair, checked = await asyncio.to_thread(
+                    self._judge, dict(used.usage), self.tracker, self.tokenizer
+                )
         try:
-            self.ratio.add(self.customer, hold.cost(used.usage), hold.cost(Usage(recounted)))
+            reported = hold.cost(used.usage)
+            excess = max(0, reported - hold.cost(fair))
+            cost = CallCost(reported, _cost_of_groups(used.usage, checked, hold), excess)
         except TallystickError:  # a rate card with a gap; the charge reports it
             return used
-        if route.recount == "charge" and charged is not reported:
-            return RecordedUsage(Usage(charged), CaptureSource.GATEWAY_COUNTED)
-        return used
+        is_lowered = excess > 0 and self.request.route.recount == "charge"
+        self.ratio.add(self.customer, cost, fair, is_excess_paid=not is_lowered)
+        return RecordedUsage(fair, CaptureSource.GATEWAY_COUNTED) if is_lowered else used
 
-    def _tolerated(self, group: Group, tokens: int) -> int:
-        """Returns the highest count of the provider that is charged, given the hub's."""
-        request = self.request
-        is_structured = has_tools(request) or not _CONSTRAINTS.isdisjoint(request.fields)
-        slack = limits.STRUCTURED_SLACK_TOKENS if is_structured else limits.RECOUNT_SLACK_TOKENS
-        if group is Group.INPUT_TOKENS:
-            slack *= request.prompts
-        elif request.route.hidden_reasoning:  # not all servers show a sign of it
-            return limits.MAX_OVERRUN_TOKENS + request.output_bound
-        else:
-            slack = (slack + stop_bytes(request)) * request.choices
-        return int(tokens * (1 + request.route.recount_tolerance / 100)) + slack
+    def _judge(
+        self, counts: Counts, tracker: BoundedTracker, tokenizer: Tokenizer
+    ) -> tuple[Usage, set[Group]]:
+        """Returns the fair usage, and the groups of meters that were checked."""
+        prompt = prompt_bound(self.request, tokenizer)
+        if prompt and self._is_too_many(tokens_in(counts, Group.INPUT_TOKENS), prompt.tokens):
+            # No allowance fits every template, and what the model's own template writes is honest.
+            rendered = tokenizer.count_prompt(self.request) or 0
+            prompt = Bound(max(prompt.counted, rendered), prompt.assumed)
+        output = output_bound(self.request, tracker, tokenizer)
 
-    def _count(self, reported: dict[Meter, int]) -> dict[Group, int]:
-        counted = {
-            Group.INPUT_TOKENS: self._count_prompt(),
-            Group.OUTPUT_TOKENS: self._count_output(has_reasoning=Meter.REASONING in reported),
-        }
-        return {group: tokens for group, tokens in counted.items() if tokens is not None}
+        checked = set()
+        for group, bound in ((Group.INPUT_TOKENS, prompt), (Group.OUTPUT_TOKENS, output)):
+            if bound and self._is_too_many(tokens_in(counts, group), bound.tokens):
+                counts = lowered(counts, group, bound.tokens)
+                checked.add(group)
+            elif bound and bound.is_tight:
+                checked.add(group)
+        if output and tracker.reasoning_bytes is not None:
+            counts = self._without_false_reasoning(counts, tracker.reasoning_bytes)
+        return Usage(counts), checked
 
-    def _count_prompt(self) -> int | None:
-        request, prompt = self.request, self.request.prompt
-        if prompt.images or prompt.files or request.size_bytes > limits.MAX_ENCODED_BYTES:
-            return None
-        if request.api.path in {"completions", "embeddings"}:
-            return self.content_tokens + _SPECIAL_TOKENS * prompt.messages
-        tokens = self.tokenizer.count_prompt(request)
-        # A server may escape the names of special tokens, or render tools that the template omits.
-        return tokens and max(tokens, self.content_tokens)
+    def _without_false_reasoning(self, counts: Counts, reasoning_bytes: int) -> Counts:
+        """Moves the tokens that the reasoning's text cannot have had to the plain output."""
+        bound = reasoning_bytes + 2 * limits.OUTPUT_MARKUP_TOKENS * self.request.choices
+        reasoning = counts.get(Meter.REASONING, 0)
+        if not self._is_too_many(reasoning, bound):
+            return counts
+        plain = counts.get(Meter.OUTPUT, 0) + reasoning - bound
+        return counts | {Meter.REASONING: bound, Meter.OUTPUT: plain}
 
-    def _count_output(self, *, has_reasoning: bool) -> int | None:
-        request, tracker = self.request, self.tracker
-        may_hide = request.route.hidden_reasoning and (has_reasoning or tracker.has_reasoning)
-        if tracker.texts is None or may_hide or not request.api.generates:
-            return None
-        texts = [each.decode("utf-8", "replace") for each in tracker.texts.values()]
-        tokens = sum(map(self.tokenizer.count_one, texts))
-        tokens += request.choices * (tokens != request.output_bound)  # the end token
-        tokens += request.choices * _REASONING_TAGS * tracker.shows_reasoning
-        if tracker.tool_calls:
-            tokens += limits.TOOL_CALL_TOKENS * len(tracker.tool_calls)
-            tokens += limits.ARGUMENT_TOKENS * sum(each.count('":') for each in texts)
-        return tokens
+    def _is_too_many(self, tokens: int, bound: int) -> bool:
+        return tokens * 100 > bound * (100 + self.request.route.recount_tolerance)
+
+
+def _cost_of_groups(usage: Usage, groups: Collection[Group], hold: Hold | NoHold) -> int:
+    """Returns what the prompt, the output or both contribute to the cost of a usage."""
+    if not groups:
+        return 0
+    # The output is not priced alone, because the prompt's length can select its price.
+    prompt = hold.cost(Usage({x: count for x, count in usage if x.group is Group.INPUT_TOKENS}))
+    costs = {Group.INPUT_TOKENS: prompt, Group.OUTPUT_TOKENS: hold.cost(usage) - prompt}
+    return sum(costs[group] for group in groups)

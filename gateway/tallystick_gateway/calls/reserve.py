@@ -14,7 +14,7 @@ from tallystick import (
 )
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.apis.bounded_usage import BoundedTracker, max_prompt_tokens
+from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
 from tallystick_gateway.billing.hold import Hold, NoHold
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.calls.funds import HoldSizer
@@ -94,9 +94,9 @@ class Reserver:
         estimator = Estimator(request, tokenizer, self._upstreams)
         tracker = new_tracker(request, estimate)
         recount = None
-        if tokenizer is not None and isinstance(tracker, BoundedTracker):
+        if request.route.joined or plan.has_choice:
             result = plan.upstream.ratio, plan.caller.counted_as, self._turn_of(plan.caller)
-            recount = Recount(request, tracker, tokenizer, estimate, *result)
+            recount = Recount(request, tracker, tokenizer, *result)
         return PaidCall(request, hold, tracker, estimator, self._metrics, bound, recount)
 
     def _turn_of(self, caller: Caller) -> asyncio.Lock:

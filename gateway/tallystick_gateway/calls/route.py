@@ -1,7 +1,8 @@
-"""Stage 3: applies the API key's rate limit, and orders the upstreams by this request's price."""
+"""Stage 3: applies the API key's rate limit, and orders the upstreams by this request's cost."""
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from tallystick import InvalidArgument, Meter, TallystickError, Unpriced, Usage
@@ -12,6 +13,7 @@ from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.isolation.fairness import LoopMonitor
+from tallystick_gateway.routing.catalog import Upstream
 from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.routing.plan import Plan
 
@@ -51,31 +53,40 @@ class Router:
             return
         prompt, output = request.prompt_estimate(), request.asked_cap or limits.USUAL_OUTPUT_TOKENS
         output *= request.choices if request.api.generates else 0
-        usage, now_ns = Usage({Meter.INPUT: prompt, Meter.OUTPUT: output}), self._now_ns()
+        usage = Usage({Meter.INPUT: prompt, Meter.OUTPUT: output})
+        warm = None
+        if plan.is_continued:
+            warm = await self._conversations.upstream_of(plan.conversation)
         costs, is_too_high = {}, False
         for upstream in plan.candidates:
             with suppress(*NO_PRICES):
                 pricing = await plan.caller.pricing_at(upstream)
                 if exceeds_ceiling(pricing, request, ceilings):
                     is_too_high = True
-                else:
-                    surcharge = (
-                        0 if upstream.provider.payee.is_own else _surcharge(pricing, request)
-                    )
-                    cost = pricing.bill(usage, now_ns)[0] + surcharge
-                    costs[upstream] = cost * upstream.ratio.for_customer(plan.caller.counted_as)
+                    continue
+                price = partial(self._price, pricing)
+                costs[upstream] = upstream.ratio.expected_cost(plan.caller.counted_as, usage, price)
+                if upstream.joined_provider:
+                    costs[upstream] += _surcharge(pricing, request)
+                    if upstream.id == warm and _has_costly_prompts(plan, upstream, price):
+                        warm = None
         if is_too_high and not costs:
             what = "has prices within the max_price of the request, the API key and the model"
             raise refusals.no_match("provider.max_price", what)
         if costs:  # otherwise the hold reports what is missing
-            warm = (
-                await self._conversations.upstream_of(plan.conversation)
-                if plan.is_continued
-                else None
-            )
             plan.rank(costs, warm)
         elif ceilings:
             raise refusals.no_price()
+
+    def _price(self, pricing: Pricing, usage: Usage) -> int:
+        return pricing.bill(usage, self._now_ns())[0]
+
+
+def _has_costly_prompts(plan: Plan, upstream: Upstream, price: Callable[[Usage], int]) -> bool:
+    """Whether the caller's prompts cost more than is listed, so that a warm cache saves nothing."""
+    prompt = Usage({Meter.INPUT: plan.request.prompt_estimate()})
+    expected = upstream.ratio.expected_cost(plan.caller.counted_as, prompt, price)
+    return expected > price(prompt) * (1 + upstream.route.recount_tolerance / 100)
 
 
 def exceeds_ceiling(pricing: Pricing, request: Request, ceilings: Mapping[Group, int]) -> bool:
@@ -94,8 +105,8 @@ def exceeds_ceiling(pricing: Pricing, request: Request, ceilings: Mapping[Group,
 def _surcharge(pricing: Pricing, request: Request) -> int:
     """Returns by how much a request's hold exceeds what the plain prices can explain.
 
-    Otherwise a provider could win each call with low prices for input and output, and then report a
-    meter or a length whose price is huge.
+    Otherwise a provider could win each customer's first calls with low prices for input and output,
+    and then report a meter or a length whose price is huge.
     """
     if pricing.is_flat:
         return 0

@@ -90,13 +90,24 @@ class StatusPublisher:
             "ending": holds.ending,
             "health": health,
             "attempts": attempts,
-            "count_ratios": [
-                (x.provider.name, x.model, ratio)
-                for x in self._catalog.upstreams
-                if (ratio := x.ratio.shown)
-            ],
+            "count_ratios": [asdict(each) for each in self._recounts()],
         }
         await self._publish(status.write_worker, limits.WORKER_STATUS_LIFE_S, self._index, state)
+
+    def _recounts(self) -> list[status.RecountStatus]:
+        offers = {(x.provider.name, x.model): x for x in self._catalog.upstreams}
+        return [
+            status.RecountStatus(
+                provider,
+                model,
+                each.ratio.shown,
+                each.ratio.is_inflated(each.route.recount_tolerance),
+                each.ratio.revenue,
+                each.ratio.checked_revenue,
+            )
+            for (provider, model), each in offers.items()
+            if each.joined_provider and each.ratio.revenue
+        ]
 
     async def _publish_catalog(self) -> None:
         # Unlike an anonymous caller, any named principal gets the list prices.

@@ -221,7 +221,7 @@ class Watchdog:
             if problem:
                 unaccepted[provider.name] += 1
                 found.note(ProblemKind.PRICES_NOT_ACCEPTED.of(**offer, reason=problem))
-            if (ratio := each.ratio.shown or 1) > 1 + each.route.recount_tolerance / 100:
+            if (ratio := each.ratio.shown) and each.ratio.is_inflated(each.route.recount_tolerance):
                 found.note(ProblemKind.INFLATED_COUNTS.of(**offer, ratio=f"{ratio:.2f}"))
                 once = f"{model} {self._client.now_ns() // DAY_NS}"
                 alert = self._database.blocking, "alert.inflated_counts", provider.name, once

@@ -1,77 +1,130 @@
-"""Tracks by how much a provider's token counts for one model exceed the hub's, weighted by price.
+"""Tracks what a provider's calls to one model really cost, and how much of that was checked.
 
-A customer can choose prompts for which an honest count looks too high. So the customer with the
-highest ratio is left out of the one that applies to the others. Anybody can pay by x402,
-also a customer with an API key, so those calls are shown but do not affect routing.
+The ratio that people see sums over all customers. Routing uses only a customer's own calls, so that
+no customer can steer another's. Callers who pay by x402 can be anybody, and have no calls of their
+own. These are statistics, not money, so they are floats.
 """
 
 import time
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
+from tallystick import Meter, Usage
 from tallystick_gateway import limits
 
 BY_X402: Final = b""  # in place of a customer
 
 
+class CallCost(NamedTuple):
+    """What one call costs by the provider's counts, in minor units.
+
+    Attributes:
+        reported: The whole cost.
+        checked: The part of `reported` that the hub has checked.
+        excess: The part of `checked` that is for too many tokens.
+    """
+
+    reported: int
+    checked: int = 0
+    excess: int = 0
+
+
 @dataclass(slots=True)
 class _Sums:
+    """Costs of recent calls. Each new call lowers the weight of the earlier calls."""
+
+    calls: int = 0
     reported: float = 0.0
-    recounted: float = 0.0
-    calls: int = 0  # at most RATIO_CALLS
+    fair: float = 0.0
+
+    def add(self, reported: int, excess: int) -> None:
+        self.calls += 1
+        self.reported = self.reported * limits.RATIO_DECAY + reported
+        self.fair = self.fair * limits.RATIO_DECAY + max(1, reported - excess)
+
+
+@dataclass(slots=True)
+class _History:
+    """One customer's recent calls. `tokens` has their fair counts, weighted like the sums."""
+
+    whole: _Sums = field(default_factory=_Sums)
+    checked: _Sums = field(default_factory=_Sums)
+    tokens: dict[Meter, float] = field(default_factory=dict)
     expires_at: float = 0.0
 
-    @property
-    def ratio(self) -> float:
-        return self.reported / self.recounted
+    def add(self, cost: CallCost, usage: Usage) -> None:
+        self.whole.add(cost.reported, cost.excess)
+        if cost.checked:
+            self.checked.add(cost.checked, cost.excess)
+        self.tokens = {meter: count * limits.RATIO_DECAY for meter, count in self.tokens.items()}
+        for meter, count in usage:
+            self.tokens[meter] = self.tokens.get(meter, 0) + count
+        self.expires_at = time.monotonic() + limits.RATIO_LIFE_S
+
+    def spread(self, plain: Usage) -> Usage:
+        """Returns plain input and output, divided among the meters as in the recent calls."""
+        counts = dict(plain)
+        for plain_meter, tokens in plain:
+            weights = {x: each for x, each in self.tokens.items() if x.group is plain_meter.group}
+            total = sum(weights.values())
+            for meter in weights.keys() - {plain_meter}:
+                counts[meter] = int(tokens * (weights[meter] / total))
+                counts[plain_meter] -= counts[meter]
+        return Usage(counts)
 
 
 class CountRatio:
-    """One worker's measurements. All ratios are at least 1, and have two decimals."""
+    """One worker's measurements.
+
+    Attributes:
+        revenue: What the calls since the worker's start have cost, in minor units.
+        checked_revenue: The part of `revenue` that the hub has checked.
+    """
 
     def __init__(self) -> None:
-        self._customers: dict[bytes, _Sums] = {}
-        self._shared, self._valid_until = 1.0, 0.0
+        self.revenue = self.checked_revenue = 0
+        self._customers: dict[bytes, _History] = {}  # the latest caller is last
 
-    def add(self, customer: bytes, reported: int, recounted: int) -> None:
-        """Records a call's cost by the provider's counts and by the hub's."""
-        if not reported:
+    def add(self, customer: bytes, cost: CallCost, fair: Usage, *, is_excess_paid: bool) -> None:
+        """Records a call. `fair` is its usage without the excess."""
+        if not cost.reported:
             return
-        sums, now = self._customers.pop(customer, None), time.monotonic()
-        sums = sums if sums and now < sums.expires_at else _Sums()
-        sums.reported = sums.reported * limits.RATIO_DECAY + reported
-        sums.recounted = sums.recounted * limits.RATIO_DECAY + max(1, min(reported, recounted))
-        sums.calls = min(sums.calls + 1, limits.RATIO_CALLS)
-        sums.expires_at = now + limits.RATIO_LIFE_S
-        self._customers[customer], self._valid_until = sums, 0.0
+        unpaid = 0 if is_excess_paid else cost.excess
+        self.revenue += cost.reported - unpaid
+        self.checked_revenue += max(0, cost.checked - unpaid)
+
+        history = self._history_of(customer) or _History()
+        history.add(cost, fair)
+        self._customers.pop(customer, None)
+        self._customers[customer] = history
         if len(self._customers) > limits.RATIO_CUSTOMERS:
             del self._customers[next(iter(self._customers))]
 
-    def for_customer(self, customer: bytes) -> float:
-        """Returns the factor on the price in a customer's routing."""
-        if not self._customers:
-            return 1.0
-        if (now := time.monotonic()) > self._valid_until:
-            keyed = [x for x in self._current() if x is not self._customers.get(BY_X402)]
-            self._shared, self._valid_until = _mean(keyed[:-1]) or 1.0, now + 60
-        own = None if customer == BY_X402 else self._customers.get(customer)
-        return max(self._shared, _mean([own] if own and now < own.expires_at else []) or 1.0)
+    def expected_cost(self, customer: bytes, plain: Usage, price: Callable[[Usage], int]) -> float:
+        """Returns what the provider would ask of a customer for plain input and output.
+
+        The result is at least the listed price: a rival that has not been tried may give the same
+        cache discounts.
+        """
+        listed, history = price(plain), self._history_of(customer)
+        if customer == BY_X402 or history is None or history.whole.calls < limits.RATIO_CALLS:
+            return listed
+        inflation = round(history.whole.reported / history.whole.fair, 2)
+        return max(listed, price(history.spread(plain))) * inflation
 
     @property
     def shown(self) -> float | None:
-        """The ratio for people, or None after too few calls. It belongs to a single customer only
-        if no other has made enough calls.
-        """
-        current = self._current() if self._customers else []
-        return _mean(current[:-1]) or _mean(current)
+        """The reported over the fair cost of what was checked, or None after too few checks."""
+        now, histories = time.monotonic(), [*self._customers.values()]  # scrapes use another thread
+        sums = [each.checked for each in histories if now < each.expires_at]
+        if sum(each.calls for each in sums) < limits.RATIO_CALLS:
+            return None
+        return round(sum(each.reported for each in sums) / sum(each.fair for each in sums), 2)
 
-    def _current(self) -> list[_Sums]:
-        now, known = time.monotonic(), [*self._customers.values()]  # scrapes use another thread
-        return sorted((x for x in known if now < x.expires_at), key=lambda x: x.ratio)
+    def is_inflated(self, tolerance_percent: float) -> bool:
+        return (self.shown or 1) > 1 + tolerance_percent / 100
 
-
-def _mean(customers: list[_Sums]) -> float | None:
-    calls = sum(each.calls for each in customers)
-    if calls < limits.RATIO_CALLS:
-        return None
-    return round(sum(each.ratio * each.calls for each in customers) / calls, 2)
+    def _history_of(self, customer: bytes) -> _History | None:
+        history = self._customers.get(customer)
+        return history if history and time.monotonic() < history.expires_at else None

@@ -6,7 +6,7 @@ Upstreams that the API key or the request excludes are never tried. The others a
 2. the providers that the request lists in `provider.order`;
 3. the upstream that served this conversation while its prompt cache is warm;
 4. whether they can generate as many tokens as the request asks for;
-5. the model's `order`: this request's price times its `CountRatio`, the latency, or a priority;
+5. the model's `order`: this request's expected cost, the latency, or a priority;
 6. the number of running calls.
 """
 
@@ -115,6 +115,7 @@ class Plan:
         request: The request as it is sent to that upstream.
         first: The first upstream that was tried, with the prompt and output tokens of its hold.
         attempts: How many holds were placed.
+        has_choice: Whether the model has several upstreams.
         conversation: Identifies the conversation if there is a choice of upstreams; else empty.
         is_continued: Whether the conversation can have had earlier calls.
     """
@@ -164,7 +165,8 @@ class Plan:
         self.candidates = self._filter_allowed(routers or upstreams)
         self._parse_first()
         self.conversation, self.is_continued = "", False
-        if len(model.upstreams) > 1:
+        self.has_choice = len(model.upstreams) > 1
+        if self.has_choice:
             self.conversation, self.is_continued = _conversation_id(caller, given)
 
     @property

@@ -189,9 +189,9 @@ class Components:
             is_suspended = partial(self.providers.is_suspended, name)
             self.metrics.add_provider(name, is_suspended, partial(self.catalog.is_unhealthy, name))
         self.metrics.count_ratio.clear()
-        for each in (x for x in self.catalog.upstreams if x.joined_provider and x.tokenizer):
-            series = self.metrics.count_ratio.labels(each.provider.name, each.model)
-            series.set_function(partial(lambda ratio: ratio.shown or 1, each.ratio))
+        self.metrics.checked_share.clear()
+        for each in (x for x in self.catalog.upstreams if x.joined_provider):
+            self.metrics.add_recount(each.provider.name, each.model, each.ratio)
 
 
 async def open_components(

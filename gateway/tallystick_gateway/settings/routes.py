@@ -17,6 +17,7 @@ from pydantic import (
 
 from tallystick import Meter
 from tallystick.texts.settings_files import Section
+from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings.validators import (
     Amount,
@@ -116,7 +117,7 @@ class Route(Section):
     recount: Literal["report", "charge"] = "report"
     recount_tolerance: float = Field(default=5, ge=0, le=100)
     hidden_reasoning: bool | None = None
-    template_tokens: int = Field(default=1_024, ge=0, le=1_000_000)
+    template_tokens: int = Field(default=limits.DEFAULT_TEMPLATE_TOKENS, ge=0, le=1_000_000)
     forward_trace: bool = False
     max_price: dict[Literal["input", "output"], Amount] = Field(default_factory=dict)
     image_tokens: int = Field(default=0, ge=0, le=1_000_000)

@@ -55,6 +55,25 @@ class UpstreamStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class RecountStatus:
+    """What a hub has checked of one provider's model, since its workers started.
+
+    `ratio` is the reported over the fair cost of the checked tokens; None after too few checks.
+    """
+
+    provider: str
+    model: str
+    ratio: float | None
+    is_inflated: bool
+    revenue: int
+    checked_revenue: int
+
+    @property
+    def checked_percent(self) -> int:
+        return 100 * self.checked_revenue // max(1, self.revenue)
+
+
+@dataclass(frozen=True, slots=True)
 class WorkerStatus:
     """A worker. `ending` counts the holds whose capture or release the ledger has not confirmed."""
 
@@ -96,13 +115,25 @@ def read_attempts(database: Database) -> dict[str, dict[str, int]]:
     return {provider: dict(counts) for provider, counts in found.items()}
 
 
-def read_count_ratios(database: Database) -> dict[tuple[str, str], float]:
-    """Returns the workers' highest ratio of reported to recounted tokens, by provider and model."""
-    found: dict[tuple[str, str], float] = {}
+def read_recounts(database: Database) -> list[RecountStatus]:
+    """Returns the workers' total revenue and highest ratio, by provider and model."""
+    found: dict[tuple[str, str], list[RecountStatus]] = {}
     for worker in _read(database, WORKERS):
-        for provider, model, ratio in worker.count_ratios:
-            found[provider, model] = max(ratio, found.get((provider, model), 1))
-    return dict(sorted(found.items()))
+        for fields in worker.count_ratios:
+            if isinstance(fields, dict):  # the last row of a 0.5.0 worker has lists
+                each = RecountStatus(**fields)
+                found.setdefault((each.provider, each.model), []).append(each)
+    return [
+        RecountStatus(
+            provider,
+            model,
+            ratio=max((x.ratio for x in reports if x.ratio), default=None),
+            is_inflated=any(x.is_inflated for x in reports),
+            revenue=sum(x.revenue for x in reports),
+            checked_revenue=sum(x.checked_revenue for x in reports),
+        )
+        for (provider, model), reports in sorted(found.items())
+    ]
 
 
 def read_workers(database: Database) -> list[WorkerStatus]:

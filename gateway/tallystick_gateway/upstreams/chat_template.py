@@ -6,13 +6,14 @@ Templates take chat messages, so requests in the other APIs are converted first.
 import json
 import logging
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from datetime import date
 from pathlib import Path
 from typing import Final, Self
 
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.apis.bounded_usage import tools_of
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -49,20 +50,32 @@ class ChatTemplate:
             source = read("chat_template.jinja") or config.get("chat_template")
             if type(source) is list:
                 source = next(x["template"] for x in source if x["name"] == "default")
-            return cls(source, config) if source else None
+            if source:
+                return cls(source, config)
+            _LOG.info("%s has no chat template, so a recount cannot check short chats.", name)
         except Exception as error:  # noqa: BLE001 - the tokenizer is of use without it
             _LOG.warning("The chat template of %s is unusable: %r", name, error)
-            return None
+        return None
 
     def render(self, request: Request) -> str | None:
         """Returns the prompt, or None if only the server can know it."""
-        fields = request.fields
+        convert = _MESSAGES.get(request.api.path)
+        if convert is None:
+            return None
+        return self._render(request.fields, convert(request.fields), tools_of(request))
+
+    def render_fixed_prompt(self, request: Request, *, with_tools: bool) -> str | None:
+        """Returns the prompt of the shortest conversation, with the request's options."""
+        tools = tools_of(request) if with_tools else []
+        return self._render(request.fields, [{"role": "user", "content": "?"}], tools)
+
+    def _render(self, fields: Json, messages: Iterable[Json], tools: list[Json]) -> str | None:
         values = {"add_generation_prompt": True} | {x: fields[x] for x in _OPTIONS if x in fields}
         try:
             return self._template.render(
                 values | as_object(fields.get("chat_template_kwargs")),
-                messages=[*_MESSAGES[request.api.path](fields)],
-                tools=[*map(_tool, fields.get("tools") or fields.get("functions") or ())] or None,
+                messages=[*messages],
+                tools=[*map(_tool, tools)] or None,
             )
         except Exception:  # noqa: BLE001 - content that the conversion or the template refuses
             return None

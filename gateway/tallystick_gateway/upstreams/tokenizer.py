@@ -82,6 +82,11 @@ class Tokenizer:
         text = self._template and self._template.render(request)
         return self.count_one(text) if text else None
 
+    def count_fixed_prompt(self, request: Request, *, with_tools: bool) -> int | None:
+        """Returns the tokens that the chat template adds to any conversation, if they are known."""
+        text = self._template and self._template.render_fixed_prompt(request, with_tools=with_tools)
+        return self.count_one(text) if text else None
+
     def count_one(self, text: str, *, special_as_text: bool = False) -> int:
         """Like `count`, but it blocks."""
         # JSON allows unpaired surrogates, which reach the model as replacement characters.

@@ -47,6 +47,13 @@ def test_failures_are_listed_for_their_parties_and_never_with_a_prompt(shop):
     assert "asker" not in row
 
 
+def test_calls_without_a_tokenizer_are_shown_as_unchecked(shop):
+    shop.call(shop.customer("unchecked"), provider="lab-a")
+    seller, row = shop.staff("seller"), ["lab-a", "m-small", "0%", "Unchecked"]
+    eventually(lambda: row in table(seller.page("/providers"), "Token counts"))
+    assert table(shop.staff("provider", "lab-a").page("/earnings"), "Token counts") == [row]
+
+
 def test_a_charged_call_is_found_by_its_request_id_but_only_by_its_parties(shop):
     key, other = shop.customer("finder"), shop.customer("stranger")
     reply, _ = shop.chat(key, provider="lab-a"), shop.call(key, provider="lab-a")

@@ -9,15 +9,13 @@ import logging
 import pytest
 from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import HELLO
-from tests.gateway.routing.test_routing import chat, hub, served_by, settings  # noqa: F401
-from tests.gateway.upstreams.test_tokenizer import folder  # noqa: F401
+from tests.gateway.routing.test_routing import hub, settings  # noqa: F401
 
 from tallystick import CaptureSource
-from tallystick_gateway import ApiKeys, Gateway, limits
+from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.apis import APIS, CHAT
 from tallystick_gateway.apis.bounded_usage import max_prompt_tokens
 from tallystick_gateway.billing.hold_journal import Journal
-from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.settings import JoinedLimits, Route
 from tallystick_gateway.store.directory import journal_path
 from tallystick_gateway.store.providers import ProviderStore
@@ -213,78 +211,9 @@ async def test_an_older_provider_keeps_hidden_reasoning_with_a_warning(
     assert not [x for x in warnings if "before the upgrade" in x and "lab-b" in x]
 
 
-# With the tokenizer of `folder`, which has one token for each byte.
-PROMPT = [{"role": "user", "content": "x" * 492}]
-COUNTED = 500, TEXT_BYTES + 1
-
-
-def recounting(place, folder, **route):
-    (folder / "chat_template.jinja").write_text(TEMPLATE)
-    return settings(place, tokenizer=str(folder), **route)
-
-
-@pytest.mark.parametrize(
-    ("mode", "reported", "charged"),
-    [
-        ("charge", (600, 40), COUNTED),
-        pytest.param("report", (600, 40), (600, 40), marks=thorough),
-        pytest.param("charge", (529, 20), (529, 20), marks=thorough),
-        pytest.param("charge", (530, 20), (500, 20), marks=thorough),
-        pytest.param("charge", (400, 21), (400, 16), marks=thorough),
-    ],
-)
-async def test_the_hubs_count_is_charged_beyond_the_tolerance(
-    place, hub, folder, mode, reported, charged
-):
-    model = hub.labs["lab-a"].model
-    model.prompt_tokens, model.usage = reported[0], {"completion_tokens": reported[1]}
-    async with Gateway(recounting(place, folder, recount=mode)) as gateway:
-        reply = await place.chat(gateway, messages=PROMPT, provider="lab-a")
-    assert await hub.earned() == {"lab-a": 3 * charged[0] + 4 * charged[1]}
-    assert reply.json["usage"]["prompt_tokens"] == charged[0]
-    assert place.sent(Capture)[0].source.is_estimate is (charged != reported)
-
-
-@thorough
-async def test_inflation_loses_new_conversations_and_is_reported(place, hub, folder):
-    cheat, rival = await hub.join("cheat", (1, 1)), hub.labs["lab-b"]
-    cheat.model.prompt_tokens, cheat.model.usage = 1_200, {"completion_tokens": 16}
-    keys = [(await hub.customer(name))[0] for name in ("bob", "cy", "dee")]
-    async with Gateway(recounting(place, folder)) as gateway:
-
-        async def serve(key):
-            return served_by(await chat(place, gateway, key, messages=PROMPT, max_tokens=10))
-
-        assert [await serve(keys[0]) for _ in range(11)] == ["cheat"] * 10 + ["lab-b"]
-        # One customer does not raise the ratio for another, but two do.
-        assert [await serve(keys[1]) for _ in range(11)] == ["cheat"] * 10 + ["lab-b"]
-        assert await serve(keys[2]) == "lab-b"
-    assert len(rival.model.asked) == 3
-
-
-def test_no_single_customer_raises_the_ratio_for_the_others():
-    ratio = CountRatio()
-    for customer in (b"a", b"b", b"c"):
-        for _ in range(10):
-            ratio.add(customer, 90, 100)
-    for _ in range(1_000):
-        ratio.add(b"evil", 10**9, 1)
-    assert (ratio.shown, ratio.for_customer(b"a"), ratio.for_customer(b"new")) == (1, 1, 1)
-    assert ratio.for_customer(b"evil") > 1_000
-
-
-def test_a_provider_cannot_dilute_the_ratio_with_one_honest_customer(monkeypatch):
-    ratio = CountRatio()
-    for customer in b"abc":
-        for _ in range(10):
-            ratio.add(bytes([customer]), 130, 100)
-    for _ in range(1_000):
-        ratio.add(b"friend", 10**9, 10**9)
-    assert (ratio.shown, ratio.for_customer(b"a"), ratio.for_customer(b"new")) == (1.2, 1.3, 1.2)
-    monkeypatch.setattr(limits, "RATIO_LIFE_S", -1)
-    for customer in (b"a", b"b", b"c", b"friend"):
-        ratio.add(customer, 130, 100)
-    assert (ratio.shown, ratio.for_customer(b"a")) == (None, 1)
+def test_output_after_an_echoed_prompt_is_paid():
+    events = [{"choices": [{"text": "Hello!" + " word" * 100}]}, usage(2, 100)]
+    assert read("completions", events, {"echo": True}).output_tokens == 100
 
 
 def test_all_apis_render_the_same_prompt():
@@ -312,7 +241,7 @@ def test_all_apis_render_the_same_prompt():
     assert "system\nS<|im_end|><|im_start|>user\nHello!<|im_end|>[{" in prompt
 
 
-def test_a_prompt_with_encrypted_reasoning_is_not_recounted():
+def test_a_prompt_with_encrypted_reasoning_is_not_rendered():
     item = {"type": "reasoning", "summary": [], "encrypted_content": "x"}
     request = APIS["responses"].parse({"model": "m", "input": [item]}, {"m": ROUTE})
     assert ChatTemplate(TEMPLATE, {}).render(request) is None
@@ -342,14 +271,6 @@ def test_other_ways_to_hide_reasoning_are_dropped_too(hiding):
     route = ROUTE.with_limits(JoinedLimits(100), {"hidden_reasoning": False})
     request = CHAT.parse({"model": "m", "messages": HELLO} | hiding, {"m": route})
     assert not any(request.fields.get(name) for name in hiding)
-
-
-def test_paying_by_x402_raises_no_ratio():
-    ratio, by_x402 = CountRatio(), b""
-    for _ in range(10):
-        ratio.add(b"evil", 200, 100)
-        ratio.add(by_x402, 200, 100)
-    assert (ratio.for_customer(b"new"), ratio.for_customer(by_x402), ratio.shown) == (1, 1, 2)
 
 
 @pytest.mark.parametrize("rule", [{"template_tokens": 4_096}, {"recount_tolerance": 9}])
