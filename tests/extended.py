@@ -51,6 +51,8 @@ _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
 _FUZZERS_AND_SWEEPS: Final = (
     "browser/test_console.py::test_pages_are_accessible_and_fit_a_phone_screen",
     "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
+    "console/pages/test_overview.py::test_further",
+    "gateway/monitoring/test_problems.py::test_further",
     "differential/test_costs.py",
     "operations/test_prometheus.py",
     "real/test_openapi.py",

@@ -50,7 +50,13 @@ TOP_ROWS: Final = 20
 CHART_SERIES: Final = 5  # the other models share one color
 EXPORT_WAIT_S: Final = 10.0  # for an invoice, before its request is answered with a page
 EXPORT_PAGE_ROWS: Final = 1_000
+AUDIT_ROWS: Final = 20  # an entry takes several lines on a phone
 MAX_CODES_PER_BATCH: Final = 500
+
+# What one statement reads at most, so that it takes seconds.
+MAX_STATEMENT_TRANSFERS: Final = 20_000
+MAX_STATEMENT_PRICE_LOOKUPS: Final = 100
+MAX_STATEMENT_CALLS: Final = 20_000  # of the days that have several prices for one model
 
 # A customer is running low if its balance lasts fewer days than this, at last week's rate.
 LOW_DAYS: Final = 3

@@ -43,9 +43,7 @@ class Wording:
 
 _NEW_FLOAT_KEY: Final = "tallystick top-up init --new-key --daily %(needed)s -k %(owner)s"
 _REFILL: Final = "tallystick issue %(account)s %(needed)s"
-_REFILL_CURE: Final = (
-    "Fill the float with the issuer's key (in a shop, bring back the folder keys):"
-)
+_REFILL_CURE: Final = "Fill the float with the issuer's key (in a shop, bring back `keys/`):"
 _CANCEL: Final = "tallystick top-up cancel --source %(source)s --id %(id)s"
 
 
@@ -72,6 +70,12 @@ class ProblemKind(Enum):
         "The server %(url)s of %(provider)s does not respond. It serves %(models)s.",
         "Have the server started, or pause its models or its provider.",
     )
+    GATEWAY_KEY_REVOKED = Wording(
+        "The gateway's key %(file)s was revoked.",
+        "Move that file aside, add a new key with your OWNER key (in a shop, bring back "
+        "`keys/`), and then restart the gateway:",
+        "tallystick key add %(scope)s --scope %(scope)s --key-file %(file)s -k %(owner)s",
+    )
     CHECK_FAILED = Wording(
         "Some checks cannot run: %(error)s",
         "Fix that error. Until then, this list may be incomplete.",
@@ -79,8 +83,7 @@ class ProblemKind(Enum):
 
     NO_BACKUP = Wording(
         "The shop has no backup, so a lost disk would lose every balance.",
-        "Stop the shop, bring back the folder keys, and start it once with a location on another "
-        "machine:",
+        "Stop the shop, bring back `keys/`, and start it once with a location on another machine:",
         "tallystick shop --dir %(directory)s --backup DIRECTORY_OR_S3",
     )
     STALE_BACKUP = Wording(
@@ -115,7 +118,7 @@ class ProblemKind(Enum):
     TOP_UPS_OVER_LIMIT = Wording(
         "Top-ups of %(amount)s are pending, because the float's daily limit is %(limit)s, and "
         "%(left)s of it is left.",
-        "Raise the limit with the float's OWNER key (in a shop, bring back the folder keys). The "
+        "Raise the limit with the float's OWNER key (in a shop, bring back `keys/`). The "
         "top-ups then complete by themselves, and the same command can lower the limit again:",
         _NEW_FLOAT_KEY,
     )
@@ -131,8 +134,9 @@ class ProblemKind(Enum):
     )
     PAYMENT_FAILED = Wording(
         "Payment %(id)s from %(source)s, of %(amount)s, has failed: %(reason)s.",
-        "Credit it to the right customer. If you have paid it back, use `top-up cancel` instead:",
-        "tallystick top-up credit CUSTOMER %(amount)s --source %(source)s --id %(id)s",
+        "If it is a top-up, credit the amount that you have received. Otherwise, use "
+        "`top-up cancel` instead:",
+        "tallystick top-up credit CUSTOMER AMOUNT %(unit)s --source %(source)s --id %(id)s",
     )
     PAYMENT_HELD = Wording(
         "Payment %(id)s from %(source)s, of %(amount)s, was partly refunded or is disputed.",
@@ -153,7 +157,7 @@ class ProblemKind(Enum):
     )
     FLOAT_KEY_DUE = Wording(
         "The key of the float, which pays the top-ups, %(state)s.",
-        "Replace it with the float's OWNER key (in a shop, bring back the folder keys):",
+        "Replace it with the float's OWNER key (in a shop, bring back `keys/`):",
         _NEW_FLOAT_KEY,
     )
     FLOAT_LOW = Wording(
@@ -162,7 +166,7 @@ class ProblemKind(Enum):
     FLOAT_LIMIT_LOW = Wording(
         "The float's spending limit of %(limit)s %(state)s.",
         "Wait for the next UTC day, or raise the limit with the float's OWNER key (in a shop, "
-        "bring back the folder keys):",
+        "bring back `keys/`):",
         _NEW_FLOAT_KEY,
     )
 
@@ -204,13 +208,13 @@ class ProblemKind(Enum):
 
     GATEWAY_KEY_DUE = Wording(
         "The gateway's key %(file)s %(state)s.",
-        "Renew it with your OWNER key (in a shop, bring back the folder keys), and then restart "
+        "Renew it with your OWNER key (in a shop, bring back `keys/`), and then restart "
         "the gateway:",
         "tallystick key renew %(file)s -k %(owner)s",
     )
     ZONE_DUE = Wording(
         "The time zone table %(zone)s %(state)s.",
-        "Renew it with the operator's key (in a shop, bring back the folder keys):",
+        "Renew it with the operator's key (in a shop, bring back `keys/`):",
         "tallystick zone renew %(zone)s",
     )
     API_KEY_DUE = Wording(

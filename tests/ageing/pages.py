@@ -75,6 +75,7 @@ class Pages:
             response = self._visitor(viewer).http.get(path, follow_redirects=True)
             assert response.is_success, f"{path}: {response.status_code} {text(response.text)}"
             is_pending = "refresh" in response.headers or "Catching up" in response.text
+            is_pending |= "some figures are missing" in response.text  # a read has timed out
             return "" if is_pending else response.text
 
         page = clock.wait_for(attempt, f"{path} for {viewer}")

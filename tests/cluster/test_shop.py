@@ -56,6 +56,9 @@ def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model):  # noqa: F8
     with guide.restore(second) as (said, link):
         assert "input 0.3, output 1.2, cache_read 0.1" in said
         assert "lab" in second.succeed("gateway providers")
+        with cured(second.shop / "gateway", ProblemKind.LEDGER_RESTORED) as problem:
+            assert invoke(second.shop, *words_of(problem))[0] == 0
+            Visitor(guide.origin, link).post("/overview/dismiss", problem=problem.id)
         guide.check_that_the_original_does_not_sell(first)
         for _ in range(2):
             second.succeed("cluster add")

@@ -17,7 +17,7 @@ PAGES: Final = Pages[ConsoleContext]()
 
 @PAGES.get("/audit-log", Role.SELLER, menu=translatable("Audit log"))
 def entries(console: ConsoleContext, visit: PageRequest) -> Response:
-    size, search = limits.ROWS_PER_PAGE, visit.query("search")
+    size, search = limits.AUDIT_ROWS, visit.query("search")
     end = audit_log.last_number(console.database) + 1
     before = min(visit.number(visit.query("before")) or end, end)
     found = audit_log.page(console.database, size + 1, before=before, search=search)

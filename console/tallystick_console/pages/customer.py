@@ -23,7 +23,6 @@ from tallystick_gateway.errors import (
     CreditPending,
     Rejected,
 )
-from tallystick_gateway.monitoring.payment_checks import explain_pending
 from tallystick_gateway.problems import Problem
 from tallystick_gateway.store import debits
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
@@ -156,7 +155,7 @@ def answer_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
 
 
 def _why_pending(console: ConsoleContext) -> list[Problem]:
-    return console.run(explain_pending(console.async_ledger, console.database, console.settings))
+    return console.run(console.top_ups.explain_pending()) if console.top_ups else []
 
 
 def _customer(console: ConsoleContext, visit: PageRequest) -> Customer:

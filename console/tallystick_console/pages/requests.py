@@ -15,6 +15,27 @@ from tallystick_gateway.store import failed_requests
 
 PAGES: Final = Pages[ConsoleContext]()
 _ID: Final = re.compile("[0-9a-f]{32}")  # servers put it into their own ids, as in chatcmpl-ID
+# By error code, or else by status. The message that the caller got is always in English.
+_REASONS: Final = {
+    "invalid_api_key": translatable("Invalid API key"),
+    "insufficient_funds": translatable("Balance too low"),
+    "limit_reached": translatable("Budget or limit reached"),
+    "customer_paused": translatable("Customer is paused"),
+    "model_not_allowed": translatable("Model not allowed for this key"),
+    "model_not_found": translatable("Unknown model"),
+    "context_length_exceeded": translatable("Prompt too long"),
+    "upstream_refused": translatable("Refused by the model server"),
+    "no_price": translatable("No price in effect yet"),
+    "no_provider": translatable("No provider available"),
+    "payments_unavailable": translatable("Cannot reach the ledger"),
+    402: translatable("Payment refused"),
+    403: translatable("Access denied"),
+    413: translatable("Request too large"),
+    429: translatable("Too many requests"),
+    499: translatable("Client disconnected"),
+    502: translatable("Model server failed"),
+    504: translatable("Model server timed out"),
+}
 
 
 @PAGES.get("/requests", *ROLES, menu=translatable("Failed requests"))
@@ -43,8 +64,19 @@ def requests(console: ConsoleContext, visit: PageRequest) -> Response:
         "requests",
         failures=found[:size],
         following=found[size - 1].time_ns if len(found) > size else 0,
+        reason=_reason,
         charged=charged,
         keys={tag.hex(): name for tag, name in keys.items()},
         customers={account.hex(): name for account, name in names.items()},
         providers={account.hex(): each.name for account, each in console.providers().items()},
+    )
+
+
+def _reason(failure: failed_requests.FailedRequest) -> str:
+    if known := _REASONS.get(failure.code) or _REASONS.get(failure.status):
+        return known
+    return (
+        translatable("Invalid request")
+        if failure.status < 500
+        else translatable("Gateway unavailable")
     )

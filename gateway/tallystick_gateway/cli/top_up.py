@@ -275,6 +275,7 @@ def list_credits(
         shown = "time", "source", "payment_id", "account", "amount>", "status", "failure"
         cells = [[row[x.rstrip(">")] or "" for x in shown] for row in ([] if csv else rows)]
         facts = [(name.replace("_", " "), text or "no limit") for name, text in totals.items()]
+        facts += [("problem", str(each)) for each in await top_ups.explain_pending()]
         debits = await top_ups.debits.unsettled()
         return Report(
             {"credits": rows, **totals, "failed": status.failed_count, "unsettled_debits": debits},

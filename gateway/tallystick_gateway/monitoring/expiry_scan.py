@@ -14,6 +14,7 @@ from tallystick import (
     AsyncClient,
     ConnectionFailed,
     KeyRow,
+    KeyStatus,
     NoLeader,
     Overloaded,
     Signer,
@@ -28,11 +29,11 @@ from tallystick_gateway.calls.mandates import MandateRenewals
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.hub.commission import fee_mandates
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
-from tallystick_gateway.monitoring.payment_checks import owner_option, read_float
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.settings import Settings, TopUp
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import parent_names
+from tallystick_gateway.top_up.diagnosis import owner_option, read_float
 
 EVERY_S: Final = 30.0
 # API keys are read one at a time, at most 20 a second, so that their number does not slow calls.
@@ -81,11 +82,16 @@ class ExpiryScan:
         client, settings, own = self._client, self._settings, self._providers.own
         for file in filter(None, (settings.key, settings.price_key if own.quotes else None)):
             signer = client.signer if file == settings.key else self._load_signer(file)
-            owner = owner_option(settings, client.signer.principal)
-            problem = ProblemKind.GATEWAY_KEY_DUE.of(
-                file=settings.file(file).resolve(), owner=owner
+            expiry = await self._key_expiry(signer, client.signer)
+            kind = (
+                ProblemKind.GATEWAY_KEY_REVOKED if expiry is _ENDED else ProblemKind.GATEWAY_KEY_DUE
             )
-            yield ExpiryKind.GATEWAY_KEY, await self._key_expiry(signer, client.signer), problem
+            problem = kind.of(
+                file=settings.file(file).resolve(),
+                scope="meter" if file == settings.key else "price",
+                owner=owner_option(settings, client.signer.principal),
+            )
+            yield ExpiryKind.GATEWAY_KEY, expiry, problem
         zones = await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))
         for zone in filter(None, zones):
             problem = ProblemKind.ZONE_DUE.of(zone=zone.name)
@@ -191,7 +197,8 @@ class ExpiryScan:
         for _ in range(2):
             with suppress(AccessDenied):
                 if row := (await read(signer=reader))[0]:
-                    return Expiry(ends_ns=row.until_ns)
+                    is_revoked = row.status is KeyStatus.REVOKED
+                    return _ENDED if is_revoked else Expiry(ends_ns=row.until_ns)
             await read()  # a skewed clock denies the gateway's own key too, which raises
         return _ENDED
 

@@ -31,12 +31,12 @@ from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
-from tallystick_gateway.monitoring.payment_checks import explain_failure, explain_pending
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.store import audit_log, outbox, status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.payments import Payments, backlog
+from tallystick_gateway.top_up.diagnosis import explain_failure, explain_pending
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them

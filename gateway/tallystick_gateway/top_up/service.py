@@ -72,7 +72,7 @@ from tallystick_gateway.store.payments import (
     require_amount,
     require_note,
 )
-from tallystick_gateway.top_up import refunds, transfers
+from tallystick_gateway.top_up import diagnosis, refunds, transfers
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_gateway.top_up.float_account import FloatHistory
 
@@ -130,6 +130,7 @@ class TopUps:
         self._codes = RedemptionCodes(database)
         self._history = FloatHistory(client, database, self._float, self._load_signer)
         self.debits = Debits(client, database, settings, self.complete_before)
+        self.explain_pending = partial(diagnosis.explain_pending, client, database, settings)
 
     @property
     def _signer(self) -> Signer:

@@ -39,13 +39,13 @@ def test_changes_name_their_person_and_the_seller_can_page_search_and_export(sho
         False,
     )
 
-    for _ in range(limits.ROWS_PER_PAGE):
+    for _ in range(limits.AUDIT_ROWS):
         audit_log.notify(database, "filler", "", "")
     exported = [json.loads(x)["number"] for x in seller.get("/audit-log.jsonl").text.splitlines()]
     assert exported == [*range(1, audit_log.last_number(database) + 1)]
 
     def pages() -> list[str]:
-        starts = "", exported[-limits.ROWS_PER_PAGE]
+        starts = "", exported[-limits.AUDIT_ROWS]
         return [seller.get("/audit-log", before=x).text for x in starts]
 
     assert [int(row[0]) for page in pages() for row in table(page, "Audit log")] == exported[::-1]

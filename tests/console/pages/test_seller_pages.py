@@ -2,10 +2,12 @@
 
 import html
 import re
+from functools import partial
 
 import pytest
-from tests.console.browsing import table, text, tile
+from tests.console.browsing import steps, table, text, tile
 from tests.console.conftest import COMMISSION, eventually
+from tests.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick_gateway import limits
 from tallystick_gateway.store import failed_requests
@@ -36,9 +38,15 @@ def test_failures_are_listed_for_their_parties_and_never_with_a_prompt(shop):
 
     (row,) = failures(shop.visit(poor))
     assert row[-1] == refused.headers["x-request-id"]
-    assert row[-2].startswith("402 insufficient_funds The balance is too low.")
+    assert row[-2].startswith("402 Balance too low insufficient_funds The balance is too low.")
+    assert "余额不足" in shop.visit(poor).page("/requests", lang="zh-CN")
     (row,) = failures(seller, id=f"chatcmpl-{failed.headers['x-request-id'].upper()}")
-    assert row[1:5] == ["asker", "m-small", "lab-a", "400 upstream_refused"]
+    assert row[1:5] == [
+        "asker",
+        "m-small",
+        "lab-a",
+        "400 Refused by the model server upstream_refused",
+    ]
     assert len(failures(shop.visit(ann))) == 3
     assert not failures(shop.visit(ann), id=refused.headers["x-request-id"])
     assert not failures(shop.visit(shop.keys.make_child(shop.keys.get("asker"), "child")))
@@ -95,6 +103,7 @@ def test_a_statement_has_the_months_total_in_cents_and_can_be_sent(shop):
     eventually(lambda: tile(seller.page("/statement", customer=account), "Calls") == "2")
     page = seller.page("/statement", customer=account)
     assert tile(page, "Total") == "0.01 USD"
+    assert tile(page, "Seller").startswith(shop.origin.removeprefix("http://"))
     assert "Exactly 0.013173257 USD" in text(page)
     assert [row[0] for row in table(page, "API key")] == ["<b>laptop", "billed", "Total"]
     assert tile(shop.visit(child).page("/statement"), "Calls") == "1"
@@ -105,6 +114,68 @@ def test_a_statement_has_the_months_total_in_cents_and_can_be_sent(shop):
     assert file.headers["content-disposition"].startswith("attachment")
     assert tile(file.text, "Total") == "0.01 USD"
     assert not re.search("<script|<link|href=|src=|<b>", file.text)
+
+
+def test_a_statement_leads_from_the_opening_to_the_closing_balance(shop):
+    team, seller, lab = shop.team("stated"), shop.staff("seller"), shop.hub.labs["lab-a"]
+    account, member = team.customer.account, team.add("ann")
+    seller.post(f"/customers/{account}/credit", amount="0.5", id="stated")
+    seller.post(
+        f"/calls/{shop.call(member, provider='lab-a')}/refund",
+        amount="0.000000007",
+        rest=lab.cost(),
+    )
+
+    def rows():
+        page = seller.page("/statement", customer=account)
+        return [(label, steps(amount)) for _, label, amount in table(page, "Balance")]
+
+    start = [("Opening balance", 0), ("Top-up", 100_000), ("Top-up", 5 * 10**8)]
+    calls, left = ("Calls, less refunds", 7 - lab.cost()), 500_100_007 - lab.cost()
+    eventually(lambda: rows() == [*start, calls, ("Closing balance", left)])
+    assert shop.run(shop.service.account(team.customer)).available == left
+    lead = shop.visit(team.secret)
+    eventually(lambda: "Opening balance" in lead.get("/statement", download=1).text)
+    assert "Opening balance" not in shop.visit(member).page("/statement")
+    seller.post(f"/customers/{account}/close", name="stated")
+    eventually(lambda: rows() == [*start, ("Withdrawal", -left), calls, ("Closing balance", 0)])
+
+
+def test_a_statement_claims_no_balance_of_an_account_that_also_pays_elsewhere(shop):
+    shop.customer("roaming")
+    shop.customer("sponsored")
+    payer, other = shop.owners["roaming"], shop.owners["sponsored"]
+    statement = partial(shop.staff("seller").page, "/statement", customer=payer.account.hex())
+    eventually(lambda: table(statement(), "Balance"))
+    grants = shop.hub.client.grants
+    shop.run(grants.make(payer.account, other.principal, 9, ends_in_s=9_000, signer=payer.signer))
+    eventually(lambda: "Balances are not shown" in statement())
+
+
+def test_a_statement_has_a_line_for_each_price_of_a_day(shop):
+    key = shop.customer("repriced", money=10**9)
+    lab, costs = shop.run(shop.hub.join("changing", (1_000, 2_000), commission=COMMISSION)), []
+
+    def is_charged(cost):
+        if (reply := shop.chat(key, provider="changing")).is_success:
+            costs.append(steps(reply.headers["x-tallystick-cost"]))
+        return cost in costs
+
+    eventually(lambda: is_charged(lab.cost()))
+    route = lab.file.routes["m-small"].model_copy(update={"prices": {"input": "1", "output": "3"}})
+    ProviderStore(shop.keys.database).add(
+        lab.file.model_copy(update={"routes": {"m-small": route}})
+    )
+    eventually(lambda: is_charged(lab.cost() + 5_000))
+    visitor = shop.visit(key)
+    eventually(lambda: tile(visitor.page("/statement"), "Calls") == str(len(costs)))
+    *lines, total = table(visitor.page("/statement"), "Unit prices")
+    assert [line[:3] for line in lines] == [
+        ["m-small · input", f"{PROMPT_TOKENS * len(costs):,}", "1.00"],
+        ["m-small · output", f"{5 * (len(costs) - 1):,}", "2.00"],
+        ["m-small · output", "5", "3.00"],
+    ]
+    assert sum(steps(line[3]) for line in lines) == steps(total[3]) == sum(costs)
 
 
 def test_the_seller_sees_an_offer_accepts_it_pauses_and_removes_the_provider(shop):
@@ -132,3 +203,10 @@ def test_the_seller_sees_an_offer_accepts_it_pauses_and_removes_the_provider(sho
     for action, expected in (("pause", 503), ("resume", 200), ("remove", 400)):
         assert seller.post("/providers/change", provider="new", action=action).status_code == 303
         eventually(lambda x=expected: status() == x)
+
+
+def test_a_provider_is_not_active_before_it_has_a_price(shop):
+    shop.run(shop.hub.join("unpriced", (1, 1), {"prices": None}, commission=COMMISSION))
+    seller = shop.staff("seller")
+    eventually(lambda: "lab-aActive" in text(seller.page("/providers")))
+    assert "unpricedNo price in effect yet" in text(seller.page("/providers"))

@@ -16,6 +16,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.testing import running
 from tallystick_gateway import ApiKeys, Settings
+from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_ledger.state_rows import QuoteRow
 
@@ -80,6 +81,13 @@ def test_months_and_days_equal_the_statements(directory, zone):
         spent = -stated(directory, ["acme.USD"], zone, "2026-11-01", "2026-12-01")
         granted = re.search(r"Grants paid (\S+)", text(page))
         assert steps(tile(page, "Spent in")) - (steps(granted[1]) if granted else 0) == spent > 0
+        seller = Visitor(origin, Logins(keys.database).create_link(origin, Login(Role.SELLER)))
+        page = seller.page("/statement", month="2026-11", customer=keys.get("acme").account)
+        opening, *_, closing = (steps(row[-1]) for row in table(page, "Balance"))
+        assert opening == stated(directory, ["acme.USD"], zone, "2026-10-01", "2026-11-01") > 0
+        assert closing == opening - spent
+        assert table(page, "Unit prices")
+        assert "Other calls" not in page
 
 
 def test_an_old_call_has_its_prices_and_pages_survive_an_outage(directory):
@@ -98,4 +106,5 @@ def test_an_old_call_has_its_prices_and_pages_survive_an_outage(directory):
         page = visitor.get("/account", month="2026-11").text
         assert "some figures are missing" in page
         assert tile(page, "Spent in") == spent
+        assert "some figures are missing" in visitor.get("/statement", month="2026-11").text
         assert visitor.get(f"{paths[0]}/receipt").status_code == 503

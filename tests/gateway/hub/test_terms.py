@@ -7,13 +7,17 @@ import socket
 
 import pytest
 from aiohttp import ThreadedResolver
+from tests.campaign.operator_actions import run
 from tests.gateway.calls.test_disconnects import until
 from tests.gateway.hub.guide_hub import guide, usd  # noqa: F401
+from tests.gateway.monitoring.cures import cured, words_of
 from tests.gateway.routing.test_routing import LATER, served_by
 
 from tallystick_gateway import ApiKeys, Restrictions, limits
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.monitoring import expiry_scan, watchdog
+from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.upstreams.networks import network_of
 from tallystick_gateway.upstreams.server_check import check_server
@@ -48,7 +52,10 @@ async def test_a_large_price_rise_gets_no_calls_until_the_hub_accepts_it(
     shown = await guide.admin.accept_provider("lab-a", is_dry_run=True)
     assert shown.models[0]["prices"] == [{"above": 0, "input": "1000.00", "output": "4000.00"}]
     assert (await guide.chat(provider="lab-a")).status == 503
-    await guide.admin.accept_provider("lab-a")
+    directory = guide.settings.directory
+    (directory / FILE_NAME).write_text(as_toml(guide.settings))
+    async with cured(directory, ProblemKind.PRICES_NOT_ACCEPTED) as problem:
+        await asyncio.to_thread(run, *words_of(problem), "--dir", directory)
     await eventually_served_by(guide, "lab-a")
     with pytest.raises(NotFound):
         await guide.admin.accept_provider("nobody")

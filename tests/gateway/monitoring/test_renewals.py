@@ -4,6 +4,7 @@ import asyncio
 import shutil
 import tempfile
 import time
+from contextlib import chdir
 from dataclasses import astuple, replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -14,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 from tests.campaign.operator_actions import CommandError, run
 from tests.gateway.hub.test_hub import COMMISSION, commission_of, home, place
+from tests.gateway.monitoring.cures import cured, words_of
 from tests.gateway.runtime.test_workers import database, server
 
 from tallystick import (
@@ -36,11 +38,15 @@ from tallystick.statements._expiries import DAY_NS
 from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway import ApiKeys, Payer, limits
+from tallystick_gateway import ApiKeys, Payer, Restrictions, limits
 from tallystick_gateway.hub import monitor
 from tallystick_gateway.monitoring import expiry_scan, watchdog
+from tallystick_gateway.monitoring.problem_list import dismiss
+from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.runtime import components
 from tallystick_gateway.runtime.replicas import copy_profile
-from tallystick_gateway.settings import Console
+from tallystick_gateway.settings import FILE_NAME, Console, as_toml
+from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Login, Logins, Role
 from tallystick_gateway.store.payments import Payments
@@ -87,6 +93,11 @@ async def command(place, signer, *words):
 
 async def seller(place, *words):
     return await asyncio.to_thread(run, "gateway", *words, "--dir", place.hub.directory)
+
+
+async def apply(place, problem, **placeholders):
+    """Runs a problem's command as the seller."""
+    await asyncio.to_thread(run, *words_of(problem, **placeholders), "--dir", place.hub.directory)
 
 
 async def give(place, payer, cap, seconds=86_400):
@@ -186,7 +197,25 @@ async def test_a_mandate_that_was_pruned_before_its_expiry_counts_as_cancelled(p
     key = key_under(place, payer, pruned)
     await place.start()
     assert "cancelled" in await refusal(place, key)
-    await warns(place, "gateway attach m")
+    async with cured(place.hub.directory, ProblemKind.MANDATE_ENDED) as problem:
+        await apply(place, problem, ID=(await give(place, payer, 10**6)).hex())
+
+
+async def test_a_mandate_and_an_api_key_are_announced_and_renewed(place):
+    (_, payer), directory = await place.hub.customer("ann"), place.hub.directory
+    key = key_under(place, payer, await give(place, payer, 40_000))
+    last_week = Database(directory, now_ns=lambda: time.time_ns() - 7 * DAY_NS)
+    ApiKeys(directory, database=last_week).make(
+        "old", payer, Restrictions(expires_at=int(time.time()) + 3_600)
+    )
+    await place.start()
+    async with cured(directory, ProblemKind.API_KEY_DUE) as problem:
+        await apply(place, problem, DATE="2099-01-01")
+    place.hub.labs["lab-a"].model.tokens = 60
+    while (await place.chat(key, max_tokens=60)).status != 402:
+        pass
+    async with cured(directory, ProblemKind.MANDATE_DUE) as problem:
+        await command(place, payer.signer, *words_of(problem))
 
 
 async def test_an_expired_mandate_is_renewed_only_once(place):
@@ -233,11 +262,13 @@ async def test_a_commission_mandate_is_announced_before_it_runs_out_and_is_renew
     file.write_text(lab.file.encode())
     with pytest.raises(CommandError, match="does not belong"):
         await command(place, hub.issuer, "gateway", "renew", file)
-    assert (await command(place, lab.owner, "gateway", "renew", file))["cap"] == "35"
-    await warns(place, "lab-c", expected=False)
+    async with cured(hub.directory, ProblemKind.COMMISSION_DUE) as problem:
+        with chdir(file.parent):
+            assert (await command(place, lab.owner, *words_of(problem)))["cap"] == "35"
     assert caplog.text.count("mandate of lab-c") == 1
     await hub.client.keys.revoke(lab.file.signer(lab.file.meter_key).public_key, signer=lab.owner)
-    await warns(place, "lab-c was removed")
+    async with cured(hub.directory, ProblemKind.PROVIDER_REMOVED, "lab-c") as problem:
+        assert dismiss(ApiKeys(hub.directory).database, problem.id)
 
 
 async def test_zones_keys_and_grants_are_announced_and_renewed(place):
@@ -263,14 +294,17 @@ async def test_zones_keys_and_grants_are_announced_and_renewed(place):
     problems = " ".join((await command(place, ann.signer, "status"))["problems"])
     assert all(each in problems for each in due)
     assert zone in " ".join((await command(place, client.signer, "status"))["problems"])
-    await command(place, client.signer, "zone", "renew", zone)
-    await command(place, sponsor.signer, "grant", "renew", grant.hex)
-    await command(place, ann.signer, "key", "renew", file)
-    await client.limits.set(LimitOf.key(spender.public_key), "USD", 9, signer=ann.signer)
-    with pytest.raises(CommandError, match="the new one has none"):
-        await seller(place, "attach", "agent", "--spend-key", file)
-    await client.limits.end(LimitOf.key(spender.public_key), "USD", signer=ann.signer)
-    await seller(place, "attach", "agent", "--spend-key", file)
+    async with cured(hub.directory, ProblemKind.ZONE_DUE) as problem:
+        await command(place, client.signer, *words_of(problem))
+    async with cured(hub.directory, ProblemKind.GRANT_DUE) as problem:
+        await command(place, sponsor.signer, *words_of(problem))
+    async with cured(hub.directory, ProblemKind.SPEND_KEY_DUE) as problem:
+        await command(place, ann.signer, "key", "renew", file)
+        await client.limits.set(LimitOf.key(spender.public_key), "USD", 9, signer=ann.signer)
+        with pytest.raises(CommandError, match="the new one has none"):
+            await apply(place, problem, FILE=file)
+        await client.limits.end(LimitOf.key(spender.public_key), "USD", signer=ann.signer)
+        await apply(place, problem, FILE=file)
     await warns(place, *due, expected=False)
     assert (await command(place, ann.signer, "status"))["problems"] == []
     (new,) = [each for each in await client.grants(signer=ann.signer) if each.terms.is_open]
@@ -345,11 +379,15 @@ async def test_a_low_float_and_a_waiting_top_up_are_announced_until_the_refill(p
             return open_float(client, hub.directory, owner=owner, unit="USD", daily_limit=500)
 
     top_up, (_, ann) = await asyncio.to_thread(create), await hub.customer("ann")
+    place.settings = place.settings.model_copy(update={"top_up": top_up})
+    (hub.directory / FILE_NAME).write_text(as_toml(place.settings))
+    monkeypatch.setattr(components.Components, "retry_top_ups", lambda _: asyncio.sleep(0))
+    await place.start()
+    async with cured(hub.directory, ProblemKind.FLOAT_LOW) as problem:
+        await command(place, hub.issuer, *words_of(problem))
     Payments(ApiKeys(hub.directory).database).record("bank", "1", ann.account, 9, "")
-    await place.start(top_up=top_up)
-    await warns(place, "float's balance", "float has only")
-    await command(place, hub.issuer, "issue", top_up.account, "1 USD")
-    await warns(place, "float's balance", expected=False)
+    async with cured(hub.directory, ProblemKind.PAYMENTS_STUCK) as problem:
+        await apply(place, problem)
 
 
 async def test_a_provider_whose_history_outruns_the_hub_is_suspended_but_delays_no_other(
@@ -389,6 +427,7 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
         assert await place.commission() == commission_of(routed)
 
     monkeypatch.setattr(monitor, "advance", fails_after_each_page)
+    monkeypatch.setattr(components, "RETRY_EVERY_S", 0.5)
     monkeypatch.setattr(monitor, "_STEP_PAGES", 1)
     monkeypatch.setattr(commission, "_MAX_LOOKUPS", 1)
     (_, payer), b = await hub.customer("ann"), hub.labs["lab-b"]
@@ -408,6 +447,7 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
     await command(place, payer.signer, "mandate", "renew", mandate.hex())
     await place.receipt(key)
     await totals_are(5 * a.cost() - 30)
+    await hub.customer("late")
 
     def restore():
         run("cluster", "down", "--dir", hub.home)
@@ -419,7 +459,11 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
 
     await asyncio.to_thread(restore)
     await totals_are(4 * a.cost() - 30)
-    await warns(place, "ledger was restored")
+    async with cured(hub.directory, ProblemKind.CHANGE_LOST, "of late is lost") as problem:
+        await seller(place, "revoke", "late")
+        assert dismiss(ApiKeys(hub.directory).database, problem.id)
+    async with cured(hub.directory, ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE):
+        monkeypatch.setattr(watchdog, "_RESTORE_NOTICE_NS", 0)
     assert "totals of lab-a are recomputed" in caplog.text
     assert members.all()[1].totals == released
     await until(lambda: ApiKeys(hub.directory).get("m").mandates[0][1] == mandate.hex())

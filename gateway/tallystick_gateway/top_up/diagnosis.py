@@ -100,7 +100,7 @@ def explain_failure(credit: Credit, amounts: AmountFormat) -> Problem:
         account="CUSTOMER" if credit.account == NO_ACCOUNT else credit.account.hex(),
         amount=amounts.format(credit.amount),
         unit=amounts.symbol,
-        reason=credit.failure,
+        reason=credit.failure.removesuffix("."),
     )
 
 
