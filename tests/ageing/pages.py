@@ -28,7 +28,8 @@ _VIEWERS = {
 }
 # The figures that these pages show for a month must never change.
 _MONTHLY = ("/calls", "/calls.csv", "/invoice.csv", "/revenue", "/earnings", "/usage")
-_SERVERS = re.compile(r"<h2>Your servers.*?</section>", re.DOTALL)  # as they are today
+# These cards show the present, whatever the month.
+_OF_TODAY = re.compile(r"<h2>(Your servers|Token counts).*?</section>", re.DOTALL)
 _FIGURES = re.compile(r"<tr.*?</tr>|<dt>(?!Today|Balance).*?</dd>", re.DOTALL)
 
 
@@ -106,7 +107,7 @@ class Pages:
     def _figures(self, viewer: str, path: str) -> str:
         page = self.open(viewer, path)
         found = (
-            text(each.replace("><", "> <")) for each in _FIGURES.findall(_SERVERS.sub("", page))
+            text(each.replace("><", "> <")) for each in _FIGURES.findall(_OF_TODAY.sub("", page))
         )
         return page if ".csv" in path else "\n".join(found)
 
