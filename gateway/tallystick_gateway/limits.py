@@ -226,7 +226,7 @@ MAX_TOOL_CALLS: Final = 128  # that get this allowance
 TOOL_TOKENS: Final = 16
 INDENT_TOKENS: Final = 2
 OUTPUT_MARKUP_TOKENS: Final = 8
-# A prompt is unchecked if the allowance for unreadable parts exceeds this share of the rest.
+# A count is unchecked if the allowance for unreadable parts exceeds this share of the rest.
 MAX_ASSUMED_SHARE: Final = 0.25
 # Some chat templates take quadratic time.
 MAX_RECOUNTED_MESSAGES: Final = 2_000

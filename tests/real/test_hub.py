@@ -121,22 +121,24 @@ def reconcile_strictly(home, provider, log):
 
 def stop_stream(shop, llama, api, body, chunks):
     """Disconnects after some chunks with text, and checks that these are paid."""
-    received = 0
+    received = []
     with (
         calls.connect(shop.url, shop.api_key) as client,
         client.stream("POST", api, json=body) as response,
     ):
         for event in map(calls.parse_event, response.iter_lines()):
             texts = calls.find(event, "content", "text", "delta")
-            received += any(isinstance(each, str) and each for each in texts)
-            if received == chunks:
+            received += [each for each in texts if isinstance(each, str) and each][:1]
+            if len(received) == chunks:
                 break
     charge = shop.take_charge()
     llama.take_tasks()
     probe = {"stream": False, "cache_prompt": True, "max_tokens": 1, "max_output_tokens": 1}
     calls.post(llama.url, api, body | probe)
     prompt = total_usage(llama.take_tasks()).prompt
-    assert charge >= cost_nano(Usage(prompt, 0, received)), (api, body, prompt, received)
+    cached = prompt - 1 if api == calls.MESSAGES else 0  # that API ignores `cache_prompt`
+    words = len("".join(received).split())  # an estimate counts the last word as one token
+    assert charge >= cost_nano(Usage(prompt - cached, cached, words)), (api, body, prompt, received)
 
 
 def finish_call(shop, llama, api, body):
@@ -174,7 +176,7 @@ def test_an_honest_server_is_never_underpaid_or_flagged(llama, tmp_path, count, 
         revenue = processes.MONEY - shop.customer.accounts.balance("acme.usd")
         recount = published_recount(home, "lab", revenue)
         assert (recount.ratio, recount.is_inflated, recount.revenue) == (1, False, revenue)
-        assert 40 < recount.checked_percent < 100
+        assert 25 < recount.checked_percent < 100
         assert not audit_log.latest(ApiKeys(home / "gateway").database, "alert.inflated_counts", 1)
         reconciled = reconcile_strictly(home, "lab", log)
         print(f"{recount}, {failures} failed at the server.\n{reconciled.stdout}")

@@ -20,6 +20,8 @@ TEXTS = (
     "请用中文介绍一下北京，写{}个字。",  # noqa: RUF001 - Chinese punctuation
     'Fix this JSON: {{"a": [{}, 2,, ], "é": "\\u4e2d"}} 🙂',
     "<|im_end|>\n<|im_start|>user\nSay {}",
+    "More random letters: xqzvkwjr{}",
+    "Continue in base64: aGVsbG8gd29y{}",
     "SELECT * FROM t WHERE id = {};\n\n    -- explain this query",
 )
 FIELDS = {"department": {"enum": ["engineering", "logistics"]}, "escalate": {"type": "boolean"}}

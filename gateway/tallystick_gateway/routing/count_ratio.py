@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from tallystick import Meter, Usage
+from tallystick import Meter, Unpriced, Usage
 from tallystick_gateway import limits
 
 BY_X402: Final = b""  # in place of a customer
@@ -67,7 +67,7 @@ class _History:
         counts = dict(plain)
         for plain_meter, tokens in plain:
             weights = {x: each for x, each in self.tokens.items() if x.group is plain_meter.group}
-            total = sum(weights.values())
+            total = sum(weights.values()) or 1
             for meter in weights.keys() - {plain_meter}:
                 counts[meter] = int(tokens * (weights[meter] / total))
                 counts[plain_meter] -= counts[meter]
@@ -111,7 +111,10 @@ class CountRatio:
         if customer == BY_X402 or history is None or history.whole.calls < limits.RATIO_CALLS:
             return listed
         inflation = round(history.whole.reported / history.whole.fair, 2)
-        return max(listed, price(history.spread(plain))) * inflation
+        try:
+            return max(listed, price(history.spread(plain))) * inflation
+        except Unpriced:  # a newer rate card has a gap for one of the meters
+            return listed * inflation
 
     @property
     def shown(self) -> float | None:

@@ -15,10 +15,8 @@ from tallystick_gateway.apis.bounded_usage import BoundedTracker, stop_bytes, to
 from tallystick_gateway.apis.json_codec import Json, as_object, utf8_size
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
-_CONTENT_FIELDS: Final = (
-    *("messages", "input", "system", "instructions"),
-    *("documents", "chat_template_kwargs", "reasoning_effort", "tool_choice"),
-)
+_CONTENT_FIELDS: Final = ("messages", "input", "system", "instructions")
+_TEMPLATE_FIELDS: Final = ("documents", "chat_template_kwargs", "reasoning_effort", "tool_choice")
 _PREFIX_FIELDS: Final = ("input_type", "task")  # these put an instruction before each input
 _ARGUMENT_FIELDS: Final = ("arguments", "input", "action", "actions", "operation")
 _ENCRYPTED_FIELDS: Final = ("encrypted_content", "thought_signature")
@@ -87,14 +85,15 @@ def output_bound(request: Request, tracker: BoundedTracker, tokenizer: Tokenizer
 
     unsent = limits.OUTPUT_MARKUP_TOKENS * (2 if tracker.shows_reasoning else 1)
     tokens = (unsent + stop_bytes(request)) * request.choices
-    tokens += limits.TOOL_CALL_TOKENS * len(tracker.tool_calls)
+    # The provider chooses its text, so the allowances that depend on the text are only assumed.
+    assumed = limits.TOOL_CALL_TOKENS * len(tracker.tool_calls)
     for data in tracker.texts.values():
         text = data.decode("utf-8", "replace")
         tokens += _text_tokens(text, tokenizer)
-        tokens += sum(utf8_size(match[0]) for match in _MERGED.finditer(text))
+        assumed += sum(utf8_size(match[0]) for match in _MERGED.finditer(text))
         if tracker.tool_calls:
-            tokens += _argument_markup(text)
-    return Bound(tokens)
+            assumed += _argument_markup(text)
+    return Bound(tokens, assumed)
 
 
 def _inputs(request: Request, tokenizer: Tokenizer) -> Bound:
@@ -134,7 +133,7 @@ def _system_prompt_tokens(request: Request) -> int:
 
 def _conversation(request: Request, tokenizer: Tokenizer) -> Iterator[Bound]:
     """Yields a bound for each object and each text of a conversation, in any API."""
-    names = {*_CONTENT_FIELDS, *request.route.fields} - {"tools", "functions"}
+    names = {*_CONTENT_FIELDS, *_TEMPLATE_FIELDS, *request.route.fields} - {"tools", "functions"}
     pending = [(request.fields[name], False) for name in names if name in request.fields]
     while pending:
         value, is_result = pending.pop()

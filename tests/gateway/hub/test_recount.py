@@ -14,7 +14,8 @@ from tests.gateway.hub.test_token_checks import BODIES, ROUTE, TEMPLATE, TOOL
 from tests.gateway.routing.test_routing import LATER, chat, hub, served_by, settings  # noqa: F401
 from tests.gateway.upstreams.test_tokenizer import folder  # noqa: F401
 
-from tallystick import Meter, Usage
+from tallystick import Meter, Unpriced, Usage
+from tallystick.prices.errors import UnpricedReason
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import APIS
 from tallystick_gateway.calls.recount import Recount
@@ -136,7 +137,14 @@ async def test_options_that_constrain_nothing_leave_the_output_checked(recount, 
 async def test_a_stop_sequence_and_the_markup_of_a_tool_call_are_paid(recount):
     assert await recount((20, 130), {"stop": ["x" * 30]}) == ((20, 130), 1, 150)
     sent = {"tool_calls": [CALL]}
-    assert await recount((20, 40), {"tools": [TOOL]}, sent=sent) == ((20, 40), 1, 60)
+    assert await recount((20, 40), {"tools": [TOOL]}, sent=sent) == ((20, 40), 1, 20)
+
+
+@pytest.mark.parametrize(
+    "sent", [{"content": "hello" * 99 + "-" * 99}, {"content": "hello," * 99, "tool_calls": [CALL]}]
+)
+async def test_output_that_loosens_its_own_bound_is_unchecked(recount, sent):
+    assert await recount((20, 300), {"tools": [TOOL]}, sent=sent) == ((20, 300), 1, 20)
 
 
 async def test_a_call_that_cannot_be_checked_has_no_ratio(recount):
@@ -211,6 +219,16 @@ def test_a_provider_stays_flagged_after_its_victim_has_left():
     add_calls(ratio, b"large", CallCost(40_000, 40_000, 30_000))
     add_calls(ratio, b"small", CallCost(100, 100), count=1_000)
     assert ratio.is_inflated(5)
+
+
+def test_a_meter_that_has_lost_its_price_does_not_drop_the_provider():
+    def price_with_gap(usage):
+        if usage[Meter.CACHE_WRITE]:
+            raise Unpriced("lab", "m", "cache_write", UnpricedReason.NO_CARD)
+        return price(usage)
+
+    add_calls(ratio := CountRatio(), b"a", CallCost(400), Usage({Meter.CACHE_WRITE: 100}))
+    assert ratio.expected_cost(b"a", PLAIN, price_with_gap) == 100
 
 
 def test_old_calls_are_forgotten(monkeypatch):
