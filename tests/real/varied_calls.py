@@ -90,10 +90,12 @@ def returned_reasoning(rng, api):
 
 
 def stopped_stream(rng, api):
-    """Without the cache, the prompt costs the same whether or not the usage still arrives."""
-    return api, text_request(
-        api, "Count: 1, 2,", rng.choice((4, 10)), stream=True, cache_prompt=False
-    )
+    """A short stream ends while the hub still reads it, and a long stream is cancelled.
+
+    Without the cache, the prompt costs the same in both cases.
+    """
+    text, cap = rng.choice((("Count: 1, 2,", 4), (COUNTING, 48)))
+    return api, text_request(api, text, cap, stream=True, cache_prompt=False)
 
 
 KINDS = (
