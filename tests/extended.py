@@ -26,6 +26,7 @@ _FULL_SIZES: Final = (
     "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
     "real/test_hub.py::*[250-",
+    "real/test_models.py",  # CI has console/pages/test_models.py
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )
 _FURTHER_SEEDS: Final = (

@@ -51,6 +51,9 @@ CHART_SERIES: Final = 5  # the other models share one color
 EXPORT_WAIT_S: Final = 10.0  # for an invoice, before its request is answered with a page
 EXPORT_PAGE_ROWS: Final = 1_000
 AUDIT_ROWS: Final = 20  # an entry takes several lines on a phone
+MAX_NEW_MODELS: Final = 20  # in one form; the server may get requests for all of them at once
+APPLY_WAIT_S: Final = 3.0  # for the workers to run a saved route, before the page says otherwise
+APPLY_POLL_S: Final = 0.1
 MAX_CODES_PER_BATCH: Final = 500
 
 # What one statement reads at most, so that it takes seconds.

@@ -72,7 +72,7 @@ class NameTaken(ConfigurationError):  # noqa: N818 - as above
 
 
 class Rejected(ConfigurationError):  # noqa: N818 - as above
-    """A change to a customer or a team is invalid. `field` names the input at fault, if any. The
+    """A change to a customer or a model is invalid. `field` names the input at fault, if any. The
     console translates `template`.
     """
 
@@ -80,6 +80,10 @@ class Rejected(ConfigurationError):  # noqa: N818 - as above
         inner = {x: y.message for x, y in values.items() if isinstance(y, Rejected)}
         super().__init__(template % (values | inner))
         self.template, self.field, self.values = template, field, values
+
+
+class Conflict(Rejected):
+    """A change is valid, but the settings cannot take it in their present state."""
 
 
 class AlreadyTaken(Rejected, NameTaken):

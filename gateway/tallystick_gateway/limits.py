@@ -310,6 +310,12 @@ UPSTREAM_IDLE_S: Final = 4.0
 # Timeout of a health check, and how long its result is reused.
 UPSTREAM_CHECK_S: Final = 2.0
 UPSTREAM_CHECK_CACHE_S: Final = 1.0
+# A seller waits for these. Three requests of a discovery must fit into CONSOLE_TIMEOUT_S.
+DISCOVERY_S: Final = 15.0
+TEST_CALL_S: Final = 45.0  # the server may have to load the model
+TEST_CALL_TOKENS: Final = 16
+MAX_OWN_SERVERS: Final = 100  # entered in the console; each worker reads all their keys
+MAX_UNCONFIRMED_PRICE_FACTOR: Final = 2  # a larger change may be a typing error
 # One event of a stream, and one response that is held in memory.
 MAX_EVENT_BYTES: Final = 4 << 20
 MAX_RESPONSE_BYTES: Final = 64 << 20

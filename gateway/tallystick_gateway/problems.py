@@ -76,6 +76,32 @@ class ProblemKind(Enum):
         "`keys/`), and then restart the gateway:",
         "tallystick key add %(scope)s --scope %(scope)s --key-file %(file)s -k %(owner)s",
     )
+    ROUTE_DISABLED = Wording(
+        "The model %(model)s is not sold, because its route in gateway.toml has an error: "
+        "%(error)s",
+        "Fix that error, or remove the model.",
+        page="/own-prices",
+    )
+    ROUTE_NOT_APPLIED = Wording(
+        "The model %(model)s keeps its previous settings and prices, because its route in "
+        "gateway.toml has an error: %(error)s",
+        "Fix that error, or undo the change. Otherwise the model is not sold after a restart.",
+        page="/own-prices",
+    )
+    SETTINGS_NOT_APPLIED = Wording(
+        "The changes to gateway.toml are not applied: %(error)s",
+        "Fix that error, or undo the change. Otherwise the gateway will not start again.",
+    )
+    RESTART_NEEDED = Wording(
+        "These changes to gateway.toml do not apply yet: %(settings)s.",
+        "Restart the shop, or the gateway and its replicas.",
+    )
+    DEFAULT_PRICES = Wording(
+        "The model %(model)s is sold at default prices, which may be below your cost.",
+        "Check its prices and save them in the console, or delete `prices_confirmed = false` from "
+        "gateway.toml.",
+        page="/own-prices",
+    )
     CHECK_FAILED = Wording(
         "Some checks cannot run: %(error)s",
         "Fix that error. Until then, this list may be incomplete.",

@@ -131,11 +131,14 @@ def note_account(book: Book, settings: Settings) -> None:
     book.save()
 
 
-def register_names(client: Client, settings: Settings, owner: Signer) -> None:
+def register_names(
+    client: Client, settings: Settings, owner: Signer, *, of: Sequence[PrincipalId] = ()
+) -> None:
     """Registers the model and meter names that the gateway needs in order to sign quotes and to
     publish and withdraw rate cards with the given settings.
 
-    Call it again with the provider's OWNER key after a route with prices was added.
+    Call it again with the provider's OWNER key after a route with prices was added, unless the
+    gateway has a `register_key`. Names that the principals in `of` have registered are skipped.
     """
     if settings.quoted_names:
         names = settings.quoted_names
@@ -143,7 +146,7 @@ def register_names(client: Client, settings: Settings, owner: Signer) -> None:
             names += WITHDRAWAL_NAMES
             if row := client.accounts.get(settings.account, signer=owner):
                 names.append(card_marker(row.account))
-        client.names.ensure(names, signer=owner)
+        client.names.ensure(names, of=of, signer=owner)
 
 
 def issue_api_key(

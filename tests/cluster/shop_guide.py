@@ -154,9 +154,10 @@ class Guide:
         for start in starts:
             subprocess.run(shlex.split(self.line(start)), cwd=directory, check=True)
 
-    def cost(self, host):
+    def cost(self, host, model=""):
         """Makes a call, and returns its cost, or 0 if it fails."""
-        body, headers = {"model": self.model, "messages": HELLO}, {"x-api-key": self._api_key}
+        body = {"model": model or self.model, "messages": HELLO}
+        headers = {"x-api-key": self._api_key}
         options = {"trust_env": False, "verify": False, "timeout": 60}
         with host.enter(), suppress(httpx.TransportError):
             url = f"{self.origin}/v1/chat/completions"

@@ -10,6 +10,8 @@ import pytest
 from tests.cluster.shop_guide import Guide, Host, invoke, model, run, running_shop  # noqa: F401
 from tests.console.browsing import Visitor, tile
 from tests.console.conftest import eventually
+from tests.console.pages.test_models import sell
+from tests.gateway.fake_vendor import running_vendor
 from tests.gateway.monitoring.cures import cured, words_of
 
 from tallystick import ConfigurationError
@@ -24,8 +26,14 @@ from tallystick_gateway.settings import Console
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
-def manage_in_console(guide, host, link):
-    """Doubles the prices, and takes a provider, while the keys are offline."""
+@pytest.fixture
+def vendor():
+    with running_vendor() as server:
+        yield server
+
+
+def manage_in_console(guide, host, link, vendor):
+    """Doubles the prices, and takes a vendor and a provider, while the keys are offline."""
     seller, cost = Visitor(guide.origin, link), guide.cost(host)
     assert tile(seller.page("/codes"), "In the float") == "9,990.00 USD"
     form = {"model": guide.model, "before": "input=0.15,output=0.60", "input": "0.3"}
@@ -35,12 +43,14 @@ def manage_in_console(guide, host, link):
     assert seller.post("/own-prices", **form, output="1.2", cache_read="0.1").status_code == 303
     assert seller.post("/own-prices", **form, output="9").status_code == 409
     eventually(lambda: guide.cost(host) == 2 * cost)
+    seller.post("/servers", address=vendor.url, api_key=vendor.key)
+    assert sell(seller, vendor, "resold").status_code == 303
     guide.take_provider(host, seller, Host(host.home / "lab"))
     assert seller.post("/providers/invite", name="lab").status_code == 400
 
 
 @pytest.mark.timeout(600)
-def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model):  # noqa: F811
+def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model, vendor):  # noqa: F811
     first, second = Host(tmp_path / "first"), Host(tmp_path / "second")
     guide = Guide(tmp_path, model.url, str(tmp_path / "backup"))
     with guide.open(first) as (said, link):
@@ -50,11 +60,12 @@ def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model):  # noqa: F8
         assert logged[-1]["actor"].startswith("command:")
         for command in ("status", "bill", "account list", "cluster status"):
             first.succeed(command)
-        manage_in_console(guide, first, link)
+        manage_in_console(guide, first, link, vendor)
         guide.lose_under_load(first, second)
 
     with guide.restore(second) as (said, link):
         assert "input 0.3, output 1.2, cache_read 0.1" in said
+        assert guide.cost(second, "resold")
         assert "lab" in second.succeed("gateway providers")
         with cured(second.shop / "gateway", ProblemKind.LEDGER_RESTORED) as problem:
             assert invoke(second.shop, *words_of(problem))[0] == 0

@@ -150,7 +150,7 @@ def seller_helps_and_closes(shop, seller, leaked):
 
 
 def seller_changes_prices_and_accepts_a_provider(seller, llama, folder):
-    click(seller, "link", "Your prices")
+    click(seller, "link", "Your models")
     submit(seller, "Save", output="250")
     click(seller, "link", "Providers")
     seller.get_by_label("Name", exact=True).fill("lab")

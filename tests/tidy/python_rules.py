@@ -112,7 +112,7 @@ FOLDER_LAYERS: Final = {
         limits errors error_codes problems refusals
         settings background price_lists isolation billing
         metrics apis asgi upstreams store api_keys hub routing top_up customers revocations calls
-        monitoring setup http runtime litellm_hook demo_model log_proxy cli
+        selling monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,
     "tallystick_gateway.store": "encryption postgresql engine migrations *",
     "tallystick_console": "limits errors web reports console pages auditor commands __main__",

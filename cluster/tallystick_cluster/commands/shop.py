@@ -1,6 +1,5 @@
 """`tallystick shop`: goes from a model server's URL to a lasting shop, and runs it."""
 
-import asyncio
 import logging
 import re
 import sys
@@ -14,7 +13,6 @@ import typer
 
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY
-from tallystick.texts.amounts import parse_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.name_validation import require_distinct, require_name_size
 from tallystick.texts.settings_files import validate_settings
@@ -22,12 +20,13 @@ from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.join import require_place
 from tallystick_admin.file_names import AUTHORITY_DIRECTORY
-from tallystick_cluster.dev.directory import DECIMALS, lock_directory
+from tallystick_cluster.dev.directory import lock_directory
 from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.layout import CLUSTER_FILE
 from tallystick_cluster.shop import backup as backups
 from tallystick_cluster.shop import setup
 from tallystick_cluster.shop.directory import Shop
+from tallystick_cluster.shop.models import DEFAULT_PRICE, MAX_MODELS, choose_routes, read_amount
 from tallystick_cluster.shop.restore import restore as restore_shop
 from tallystick_cluster.shop.run import StartOptions, advising_restore, run
 from tallystick_gateway import Route, Settings
@@ -35,16 +34,13 @@ from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.audit import command_actor
 from tallystick_gateway.customers.logins import origin_of
 from tallystick_gateway.runtime.supervisor import LOG_FORMAT
-from tallystick_gateway.settings import FILE_NAME, FREE, Console
+from tallystick_gateway.settings import FILE_NAME, Console
 from tallystick_gateway.store.audit_log import acting_as
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.logins import Login, Logins, Role
-from tallystick_gateway.upstreams.server_check import read_status, warnings_of
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY
 
 app = typer.Typer()
-_PRICE: Final = "input=0.15,output=0.60"
-_MAX_MODELS: Final = 8  # more need a price list
 _OFFLINE_FOLDERS: Final = {
     KEYS_DIRECTORY: "the offline folder, without which no backup can be restored",
     AUTHORITY_DIRECTORY: "the key of the nodes' certificate authority",
@@ -70,8 +66,8 @@ Ctrl-C stops it, and `tallystick shop --dir {directory}` starts it again."""
 
 # The options of the first run, and what replaces each of them afterwards.
 _SETTINGS: Final = {
-    "upstream": "`upstream` of the routes in {file}",
-    "model": "`routes` in {file}",
+    "upstream": "the servers in the console, or `upstream` of the routes in {file}",
+    "model": "the models in the console, or `routes` in {file}",
     "price": "the prices in the console, or `prices` of the routes in {file}",
     "price_list": "`routes` in {file}",
     "unit": "to another --dir: all accounts have the `unit` in {file}",
@@ -88,6 +84,10 @@ _Upstream = Annotated[
 ]
 _SecretVariable = Annotated[
     str, typer.Option(help="The environment variable with your server's API key.")
+]
+_Price = Annotated[
+    str,
+    typer.Option(help=f"Per million tokens. Default: ask, or without a terminal {DEFAULT_PRICE}."),
 ]
 _Directory = Annotated[Path, typer.Option("--dir", "-d", help="The shop's directory.")]
 _Host = Annotated[
@@ -116,7 +116,7 @@ def shop(
     context: typer.Context,
     upstream: _Upstream = "",
     model: Annotated[str, typer.Option(help="The model to sell. Default: the server's.")] = "",
-    price: Annotated[str, typer.Option(help=f"Per million tokens. Default: {_PRICE}")] = "",
+    price: _Price = "",
     price_list: shared.PriceList = None,
     unit: Annotated[str, typer.Option(help="The symbol of the currency.")] = "USD",
     max_output: shared.MaxOutput = 4096,
@@ -149,13 +149,14 @@ def shop(
                 "Missing the URL of your model server, such as http://HOST:PORT/v1.",
                 advice=f"It is needed because {directory} has no shop yet.",
             )
-        routes = _routes(upstream, secret_variable, model, price, price_list, unit, max_output)
+        server = _server(upstream, secret_variable, max_output)
+        routes = choose_routes(server, model, price, price_list, _checked_unit(unit))
         pages = {"url": url, "title": title, "time_zone": time_zone}
         given = {"unit": unit, "routes": routes, "listen": listen, "console": pages}
         more = {"directory": directory, "account": "", "price_key": "price.key"}
         checked = validate_settings(Settings, given | more, "The options")
-        _check_names(unit, routes)
-        limit = _amount(daily, unit, "--daily")
+        _check_names(routes)
+        limit = read_amount(daily, unit, "--daily")
         plan = setup.ShopPlan(unit, routes, listen, checked.console or Console(), limit)
     logging.basicConfig(format=LOG_FORMAT, level=logging.WARNING)
     with command_errors(), suppress(KeyboardInterrupt), interrupt_on_signals():
@@ -237,50 +238,20 @@ def _apply_later_options(place: Shop, context: typer.Context) -> None:
         write_text(path, file.as_string())
 
 
-def _routes(
-    upstream: str, variable: str, model: str, price: str, file: Path | None, unit: str, most: int
-) -> dict[str, Route]:
-    """Checks the server, and all else that could fail once the ledger exists."""
-    server = {"upstream": upstream, "max_output": 0, "secret_variable": variable}
-    route = validate_settings(Route, server, "The options")
-    status = asyncio.run(read_status(route))
-    models = [model] if model or file else sorted(status.models)
-    warnings = warnings_of(route, status, filter(None, models))
-    if not (status.is_up and models) or status.status in {401, 403}:
-        advice = "Check the URL, or pass --secret-variable or --model."
-        raise ConfigurationError(" ".join(warnings), advice=advice)
-    if len(models) > _MAX_MODELS:
-        raise InvalidArgument(f"The server has {len(models)} models. Pass --model or --prices.")
-    for warning in warnings:
-        typer.echo(f"Warning: {warning}", err=True)
-    routes = {
-        name: each.model_copy(update={"secret_variable": variable})
-        for sold in models
-        for name, each in shared.routes_of(
-            upstream, sold, price or ("" if file else _PRICE), file, unit, most
-        ).items()
-    }
-    for name, each in routes.items():
-        for meter, text in (each.prices or {}).items():
-            if text != FREE:
-                _amount(text, unit, f"price of {name} for {meter}")
-    return routes
+def _server(upstream: str, secret_variable: str, max_output: int) -> Route:
+    given = {"upstream": upstream, "secret_variable": secret_variable, "max_output": max_output}
+    return validate_settings(Route, given, "The options")
 
 
-def _check_names(unit: str, routes: dict[str, Route]) -> None:
+def _checked_unit(unit: str) -> str:
     if not re.fullmatch("[A-Z][A-Z0-9]{0,7}", unit):
         raise InvalidArgument(f"Invalid unit: {unit!r}. Expected a symbol such as USD.")
+    return unit
+
+
+def _check_names(routes: dict[str, Route]) -> None:
     for name in routes:
         require_distinct(require_name_size(name))
-
-
-def _amount(text: str, unit: str, what: str) -> int:
-    try:
-        if amount := parse_amount(text, {unit: DECIMALS}, unit=unit).steps:
-            return amount
-    except InvalidArgument:
-        pass
-    raise InvalidArgument(f"Invalid {what}: {text}. Expected a number above 0.")
 
 
 def _offline_advice(directory: Path) -> str:
@@ -302,7 +273,8 @@ def _ready_message(place: Shop, settings: Settings) -> str:
         link = Logins(database).create_link(origin, Login(Role.SELLER))
     prices = [
         f"  {for_terminal(name)}: {', '.join(map(' '.join, (route.prices or {}).items()))}"
-        for name, route in [*settings.routes.items()][:_MAX_MODELS]
+        for name, route in [*settings.routes.items()][:MAX_MODELS]
+        if not route.paused
     ]
     return _READY.format(
         url=f"{origin}/v1",

@@ -17,7 +17,6 @@ from tallystick import (
     Client,
     ConfigurationError,
     LimitOf,
-    NameKind,
     ReferenceUsed,
     read_key_file,
 )
@@ -138,7 +137,6 @@ def _open_gateway(place: DevMarket, client: Client, plan: ShopPlan) -> Settings:
         )
     settings = Settings.load(directory)
     if settings.register_key is None:
-        client.names.ensure([(NameKind.METER, "cache_read")], signer=owner)  # for the price page
         meter = LimitOf.key(read_key_file(settings.file(settings.key)).key.public_key)
         client.limits.set(meter, plan.unit, plan.daily, signer=owner)
         # With a relative profile, the directory can be moved.

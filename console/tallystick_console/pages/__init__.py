@@ -20,6 +20,7 @@ from tallystick_console.pages import (
     providers,
     requests,
     revenue,
+    servers,
     sign_up,
     single_sign_on,
     statement,
@@ -41,7 +42,7 @@ _GROUPS: Final = {
         sign_up,
         single_sign_on,
     ),
-    translatable("Models"): (own_prices, providers, prices),
+    translatable("Models"): (own_prices, servers, providers, prices),
 }
 ALL_PAGES: Final = [
     replace(page, group=group)

@@ -11,7 +11,7 @@ from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal, translatable
 from tallystick_gateway.customers.lookup import Customer, Ends
-from tallystick_gateway.errors import DebitPending, NameTaken, NotFound, Rejected
+from tallystick_gateway.errors import Conflict, DebitPending, NameTaken, NotFound, Rejected
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
 
 _LABELS: Final = {
@@ -33,7 +33,7 @@ _LABELS: Final = {
 
 @contextmanager
 def rejections(visit: PageRequest) -> Iterator[None]:
-    """Shows why a change to a customer was refused, in the visitor's language."""
+    """Shows why a change was refused, in the visitor's language."""
 
     def translate(error: Rejected) -> str:
         values = {
@@ -45,7 +45,8 @@ def rejections(visit: PageRequest) -> Iterator[None]:
     try:
         yield
     except Rejected as error:
-        raise PageError(translate(error), 409 if isinstance(error, NameTaken) else 400) from None
+        status = 409 if isinstance(error, NameTaken | Conflict) else 400
+        raise PageError(translate(error), status) from None
     except NameTaken:
         raise PageError(visit.gettext("An API key already has this name."), 409) from None
     except DebitPending:
@@ -55,6 +56,16 @@ def rejections(visit: PageRequest) -> Iterator[None]:
         raise PageError(message, 409) from None
     except NotFound:
         raise visit.not_found() from None
+
+
+@contextmanager
+def showing_rejections(visit: PageRequest) -> Iterator[None]:
+    """Like `rejections`, but the rest of the page is still shown."""
+    try:
+        with rejections(visit):
+            yield
+    except PageError as error:
+        visit.error = visit.error or error.message
 
 
 def customer_of(console: ConsoleContext, visit: PageRequest, account: str) -> Customer:

@@ -1,117 +1,163 @@
-"""Changes the seller's own prices. They are in `gateway.toml` and nowhere else, so this page edits
-that file, and the gateway applies it like any other edit.
-"""
+"""The seller's own models: what the workers run, beside forms that edit what is saved."""
 
-import re
-from collections.abc import Iterator
-from typing import Any, Final
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
 
-import tomlkit
 from starlette.responses import Response
 
-from tallystick import ConfigurationError, InvalidArgument, NameKind
-from tallystick.texts.settings_files import validate_settings
-from tallystick.texts.text_files import locked, read_text, write_text
+from tallystick.prices.meters import BY_LABEL
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
+from tallystick_console.pages.forms import rejections, showing_rejections
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
-from tallystick_gateway import limits as gateway_limits
-from tallystick_gateway.settings import FILE_NAME, FREE, Settings
+from tallystick_gateway.errors import ApiError
+from tallystick_gateway.selling import servers
+from tallystick_gateway.selling.models import version_of
+from tallystick_gateway.selling.settings_file import saved_settings, valid_route
+from tallystick_gateway.settings import Route, Settings
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.directory import is_replica
 from tallystick_gateway.store.logins import Role
+from tallystick_gateway.store.status import RouteStatus, read_routes
+from tallystick_gateway.upstreams import discovery
 
 PAGES: Final = Pages[ConsoleContext]()
-_USUAL_METERS: Final = ("input", "output", "cache_read")
-_NUMBER: Final = re.compile(r"[0-9]{1,20}(\.[0-9]{1,20})?")
+CHAT_METERS: Final = ("input", "output", "cache_read")
 
 
-@PAGES.get("/own-prices", Role.SELLER, menu=translatable("Your prices"))
+@dataclass(frozen=True, slots=True)
+class _Model:
+    """A route as it is `saved`, and each version of it that workers are `running`."""
+
+    name: str
+    saved: Route | None
+    running: list[RouteStatus]
+
+    @property
+    def is_selling(self) -> bool:
+        return any(each.is_selling for each in self.running)
+
+    @property
+    def errors(self) -> list[str]:
+        return sorted({each.error for each in self.running if each.error})
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a worker has neither applied nor refused the saved route."""
+        wanted = RouteStatus.of(self.saved)
+        return not self.running or any(
+            (each.is_selling, each.prices) != (wanted.is_selling, wanted.prices) and not each.error
+            for each in self.running
+        )
+
+    @property
+    def meters(self) -> list[str]:
+        prices = (self.saved.prices if self.saved else None) or {}
+        return [*dict.fromkeys((*(CHAT_METERS if "output" in prices else ()), *prices))]
+
+
+@PAGES.get("/own-prices", Role.SELLER, menu=translatable("Your models"))
 def own_prices(console: ConsoleContext, visit: PageRequest) -> Response:
-    directory, after = console.settings.directory, visit.query("after")
-    try:
-        settings = Settings.load(directory)
-    except ConfigurationError as error:
-        visit.error, settings = visit.error or error.message, console.settings
-    own = {
-        name: route.prices
-        for name, route in sorted(settings.routes.items())
-        if name > after and (route.upstream or route.upstreams)
-        if route.provider in {None, settings.name}
-    }
-    shown = [*own.items()][: limits.ROWS_PER_PAGE]
-    return visit.render(
-        "own_prices",
-        models=shown,
-        meters=lambda prices: [*_meters(prices)],
-        following=shown[-1][0] if len(own) > len(shown) else "",
-        is_replica=is_replica(directory),
-    )
+    return _render(console, visit, samples={})
 
 
 @PAGES.post("/own-prices", Role.SELLER, form_page=own_prices)
 def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
-    _, path, model = visit.gettext, console.settings.directory / FILE_NAME, visit.form.get("model")
-    if is_replica(path.parent):
-        raise PageError(_("This replica cannot change prices. Use the first gateway."), 409)
-    try:
-        with locked(path), console.database.change(is_quiet=True) as change:
-            file: Any = tomlkit.parse(read_text(path))
-            prices = file.get("routes", {}).get(model, {}).get("prices")
-            if not prices:
-                raise PageError(_("This model has no prices in the gateway's settings."))
-            old = {meter: str(price) for meter, price in prices.items()}
-            if visit.field("before") != ",".join(map("=".join, old.items())):
-                raise PageError(_("These prices have changed meanwhile. Check them again."), 409)
-            for meter in _meters(old):
-                if price := _price_field(console, visit, meter, old):
-                    prices[meter] = price
-                else:
-                    prices.pop(meter, None)
-            validate_settings(Settings, file.unwrap() | {"directory": path.parent}, FILE_NAME)
-            audit_log.record(change, "prices.changed", str(model), before=old, after={**prices})
-            write_text(path, tomlkit.dumps(file), mode=path.stat().st_mode & 0o777)
-    except (ConfigurationError, OSError, ValueError) as error:
-        reason = error.message if isinstance(error, ConfigurationError) else error
-        raise PageError(_("Cannot change gateway.toml: %(reason)s", reason=reason), 409) from None
+    model, seen = visit.form.get("model", ""), visit.field("before")
+    prices = {meter: visit.field(meter) for meter in visit.form if meter in BY_LABEL}
+    with rejections(visit):
+        is_confirmed = bool(visit.field("confirmed"))
+        if console.models.set_prices(model, seen, prices, is_confirmed=is_confirmed):
+            return show_when_applied(console, visit)
+        old = valid_route(saved_settings(console.settings.directory), model).prices
+    return visit.render("confirm_prices", model=model, old=old or {}, new=prices)
+
+
+@PAGES.post("/own-prices/change", Role.SELLER, form_page=own_prices)
+def change_model(console: ConsoleContext, visit: PageRequest) -> Response:
+    models = console.models
+    actions = {"pause": models.pause, "resume": models.resume, "remove": models.remove}
+    if (action := actions.get(visit.field("action"))) is None:
+        raise PageError(visit.gettext("Choose what to do with the model."))
+    with rejections(visit):
+        action(visit.form.get("model", ""))
+        return show_when_applied(console, visit)
+
+
+@PAGES.post("/own-prices/test", Role.SELLER, form_page=own_prices)
+def call_model(console: ConsoleContext, visit: PageRequest) -> Response:
+    model = visit.form.get("model", "")
+    with rejections(visit):
+        settings = saved_settings(console.settings.directory)
+        own = _own_upstreams(settings, valid_route(settings, model))
+        routes = [servers.authorize(console.database, each) for each in own]
+    samples = {}
+    for route in routes:
+        try:
+            samples[route.upstream] = console.run(discovery.sample(route, model))
+        except ApiError as error:
+            message = visit.gettext(
+                "The test call to %(server)s failed: %(reason)s",
+                server=route.upstream,
+                reason=error.message,
+            )
+            raise PageError(message, 409) from None
+    audit_log.notify(console.database, "model.tested", model, "")
+    return _render(console, visit, samples)
+
+
+def show_when_applied(console: ConsoleContext, visit: PageRequest) -> Response:
+    """Gives the workers a moment to apply a change, and redirects to the list of models."""
+    settings = saved_settings(console.settings.directory)
+    deadline = time.monotonic() + limits.APPLY_WAIT_S
+    while time.monotonic() < deadline and any(x.is_pending for x in _models(console, settings)):
+        time.sleep(limits.APPLY_POLL_S)
     return visit.redirect("/own-prices", done="changed", after=visit.field("after"))
 
 
-def _meters(prices: dict[str, str]) -> Iterator[str]:
-    yield from dict.fromkeys((*(_USUAL_METERS if "output" in prices else ()), *prices))
+def _render(
+    console: ConsoleContext, visit: PageRequest, samples: Mapping[str, discovery.Sample]
+) -> Response:
+    settings, after = None, visit.query("after") or visit.field("after")
+    with showing_rejections(visit):
+        settings = saved_settings(console.settings.directory)
+    models = _models(console, settings)
+    remaining = [each for each in models if each.name > after]
+    shown = remaining[: limits.ROWS_PER_PAGE]
+    return visit.render(
+        "own_prices",
+        models=shown,
+        is_applied=not any(each.is_pending or each.errors for each in models),
+        samples=samples,
+        version_of=version_of,
+        after=after,
+        following=shown[-1].name if len(remaining) > len(shown) else "",
+        is_replica=is_replica(console.settings.directory),
+    )
 
 
-def _price_field(
-    console: ConsoleContext, visit: PageRequest, meter: str, old: dict[str, str]
-) -> str:
-    """Returns a price that the gateway can charge, or "" for none."""
-    _, price, ledger = visit.gettext, visit.field(meter), console.ledger
-    if not price and meter not in {"input", "output"}:
-        return ""
-    if meter not in old:
-        names = ledger.names.find(NameKind.METER, [meter])
-        if not any(each.owner == ledger.principal for each in names):
-            message = _(
-                "%(meter)s: add it to gateway.toml and run `tallystick gateway names` once.",
-                meter=meter,
-            )
-            raise PageError(message)
-    if price == FREE:
-        return price
-    try:
-        amount = (
-            ledger.read_amount(f"{price} {console.settings.unit}")
-            if _NUMBER.fullmatch(price)
-            else 0
-        )
-    except InvalidArgument:
-        amount = 0
-    is_main = meter == ("output" if "output" in old else "input")
-    if amount < (10**6 // gateway_limits.MAX_TOKENS_PER_MINOR_UNIT if is_main else 1):
-        message = _(
-            "%(meter)s: expected a price above 0 such as 0.15, or the word free.", meter=meter
-        )
-        raise PageError(message)
-    return price
+def _models(console: ConsoleContext, settings: Settings | None) -> list[_Model]:
+    """Returns the seller's saved models, and those that only a worker still has."""
+    workers, saved = read_routes(console.database), settings.routes if settings else {}
+    names = {
+        x for x, route in saved.items() if route.error or _own_upstreams(console.settings, route)
+    }
+    for routes in workers:
+        names |= {
+            x for x, each in routes.items() if each.error or (each.servers and x not in saved)
+        }
+    models = [_Model(name, saved.get(name), []) for name in sorted(names)]
+    for model in models:
+        for routes in workers:
+            if (status := routes.get(model.name, RouteStatus.of(None))) not in model.running:
+                model.running.append(status)
+    return models
+
+
+def _own_upstreams(settings: Settings, route: Route) -> list[Route]:
+    upstreams = (each for each in (route, *route.upstreams) if each.upstream)
+    return [each for each in upstreams if each.provider in {None, settings.name}]

@@ -13,7 +13,7 @@ import hashlib
 import hmac
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import product
 from typing import Final, NamedTuple
@@ -46,6 +46,7 @@ from tallystick.prices.errors import UnpricedReason
 from tallystick.prices.meters import SAME_AS
 from tallystick.resources.price_lists import NO_CARD
 from tallystick_gateway import limits
+from tallystick_gateway.billing.names import LedgerName, ProviderNames
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings import FREE
 
@@ -257,6 +258,13 @@ class RoutePrices(NamedTuple):
     def of(cls, model: str, prices: Mapping[str, str] | None) -> "RoutePrices | None":
         return None if prices is None else cls(model, tuple(prices.items()))
 
+    @property
+    def names(self) -> list[LedgerName]:
+        return [
+            *((NameKind.METER, meter) for meter, _ in self.prices),
+            (NameKind.MODEL, self.model),
+        ]
+
 
 class QuoteSigner:
     """Signs one provider's quotes, for models whose prices are in routes rather than on a rate
@@ -281,9 +289,10 @@ class QuoteSigner:
         self.own_cards: Collection[CardId] = ()
         self.signer = signer
         self.unit = unit
+        self.names = ProviderNames(client, signer)
         self._client = client
         self._symbol = symbol
-        self._names: dict[tuple[NameKind, str], NameId] = {}
+        self._names: dict[LedgerName, NameId] = {}  # of all routes that were ever loaded
         self._tables: dict[RoutePrices, _PriceTable] = {}
         self._cards: list[ListedCard] = []
         self._cards_by_model: dict[str, list[ListedCard]] = {}
@@ -303,20 +312,21 @@ class QuoteSigner:
             ConfigurationError: A name is not registered, or the unit has too few decimals.
         """
         routes = [*dict.fromkeys(routes)]
-        if (routes, sold_by_card) == (self.routes, self.sold_by_card):
+        names = [name for route in routes for name in route.names]
+        ids = self._names | dict(zip(names, await self.names.require(names), strict=True))
+        if (routes, sold_by_card, ids) == (self.routes, self.sold_by_card, self._names):
             return
         tables: dict[RoutePrices, _PriceTable] = {}
         table: _PriceTable = {}
-        count, names = 1, {(NameKind.MODEL, each.model) for each in routes}
+        count = 1
         for route in routes:
             prices = self._parse(dict(route.prices))
-            names |= {(NameKind.METER, meter.label) for meter in prices}
             lines = sum(map(len, [prices, *table.values()]))
             if route.model in table or lines > limits.QUOTE_LINES:
                 table, count = {}, count + 1
             table[route.model] = prices
             tables[route] = table
-        await self.find_names(sorted(names - self._names.keys()))
+        self._names = ids
         self._tables, self._cache, self._matching = tables, OrderedDict(), {}
         self.count, self.sold_by_card = count, sold_by_card
         self.revision += 1
@@ -431,21 +441,6 @@ class QuoteSigner:
             not_after_ns=TimestampNs((period + 2) * QUOTE_PERIOD_NS),
             environment=Environment(random_bytes=lambda count: nonce[:count]),
         )
-
-    async def find_names(self, names: Sequence[tuple[NameKind, str]]) -> list[NameId]:
-        """Returns the IDs of the provider's names, or raises ConfigurationError."""
-        for kind in {kind for kind, _ in names}:
-            texts = [text for each, text in names if each is kind]
-            found = await self._client.names.find(kind, texts, signer=self.signer)
-            own = [each for each in found if each.owner == self.signer.principal]
-            self._names |= {(kind, each.text): each.id for each in own}
-        missing = sorted({text for kind, text in names if (kind, text) not in self._names})
-        if missing:
-            raise ConfigurationError(
-                f"The provider has not registered the names {', '.join(missing)}.",
-                advice="Run `tallystick gateway names` with the provider's OWNER key.",
-            )
-        return [self._names[each] for each in names]
 
     def _parse(self, prices: Mapping[str, str]) -> dict[Meter, int]:
         parsed = {

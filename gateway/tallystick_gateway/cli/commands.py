@@ -23,6 +23,7 @@ from tallystick_gateway.hub.joining import publish_fee_card
 from tallystick_gateway.monitoring.problem_list import list_problems
 from tallystick_gateway.runtime import replicas
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
+from tallystick_gateway.store import name_owner
 
 app = typer.Typer(
     cls=PanelGroup,
@@ -130,11 +131,12 @@ def names(options: Options, directory: Directory = DIRECTORY) -> None:
     """Register the names of the gateway's priced models on the ledger, and publish the card for its
     commission. Adds a PRICE key if needed. Requires the provider's OWNER key (-k).
     """
-    shared.keys_in(directory)
+    own = name_owner.read(shared.keys_in(directory).database)
     with options.session(sends=True) as opened:
         is_new = _add_price_key(opened.client, directory)
         settings = Settings.load(directory)
-        setup.register_names(opened.client, settings, opened.client.signer)
+        in_use = [own.principal] if own else []  # grants and reports know its names by their IDs
+        setup.register_names(opened.client, settings, opened.client.signer, of=in_use)
         commission, owner = settings.commission or "0", opened.client.signer
         publish_fee_card(opened.client, settings.unit, commission, owner=owner)
     texts = [text for _, text in settings.quoted_names]

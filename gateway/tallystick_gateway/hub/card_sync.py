@@ -209,7 +209,7 @@ class CardSync:
         if not self._has_room(1, spare=0):
             raise ConfigurationError(f"{problem} {_NO_ROOM}")
         try:
-            model, meter = await self.quotes.find_names(WITHDRAWAL_NAMES)
+            model, meter = await self.quotes.names.require(WITHDRAWAL_NAMES)
         except ConfigurationError:
             command = f"tallystick card end {card.row.card.hex()}"
             advice = f"Run `{command}` with the provider's OWNER key."
@@ -219,7 +219,7 @@ class CardSync:
     async def _publish(self, lines: list[Price], replaced: ListedCard | None) -> None:
         """Stores the card's digest first, so that the card is recognized after a crash."""
         try:
-            marker = await self.quotes.find_names([self._marker])
+            marker = await self.quotes.names.require([self._marker])
         except ConfigurationError:
             marker = []
         await self._store(pending=_digest(lines))

@@ -45,7 +45,7 @@ class StatusPublisher:
         self._refresh_at = 0.0
 
     async def run(self) -> None:
-        jobs = [self._publish_worker]
+        jobs = [self._publish_worker, self._publish_routes]
         jobs += [self._publish_catalog] if self._index == 0 else []
         await asyncio.gather(
             *(background.repeat(partial(self._run_job, x), limits.STATUS_EVERY_S) for x in jobs)
@@ -108,6 +108,10 @@ class StatusPublisher:
             for (provider, model), each in offers.items()
             if each.joined_provider and each.ratio.revenue
         ]
+
+    async def _publish_routes(self) -> None:
+        routes = self._catalog.route_statuses
+        await self._publish(status.write_routes, limits.WORKER_STATUS_LIFE_S, self._index, routes)
 
     async def _publish_catalog(self) -> None:
         # Unlike an anonymous caller, any named principal gets the list prices.

@@ -89,6 +89,7 @@ class Watchdog:
         self._catalog = catalog
         self._checks: dict[str, _Check] = {
             "top-ups": self._check_top_ups,
+            "settings": self._check_settings,
             "servers": self._check_servers,
             "removed providers": self._check_removals,
             "the providers' prices and counts": self._check_offers,
@@ -187,6 +188,20 @@ class Watchdog:
         for credit in await self._database.run(Payments(database).open):
             if credit.failure:
                 found.note(explain_failure(credit, amounts))
+
+    async def _check_settings(self, found: CheckResults) -> None:
+        catalog = self._catalog
+        if catalog.settings_error:
+            found.note(ProblemKind.SETTINGS_NOT_APPLIED.of(error=catalog.settings_error))
+        if catalog.needs_restart:
+            found.note(ProblemKind.RESTART_NEEDED.of(settings=", ".join(catalog.needs_restart)))
+        for model in catalog.routes.errors:
+            is_sold = model in catalog.routes.running
+            kind = ProblemKind.ROUTE_NOT_APPLIED if is_sold else ProblemKind.ROUTE_DISABLED
+            found.note(kind.of(model=model, error=catalog.routes.describe_error(model)))
+        for model, route in catalog.routes.running.items():
+            if not route.prices_confirmed:
+                found.note(ProblemKind.DEFAULT_PRICES.of(model=model))
 
     async def _check_servers(self, found: CheckResults) -> None:
         """Uses the probes of `StatusPublisher`, which only a gateway with a console runs."""

@@ -2,7 +2,6 @@
 providers that have joined.
 """
 
-import asyncio
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -13,13 +12,14 @@ from tallystick.errors import OutcomeUnknown
 from tallystick.prices.errors import UnpricedReason
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.pricing import Pricing, RoutePrices
-from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.hub.registry import Provider, ProviderRegistry
 from tallystick_gateway.hub.terms import AcceptedPrices, Terms, parse_prices
 from tallystick_gateway.routing.count_ratio import CountRatio
 from tallystick_gateway.routing.health import UpstreamHealth
+from tallystick_gateway.routing.route_checks import CheckedRoutes, RouteChecks, require_price_key
 from tallystick_gateway.settings import JoinedLimits, Route, Settings
 from tallystick_gateway.store.providers import JoinedProvider
+from tallystick_gateway.store.status import RouteStatus
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -94,7 +94,15 @@ class Model:
 
 
 class Catalog:
-    """A gateway's models by name. `settings` has the routes as they were last loaded."""
+    """A gateway's models by name.
+
+    Attributes:
+        settings: Has the routes as they were last loaded, whether or not they run.
+        routes: Those that run, and the errors of the others.
+        route_statuses: The same, as it is published.
+        settings_error: Why the settings file as a whole is not applied, or "".
+        needs_restart: The settings in the file that only a restart applies.
+    """
 
     def __init__(
         self, providers: ProviderRegistry, settings: Settings, amounts: AmountFormat
@@ -102,8 +110,12 @@ class Catalog:
         self._amounts = amounts
         self.settings = settings
         self.models: dict[str, Model] = {}
+        self.checks = RouteChecks(providers.own.quotes, amounts)
+        self.routes = CheckedRoutes()
+        self.route_statuses: dict[str, RouteStatus] = {}
+        self.settings_error = ""
+        self.needs_restart: list[str] = []
         self._providers = providers
-        self._tokenizers: dict[str | None, Tokenizer] = {}
 
     @property
     def upstreams(self) -> Iterator[Upstream]:
@@ -114,28 +126,43 @@ class Catalog:
         return any(x.provider.name == name and x.health.is_unhealthy for x in self.upstreams)
 
     async def load(self, settings: Settings, members: Sequence[JoinedProvider]) -> None:
-        """Replaces the models. After an error the old ones stay. A joined provider whose prices are
-        invalid is logged and left out, so that it cannot stop the hub.
+        """Replaces the models. An invalid route, or a joined provider whose prices are invalid,
+        affects nothing else.
 
         Raises:
-            ConfigurationError, InvalidArgument: A secret, tokenizer, name or price is invalid.
-            TallystickError: The ledger does not answer.
+            TallystickError: The ledger does not answer. The old models stay.
         """
-        for route in (x for each in settings.routes.values() for x in (each, *each.upstreams)):
-            _ = route.secret
-            if (name := route.tokenizer) and name not in self._tokenizers:
-                loaded = await asyncio.to_thread(Tokenizer.load, name, settings.directory)
-                self._tokenizers[name] = loaded
+        routes = await self.checks.run(settings, self.routes.running)
+        running = settings.model_copy(update={"routes": routes.running})
+        stopped = settings.routes.keys() - routes.running.keys()
+        self.models = await self._build_models(running, members, stopped)
+        self.route_statuses = {
+            name: RouteStatus.of(routes.running.get(name), routes.describe_error(name))
+            for name in settings.routes
+        }
+        self.settings, self.routes = settings, routes
+
+    def full_name(self, name: str) -> str:
+        """Adds the tag that Ollama lists, but that its clients may omit."""
+        tagged = f"{name}:latest"
+        is_other_model = name in self.models or name in self.settings.routes
+        return tagged if tagged in self.models and not is_other_model else name
+
+    async def _build_models(
+        self, settings: Settings, members: Sequence[JoinedProvider], stopped: set[str]
+    ) -> dict[str, Model]:
         sellers = self._providers.update(members)
         known = {(each.model, each.id): each.health for each in self.upstreams}
         ratios = {(each.model, each.provider): each.ratio for each in self.upstreams}
         terms = {each: Terms.of(each.member) for each in sellers if each.member}
         models = {x: Model(each.order, each.max_price) for x, each in settings.routes.items()}
         for model, route, provider in _configured_upstreams(settings, sellers, terms):
+            if model in stopped:
+                continue
             prices = RoutePrices.of(route.sold_as or model, route.prices)
             home = settings.region if provider.member is None else provider.member.file.region
             health = known.get((model, f"{provider.name} {route.upstream}")) or UpstreamHealth()
-            region, tokenizer = route.region or home, self._tokenizers.get(route.tokenizer)
+            region, tokenizer = route.region or home, self.checks.tokenizers.get(route.tokenizer)
             upstream = Upstream(model, route, provider, region, prices, health, tokenizer)
             if provider in terms:
                 ratio = ratios.setdefault((model, provider), upstream.ratio)
@@ -151,7 +178,7 @@ class Catalog:
                 _LOG.error("The provider %s is left out: %s", provider.name, error)
                 for each in models.values():
                     each.upstreams = [x for x in each.upstreams if x.provider is not provider]
-        self.models, self.settings = models, settings
+        return models
 
     def _bounded(self, upstream: Upstream, terms: Terms, settings: Settings) -> Upstream:
         bands, listed = terms.prices.get(upstream.sold_as), upstream.route.prices
@@ -197,10 +224,6 @@ async def _load_prices(provider: Provider, models: dict[str, Model]) -> None:
     upstreams = (each for model in models.values() for each in model.upstreams)
     own = [each for each in upstreams if each.provider is provider]
     prices = [each.prices for each in own if each.prices]
-    if provider.quotes is not None:
-        await provider.quotes.load(prices, frozenset(x.sold_as for x in own if not x.prices))
-    elif prices:
-        raise ConfigurationError(
-            "A route sets prices, but the gateway was started without a price_key of its provider.",
-            advice="Set price_key and restart the gateway, or remove the prices.",
-        )
+    if prices or provider.quotes:
+        sold_by_card = frozenset(each.sold_as for each in own if not each.prices)
+        await require_price_key(provider.quotes).load(prices, sold_by_card)

@@ -140,6 +140,8 @@ class Plan:
             ApiError: The request is invalid, or no upstream may serve it.
         """
         name = given.get("model")
+        if type(name) is str and name not in catalog.models:
+            name = given["model"] = catalog.full_name(name)
         model = catalog.models.get(name) if type(name) is str else None
         if model is None:
             api.parse(given, {})  # raises the error for this kind of value

@@ -55,6 +55,7 @@ from tallystick_gateway.runtime import replicas
 from tallystick_gateway.runtime.recovery import recover
 from tallystick_gateway.runtime.reload import Reloader
 from tallystick_gateway.runtime.supervisor import Worker
+from tallystick_gateway.selling.name_owner import NameOwner
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store import uncharged_calls
 from tallystick_gateway.store.async_database import AsyncDatabase
@@ -115,7 +116,6 @@ class Components:
         )
         self.reserver = Reserver(funds, x402, upstreams, budgets.monitor, self.metrics)
         self.restores = RestoreHandler(Customers(client, keys, settings), self._retry_payments)
-        holds.health.before_resuming = self.restores.catch_up
 
     @cached_property
     def top_ups(self) -> TopUps:
@@ -217,16 +217,7 @@ async def open_components(
     max_arrears = _read_setting(parts, "max_arrears", settings.max_arrears)
     _read_setting(parts, "max_call_cost", settings.max_call_cost or "0")
     is_main = worker.index == 0
-    reloader = Reloader(
-        parts.catalog,
-        partial(load_members, client, database, providers.unit, parts.amounts),
-        database,
-        parts.key_cache,
-        parts.label_metrics,
-        worker.file_settings,
-        syncs_replicas=is_main and database.blocking.is_remote,
-    )
-    await reloader.start()
+    reloader = await _start_reloader(parts, worker)
     jobs: list[background.Job] = []
     if settings.console and upstreams:
         publisher = StatusPublisher(
@@ -273,6 +264,31 @@ async def open_components(
     ):
         background.start(stack, partial(background.repeat, job, every_s, every_s))
     return parts
+
+
+async def _start_reloader(parts: Components, worker: Worker) -> Reloader:
+    client, database, quotes = parts.client, parts.database, parts.providers.own.quotes
+    reloader = Reloader(
+        parts.catalog,
+        partial(load_members, client, database, parts.providers.unit, parts.amounts),
+        database,
+        parts.key_cache,
+        parts.label_metrics,
+        worker.file_settings,
+        syncs_replicas=worker.index == 0 and database.blocking.is_remote,
+    )
+
+    async def after_outage() -> None:
+        await parts.restores.catch_up()
+        if quotes:
+            quotes.names.expire()
+            reloader.invalidate()
+
+    parts.holds.health.before_resuming = after_outage
+    if quotes:
+        quotes.names.registrant = NameOwner(client, database.blocking, parts.catalog.settings)
+    await reloader.start()
+    return reloader
 
 
 def _read_setting(parts: Components, name: str, amount: str) -> int:

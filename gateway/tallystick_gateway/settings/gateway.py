@@ -2,7 +2,7 @@
 
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Final, Self
 
@@ -114,7 +114,7 @@ class Settings(Section):
 
     @model_validator(mode="after")
     def _is_complete(self) -> Self:
-        if not self.routes and self.commission is None:
+        if not self.routes and self.commission is None and self.console is None:
             raise ValueError(
                 "missing setting routes. Add a route, or set `commission` to run a hub without "
                 "routes"
@@ -140,11 +140,18 @@ class Settings(Section):
     def load(cls, directory: Path | str) -> Self:
         """Reads the settings in a gateway's directory.
 
+        An invalid route is paused and has an `error`, if there is a valid route or a console.
+
         Raises:
             ConfigurationError: The file is missing, or a setting is missing or invalid.
         """
         path = Path(directory) / FILE_NAME
-        lines = read_toml(path)
+        return cls.from_file_content(path, read_toml(path))
+
+    @classmethod
+    def from_file_content(cls, path: Path, content: Mapping[str, object]) -> Self:
+        """Like `load`, for a file that is already parsed."""
+        lines = dict(content)
         if "directory" in lines:
             raise ConfigurationError(
                 f"{path}: remove `directory`. It is always the folder that contains this file."
@@ -156,7 +163,11 @@ class Settings(Section):
             and (beside := path.parent / Path(profile).expanduser()).exists()
         ):
             lines["profile"] = beside
-        return validate_settings(cls, lines | {"directory": Path(directory)}, str(path))
+        if isinstance(tables := lines.get("routes"), dict):
+            routes = {name: _read_route(name, table) for name, table in tables.items()}
+            if "console" in lines or not all(each.error for each in routes.values()):
+                lines["routes"] = routes
+        return validate_settings(cls, lines | {"directory": path.parent}, str(path))
 
     @property
     def quoted_names(self) -> list[tuple[NameKind, str]]:
@@ -187,6 +198,13 @@ class Settings(Section):
 
     def file(self, path: Path) -> Path:
         return self.directory / path.expanduser()
+
+
+def _read_route(name: str, table: Mapping[str, object]) -> Route:
+    try:
+        return validate_settings(Route, table, f"routes.{name}")
+    except ConfigurationError as error:
+        return Route.invalid(error.message)
 
 
 def require_stripe_secret(settings: Settings) -> None:

@@ -96,6 +96,10 @@ class Route(Section):
         region: Where the server is, if not in its provider's region.
         order: How to choose among upstreams: by `price`, by `latency`, by `priority` as they are
             listed, or by a list of providers.
+        paused: Whether the model is not sold for now, by any provider. In an entry of `upstreams`,
+            it pauses only that server.
+        prices_confirmed: False while the route has the default prices of `tallystick shop`, which
+            is reported as a problem.
         upstreams: Further servers. Each inherits the route's settings, except its address, secret
             and region, and another provider's prices.
     """
@@ -129,8 +133,12 @@ class Route(Section):
     provider: Name | None = None
     region: Name | None = None
     order: Annotated[str | tuple[str, ...], BeforeValidator(check_order)] = "price"
+    paused: bool = False
+    prices_confirmed: bool = True
     upstreams: tuple["Route", ...] = ()
     _secret: str = PrivateAttr(default="")
+    _error: str = PrivateAttr(default="")
+    _networks: frozenset[str] | None = PrivateAttr(default=None)
     _joined: JoinedLimits | None = PrivateAttr(default=None)
 
     @field_validator("upstreams", mode="before")
@@ -150,6 +158,30 @@ class Route(Section):
                 "`upstreams`"
             )
         return self
+
+    @classmethod
+    def invalid(cls, error: str) -> Self:
+        """Returns a paused route that stands in for an invalid table of the settings file."""
+        route = cls(max_output=0, order="price", paused=True)
+        route._error = error
+        return route
+
+    @property
+    def error(self) -> str:
+        """Why the route's table in the settings file is invalid, or ""."""
+        return self._error
+
+    def within(self, networks: frozenset[str]) -> Self:
+        """Returns a copy whose host name may resolve only into these kinds of network."""
+        copy = self.model_copy()
+        copy._networks = networks  # noqa: SLF001 - of the same class
+        return copy
+
+    @property
+    def networks(self) -> frozenset[str] | None:
+        """The kinds of network into which the host name may resolve; None for any."""
+        accepted = self._joined.networks if self._joined else None
+        return self._networks if accepted is None else accepted
 
     def with_secret(self, secret: str, changes: Mapping[str, object]) -> Self:
         """Returns a copy with these changes, for a server whose API key is `secret`."""
@@ -209,7 +241,10 @@ class Route(Section):
         secret = os.environ.get(self.secret_variable, "").strip()
         if not (secret and secret.isprintable() and secret.isascii()):
             problem = "contains invalid characters" if secret else "is not set"
-            raise ConfigurationError(f"The environment variable {self.secret_variable} {problem}.")
+            raise ConfigurationError(
+                f"The environment variable {self.secret_variable} {problem}.",
+                advice="Set it to the server's API key, and start again.",
+            )
         return secret
 
 

@@ -30,7 +30,8 @@ _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 _HUB_ONLY: Final = frozenset(
     """
     answer_timeout_s finish_abandoned first_token_timeout_s forward_trace hidden_reasoning max_price
-    order provider recount recount_tolerance secret_variable template_tokens tokenizer upstreams
+    order paused prices_confirmed provider recount recount_tolerance secret_variable template_tokens
+    tokenizer upstreams
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
 

@@ -164,6 +164,18 @@ CUSTODY_SEED: Final = _define_bound_table(
     Column("is_exported", Boolean, nullable=False),
     Column("is_replacing", Boolean, nullable=False),
 )
+NAME_OWNER: Final = _define_bound_table(
+    "name_owner",
+    Column("name", Text, primary_key=True),
+    Column("principal", Text, nullable=False),
+    Column("sealed", LargeBinary, nullable=False),
+)
+# `name` is a model server's address.
+SERVER_KEYS: Final = _define_bound_table(
+    "server_keys",
+    Column("name", Text, primary_key=True),
+    Column("sealed", LargeBinary, nullable=False),
+)
 REPLICA_FILES: Final = _define_bound_table(
     "replica_files",
     Column("name", Text, primary_key=True),
@@ -349,6 +361,7 @@ WORKERS: Final = _define_expiring_table(
     id=Text, name=Text, seen_at=BigInteger, is_ledger_unreachable=Boolean, is_journal_full=Boolean,
     ending=Integer, health=JSON, attempts=JSON,
 )  # fmt: skip
+RUNNING_ROUTES: Final = _define_expiring_table("running_routes", id=Text, routes=JSON)
 FAILED_REQUESTS: Final = _define_expiring_table(
     "failed_requests",
     id=Text, time_ns=BigInteger, account=Text, tag=Text, model=Text, provider=Text, status=Integer,

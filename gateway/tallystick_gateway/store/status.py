@@ -8,16 +8,24 @@ seconds since 1970.
 import socket
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Final
+from dataclasses import asdict, dataclass
+from typing import Any, Final, Self
 
 from sqlalchemy import Row, Table, select
 
 from tallystick_gateway import limits
 from tallystick_gateway.problems import Problem, ProblemKind
+from tallystick_gateway.settings import Route
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import replica_id
-from tallystick_gateway.store.schema import OFFERS, PROBLEMS, REMOVALS, SERVERS, WORKERS
+from tallystick_gateway.store.schema import (
+    OFFERS,
+    PROBLEMS,
+    REMOVALS,
+    RUNNING_ROUTES,
+    SERVERS,
+    WORKERS,
+)
 
 _REMOVAL_LIFE_S: Final = 86_400  # long enough for somebody to see the alert
 _PROBLEMS_LIFE_S: Final = 120  # four rounds of checks
@@ -82,6 +90,34 @@ class WorkerStatus:
     is_ledger_unreachable: bool
     is_journal_full: bool
     ending: int
+
+
+@dataclass(frozen=True, slots=True)
+class RouteStatus:
+    """What a worker runs of a route, and the `error` that keeps it from running what was saved.
+
+    `prices` are written as in the settings.
+    """
+
+    is_selling: bool
+    servers: list[str]
+    prices: dict[str, str] | None
+    error: str = ""
+
+    @classmethod
+    def of(cls, running: Route | None, error: str = "") -> Self:
+        if running is None or running.paused:
+            return cls(is_selling=False, servers=[], prices=None, error=error)
+        servers = [x.upstream for x in (running, *running.upstreams) if x.upstream and not x.paused]
+        return cls(is_selling=True, servers=servers, prices=running.prices, error=error)
+
+
+def read_routes(database: Database) -> list[dict[str, RouteStatus]]:
+    """Returns the routes of each worker, by model."""
+    return [
+        {model: RouteStatus(**fields) for model, fields in worker.routes.items()}
+        for worker in _read(database, RUNNING_ROUTES)
+    ]
 
 
 def read_offers(database: Database) -> list[Offer]:
@@ -174,18 +210,25 @@ def write_servers(database: Database, servers: Sequence[Fields]) -> None:
 def write_worker(database: Database, index: int, fields: Fields) -> None:
     name = f"{socket.gethostname()} #{index}"
     row = {
-        "id": f"{replica_id(database.directory)} {index}",
+        "id": _worker_id(database, index),
         "name": name,
         "seen_at": database.now_s(),
     }
     _write(database, WORKERS, {**row, **fields}, limits.WORKER_STATUS_LIFE_S)
 
 
+def write_routes(database: Database, index: int, routes: Mapping[str, RouteStatus]) -> None:
+    row = {
+        "id": _worker_id(database, index),
+        "routes": {model: asdict(each) for model, each in routes.items()},
+    }
+    _write(database, RUNNING_ROUTES, row, limits.WORKER_STATUS_LIFE_S)
+
+
 def delete_worker(database: Database, index: int) -> None:
     with database.connect() as connection:
-        connection.execute(
-            WORKERS.delete().where(WORKERS.c.id == f"{replica_id(database.directory)} {index}")
-        )
+        for table in (WORKERS, RUNNING_ROUTES):
+            connection.execute(table.delete().where(table.c.id == _worker_id(database, index)))
 
 
 def write_problems(database: Database, problems: Sequence[Problem], reporter: str = "") -> None:
@@ -197,6 +240,10 @@ def write_problems(database: Database, problems: Sequence[Problem], reporter: st
 
 def write_removal(database: Database, name: str, reason: str) -> None:
     _write(database, REMOVALS, {"provider": name, "reason": reason}, _REMOVAL_LIFE_S)
+
+
+def _worker_id(database: Database, index: int) -> str:
+    return f"{replica_id(database.directory)} {index}"
 
 
 def _read(database: Database, table: Table) -> Sequence[Row[Any]]:

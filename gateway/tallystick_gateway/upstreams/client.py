@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Final
+from typing import Final, Self
 
 import aiohttp
 from aiohttp.abc import AbstractStreamWriter, ResolveResult
@@ -101,11 +101,20 @@ class _RestrictedResolver(aiohttp.ThreadedResolver):
 
 
 class Upstreams:
-    def __init__(self) -> None:
+    def __init__(self, *, check_s: float | None = None, logs_refusals: bool = True) -> None:
+        """`check_s` replaces the short timeout of `check`."""
+        self._check_s = check_s
+        self._refusal_level = logging.WARNING if logs_refusals else logging.DEBUG
         self._sessions: dict[frozenset[str] | None, aiohttp.ClientSession] = {}  # by networks
         self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), CpuBudget()  # outside calls
         self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
     async def close(self) -> None:
         for _, check in self._checks.values():
@@ -115,10 +124,7 @@ class Upstreams:
 
     def _session(self, route: Route) -> aiohttp.ClientSession:
         """Returns the session for a server. An HTTP proxy resolves host names itself."""
-        joined = route.joined
-        networks = (
-            None if joined is None or _http_settings(route.upstream).proxy else joined.networks
-        )
+        networks = None if _http_settings(route.upstream).proxy else route.networks
         if networks not in self._sessions:
             connector = aiohttp.TCPConnector(
                 limit=0,
@@ -226,7 +232,8 @@ class Upstreams:
         retry_after = response.headers.get("Retry-After", "")
         error = upstream_error(request.route, request.model, body, response.status, retry_after)
         reason = f"{error.code}. {error.message}" if error.is_denial else error.code
-        _LOG.warning("%s answered %d: %s", request.route.upstream, response.status, reason)
+        address = request.route.upstream
+        _LOG.log(self._refusal_level, "%s answered %d: %s", address, response.status, reason)
         return error
 
     def unreachable(self, route: Route, error: BaseException) -> UpstreamError:
@@ -235,7 +242,9 @@ class Upstreams:
         number = getattr(error, "errno", None)
         reason = os.strerror(number) if type(number) is int and number > 1 else type(error).__name__
         if isinstance(error.__cause__, WrongNetwork):
-            reason = "its host name resolves into a kind of network that the hub has not accepted"
+            reason = (
+                "its host name resolves into a kind of network that the gateway has not accepted"
+            )
         _LOG.warning("The request to %s failed: %s", route.upstream, reason)
         return UpstreamError(502, "upstream_unavailable", "The model server is unreachable.")
 
@@ -257,7 +266,7 @@ class Upstreams:
         status = ServerStatus()
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
             async with (
-                asyncio.timeout(limits.UPSTREAM_CHECK_S),
+                asyncio.timeout(self._check_s or limits.UPSTREAM_CHECK_S),
                 self._session(route).get(
                     f"{route.upstream}/models",
                     headers=_base_headers(route),

@@ -19,24 +19,22 @@ async def check_server(
     return warnings_of(route, await read_status(route), models)
 
 
-async def read_status(route: Route) -> "ServerStatus":
+async def read_status(route: Route, timeout_s: float | None = None) -> "ServerStatus":
     from tallystick_gateway.upstreams.client import Upstreams  # noqa: PLC0415 - slow to import
 
-    upstreams = Upstreams()
-    try:
+    async with Upstreams(check_s=timeout_s) as upstreams:
         return (await upstreams.check([route]))[route.upstream]
-    finally:
-        await upstreams.close()
 
 
 def warnings_of(route: Route, found: "ServerStatus", models: Iterable[str]) -> list[str]:
     warnings = [] if route.upstream.endswith("/v1") else ["does not end in /v1, as most do"]
+    missing = sorted(x for x in models if not found.models & {x, f"{x}:latest"})  # Ollama's tag
     if not found.status:
         warnings.append("does not respond")
     elif found.status in {401, 403}:
         warnings.append("refuses the API key" if route.secret else "needs an API key")
     elif not found.models:
         warnings.append(f"lists no models (status {found.status})")
-    elif len(found.models) > 1 and (missing := sorted({*models} - found.models)):
+    elif len(found.models) > 1 and missing:
         warnings.append(f"does not list the model {missing[0]}")  # one model has any name
     return [for_terminal(f"The server {route.upstream} {each}.") for each in warnings]

@@ -53,7 +53,7 @@ def messages() -> set[str]:
     keywords = DEFAULT_KEYWORDS | {"translatable": None}
     found = [*extract_from_dir(text.PACKAGE, methods, options, keywords)]
     for package in (text.PACKAGE, *tallystick_gateway.__path__, *shop.__path__):
-        errors = dict.fromkeys(("Rejected", "AlreadyTaken", "translatable"))
+        errors = dict.fromkeys(("Rejected", "AlreadyTaken", "Conflict", "translatable"))
         found += extract_from_dir(package, methods[:1], {}, errors)
     wordings = {x for kind in ProblemKind for x in (kind.value.cause, kind.value.cure)}
     return {*wordings, *STATES} | {

@@ -65,7 +65,7 @@ class FakeModel:
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         api = request.path.removeprefix("/v1/")
-        body = await request.json() if request.can_read_body else {}
+        body = await request.json() if request.body_exists else {}
         if api not in self._mode.apis or api == "messages/count_tokens":
             self.probes.append(request.path)
             return self._probe(request.path, body)

@@ -210,7 +210,7 @@ async def test_a_host_name_that_moves_into_another_network_is_not_called(
     assert served_by(await guide.chat()) == "lab-b"
     await guide.place.post(guide.gateway, "/health", None)
     assert a.model.asked + a.model.probes == []
-    assert "a kind of network that the hub has not accepted" in caplog.text
+    assert "a kind of network that the gateway has not accepted" in caplog.text
     assert (await guide.admin.accept_provider("lab-a")).models[0]["networks"] == ["loopback"]
     await eventually_served_by(guide, "lab-a")
 

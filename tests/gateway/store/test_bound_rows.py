@@ -15,10 +15,12 @@ from tallystick_gateway.store import (
     customers,
     debits,
     members,
+    name_owner,
     people,
     provider_records,
     replica_files,
     schema,
+    server_keys,
     sign_ups,
     stripe_refunds,
 )
@@ -61,6 +63,8 @@ def store(database):  # noqa: F811
     with database.change() as change:
         people.save(change, people.Binding("cd", "ab", "ef", "https://login.test", 1))
         members.save_owner(database, change, "cd", SigningKey(bytes(32)))
+        server_keys.save(change, "http://127.0.0.1:1/v1", "key")
+    name_owner.save(database, LAB.signer(LAB.meter_key))
     sign_ups.invite(database, "Ann", 1)
     AdminTokens(database).create("shop", ["all"])
     transfer = CachedTransfer("ab", "f", "cd", "1", 1, 1)

@@ -10,7 +10,13 @@ from typing import Final
 
 from sqlalchemy import Connection, NullPool, Table, create_engine, inspect, text
 
-from tallystick_gateway.store.migrations import released, v6_customers, v6_documents, v6_people
+from tallystick_gateway.store.migrations import (
+    released,
+    v6_customers,
+    v6_documents,
+    v6_models,
+    v6_people,
+)
 from tallystick_gateway.store.migrations.migration import Migration, read_layout
 
 # Releases up to 0.5.0 check the schema version only when they start, but use `revision` in every
@@ -32,6 +38,7 @@ def _version_6(migration: Migration) -> None:
     v6_customers.migrate(migration)
     v6_people.migrate(migration)
     v6_documents.migrate(migration)
+    v6_models.migrate(migration)
 
 
 # A database of version N has had the first N of these.

@@ -1,0 +1,126 @@
+"""Chooses the models of a new shop, and their prices, before anything is created."""
+
+import asyncio
+import sys
+from pathlib import Path
+from typing import Final
+
+import typer
+
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.texts.amounts import parse_amount
+from tallystick.texts.escaping import for_terminal
+from tallystick_cluster.dev.directory import DECIMALS
+from tallystick_gateway import Route
+from tallystick_gateway.cli.shared import routes_of
+from tallystick_gateway.limits import DISCOVERY_S
+from tallystick_gateway.settings import FREE
+from tallystick_gateway.upstreams.server_check import read_status, warnings_of
+
+DEFAULT_PRICE: Final = "input=0.15,output=0.60"
+MAX_MODELS: Final = 8  # more need a price list
+
+
+def choose_routes(
+    server: Route, model: str, price: str, price_list: Path | None, unit: str
+) -> dict[str, Route]:
+    """Returns the routes for the command's options. `server` has the settings that they share."""
+    models = _list_models(server, model, has_list=price_list is not None)
+    if price_list:
+        routes = routes_of(server.upstream, model, price, price_list, unit, server.max_output)
+    else:
+        routes = {
+            name: _priced_route(server, name, price, unit, is_chat=is_chat)
+            for name, is_chat in _classify(server, models, is_chosen=bool(model)).items()
+        }
+    for name, route in routes.items():
+        for meter, text in (route.prices or {}).items():
+            _check_price(name, meter, text, unit)
+    secret = {"secret_variable": server.secret_variable}
+    return {name: route.model_copy(update=secret) for name, route in routes.items()}
+
+
+def read_amount(text: str, unit: str, what: str) -> int:
+    try:
+        if amount := parse_amount(text, {unit: DECIMALS}, unit=unit).steps:
+            return amount
+    except InvalidArgument:
+        pass
+    raise InvalidArgument(f"Invalid {what}: {text}. Expected a number above 0.")
+
+
+def _list_models(server: Route, model: str, *, has_list: bool) -> list[str]:
+    status = asyncio.run(read_status(server, DISCOVERY_S))
+    models = [model] if model or has_list else sorted(status.models)
+    warnings = warnings_of(server, status, filter(None, models))
+    if not (status.is_up and models) or status.status in {401, 403}:
+        advice = "Check the URL, or pass --secret-variable or --model."
+        raise ConfigurationError(" ".join(warnings), advice=advice)
+    if len(models) > MAX_MODELS:
+        raise InvalidArgument(
+            f"The server has {len(models)} models. Pass --model or --prices.",
+            advice="You can add more models in the console.",
+        )
+    for warning in warnings:
+        _warn(warning)
+    return models
+
+
+def _classify(server: Route, models: list[str], *, is_chosen: bool) -> dict[str, bool]:
+    """Returns whether each model that can be sold is a chat model."""
+    from tallystick_gateway.upstreams import discovery  # noqa: PLC0415 - slow to import
+
+    is_chat = {}
+    for name, kind in asyncio.run(discovery.detect_kinds(server, models)).items():
+        if kind is discovery.ModelKind.UNSUPPORTED and not is_chosen:
+            _warn(f"{name} is not sold, because it is neither a chat nor an embedding model.")
+        else:
+            is_chat[name] = kind is not discovery.ModelKind.EMBEDDING and server.max_output > 0
+    if not is_chat:
+        raise ConfigurationError("The server lists no text model.", advice="Pass --model.")
+    return is_chat
+
+
+def _priced_route(server: Route, model: str, price: str, unit: str, *, is_chat: bool) -> Route:
+    if not price and _has_terminal():
+        meters = ("input", "output") if is_chat else ("input",)
+        price = ",".join(f"{meter}={_ask_price(model, meter, unit)}" for meter in meters)
+    given = price or DEFAULT_PRICE
+    route = routes_of(server.upstream, model, given, None, unit, server.max_output)[model]
+    if not price:
+        _warn(f"{model} has default prices, perhaps below your cost. Confirm them in the console.")
+        route = route.model_copy(update={"prices_confirmed": False})
+    if not is_chat:
+        prices = {x: text for x, text in (route.prices or {}).items() if x in {"input", "request"}}
+        return route.model_copy(update={"max_output": 0, "prices": prices})
+    if not route.max_output:
+        _warn(f"{model} is sold only for embeddings, because --price has no price for output.")
+    return route
+
+
+def _has_terminal() -> bool:
+    return sys.stdin.isatty() and sys.stdout.isatty()
+
+
+def _ask_price(model: str, meter: str, unit: str) -> str:
+    while True:
+        question = f"Price of {for_terminal(model)} in {unit} per million {meter} tokens"
+        text = str(typer.prompt(question)).strip().removesuffix(unit).strip()
+        try:
+            _check_price(model, meter, text, unit)
+        except InvalidArgument as error:
+            typer.echo(for_terminal(error.message), err=True)
+        else:
+            return text
+
+
+def _check_price(model: str, meter: str, text: str, unit: str) -> None:
+    what = f"price of {model} for {meter}"
+    if "," in text or unit in text:
+        raise InvalidArgument(f"Invalid {what}: {text}. Expected a plain number such as 0.15.")
+    if text != FREE:
+        read_amount(text, unit, what)
+
+
+def _warn(text: str) -> None:
+    typer.echo(f"Warning: {for_terminal(text)}", err=True)

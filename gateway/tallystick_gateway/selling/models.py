@@ -1,0 +1,169 @@
+"""Adds, prices, pauses and removes the seller's own models.
+
+Everything here blocks, and raises `Rejected` for bad input.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Final
+
+from tallystick import Client, InvalidArgument, NameKind
+from tallystick.prices.meters import BY_LABEL, SAME_AS
+from tallystick.reading.price_comparison import WITHDRAWN
+from tallystick.statements.commission import FEE_MODEL
+from tallystick.texts.name_validation import composed, require_distinct, require_name_size
+from tallystick_gateway import limits
+from tallystick_gateway.errors import Conflict, Rejected
+from tallystick_gateway.selling import servers
+from tallystick_gateway.selling.settings_file import editing, saved_settings, valid_route
+from tallystick_gateway.settings import FREE, Settings
+from tallystick_gateway.store import audit_log
+from tallystick_gateway.store.database import Database
+
+Prices = Mapping[str, str]  # per million tokens by meter, as in the settings
+_NUMBER: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,20})?")
+
+
+@dataclass(frozen=True, slots=True)
+class NewModel:
+    """`name` is for customers, and `served_as` for the server. Embeddings have no `max_output`."""
+
+    name: str
+    served_as: str
+    max_output: int
+    prices: Prices
+
+
+class OwnModels:
+    """`settings` are those that the gateway has started with."""
+
+    def __init__(self, ledger: Client, database: Database, settings: Settings) -> None:
+        self._ledger = ledger
+        self._database = database
+        self._settings = settings
+
+    def add(self, address: str, models: Sequence[NewModel]) -> None:
+        """Sells models of a server: all of them or none."""
+        with editing(self._database) as edit:
+            server = servers.get(self._database, address).base_route
+            for model in models:
+                name, served_as = _clean_name(model.name), model.served_as
+                if name in edit.document.get("routes", {}):
+                    raise Conflict("You already sell %(model)s. Choose another name.", model=name)
+                if not (served_as and served_as.isprintable()):
+                    raise Rejected("Invalid model name: %(reason)s", reason=ascii(served_as))
+                prices = self._clean_prices(model.prices, has_output=model.max_output > 0)
+                fields = {
+                    "model": None if served_as == name else served_as,
+                    "max_output": model.max_output,
+                    "prices": prices,
+                }
+                edit.add(name, server.model_copy(update=fields))
+                audit_log.record(edit.change, "model.added", name, server=address, prices=prices)
+
+    def set_prices(self, model: str, seen: str, typed: Prices, *, is_confirmed: bool) -> bool:
+        """Replaces a model's prices, or returns False if the change is large and not confirmed.
+
+        `seen` is the `version_of` the prices that the seller has edited.
+        """
+        route = valid_route(saved_settings(self._database.directory), model)
+        if (old := route.prices) is None:
+            raise Rejected("This model has no prices in the gateway's settings.")
+        new = self._clean_prices(typed, has_output=route.max_output > 0)
+        for meter in new.keys() - old.keys():
+            self._require_usable_meter(meter)
+        with editing(self._database) as edit:
+            if seen != version_of(old) or valid_route(edit.settings, model).prices != old:
+                raise Conflict("These prices have changed meanwhile. Check them again.")
+            if is_large_change(old, new) and not is_confirmed:
+                return False
+            table = edit.table(model)
+            table.pop("prices_confirmed", None)
+            table["prices"].update(new)
+            for meter in old.keys() - new.keys():
+                del table["prices"][meter]
+            audit_log.record(edit.change, "prices.changed", model, before=old, after=new)
+        return True
+
+    def pause(self, model: str) -> None:
+        with editing(self._database) as edit:
+            edit.table(model)["paused"] = True
+            audit_log.record(edit.change, "model.paused", model)
+
+    def resume(self, model: str) -> None:
+        with editing(self._database) as edit:
+            edit.table(model).pop("paused", None)
+            audit_log.record(edit.change, "model.resumed", model)
+
+    def remove(self, model: str) -> None:
+        with editing(self._database) as edit:
+            if model not in edit.settings.routes:
+                raise Conflict("The gateway's settings no longer have this model.")
+            del edit.document["routes"][model]
+            audit_log.record(edit.change, "model.removed", model)
+
+    def _clean_prices(self, typed: Prices, *, has_output: bool) -> dict[str, str]:
+        """Returns the prices that were entered, if the gateway can charge them."""
+        prices = dict.fromkeys(("input", "output") if has_output else ("input",), "")
+        prices |= {meter: text for meter, text in typed.items() if text}
+        main = "output" if "output" in prices else "input"
+        for meter, text in prices.items():
+            lowest = 10**6 // limits.MAX_TOKENS_PER_MINOR_UNIT if meter == main else 1
+            if text != FREE and self._minor_units(text) < lowest:
+                raise Rejected(
+                    "%(meter)s: expected a price above 0 such as 0.15, or the word free.",
+                    meter=meter,
+                )
+        return prices
+
+    def _minor_units(self, price: str) -> int:
+        """Returns 0 for an invalid price."""
+        if not _NUMBER.fullmatch(price):
+            return 0
+        try:
+            return self._ledger.read_amount(f"{price} {self._settings.unit}")
+        except InvalidArgument:
+            return 0
+
+    def _require_usable_meter(self, meter: str) -> None:
+        if self._settings.register_key is None:
+            names = self._ledger.names.find(NameKind.METER, [meter])
+            if all(each.owner != self._ledger.principal for each in names):
+                raise Rejected(
+                    "%(meter)s: add it to gateway.toml and run `tallystick gateway names` once.",
+                    meter=meter,
+                )
+
+
+def version_of(prices: Prices) -> str:
+    return ",".join(f"{meter}={price}" for meter, price in prices.items())
+
+
+def is_large_change(old: Prices, new: Prices) -> bool:
+    """Whether any price more than doubles or halves. A new discount, as for the cache, does not."""
+    factor = limits.MAX_UNCONFIRMED_PRICE_FACTOR
+    for meter in {*old, *new}:
+        before, after = _effective_price(old, meter), _effective_price(new, meter)
+        if after > before * factor or (meter in old and after * factor < before):
+            return True
+    return False
+
+
+def _effective_price(prices: Prices, label: str) -> Decimal:
+    meter = BY_LABEL[label]
+    while meter.label not in prices and meter in SAME_AS:
+        meter = SAME_AS[meter][0]
+    text = prices.get(meter.label, FREE)
+    return Decimal(text if _NUMBER.fullmatch(text) else 0)
+
+
+def _clean_name(text: str) -> str:
+    try:
+        name = require_distinct(composed(require_name_size(text)))
+    except InvalidArgument as error:
+        raise Rejected("Invalid model name: %(reason)s", reason=error.message) from None
+    if name in {FEE_MODEL, WITHDRAWN}:
+        raise Rejected("The name %(model)s is reserved. Choose another name.", model=name)
+    return name

@@ -1,0 +1,49 @@
+"""Which models `tallystick shop` sells, and at which prices."""
+
+import io
+
+import pytest
+from tests.gateway.fake_vendor import running_vendor
+
+from tallystick_cluster.shop import models
+from tallystick_gateway import Route
+
+
+@pytest.fixture
+def vendor():
+    with running_vendor(key="") as server:
+        yield server
+
+
+def choose(vendor, price=""):
+    routes = models.choose_routes(Route(upstream=vendor.url, max_output=9), "", price, None, "USD")
+    return {name: (x.max_output, x.prices, x.prices_confirmed) for name, x in routes.items()}
+
+
+def test_without_a_terminal_the_default_prices_await_confirmation(vendor, capsys):
+    assert choose(vendor) == {
+        "large": (9, {"input": "0.15", "output": "0.60"}, False),
+        "vectors": (0, {"input": "0.15"}, False),
+    }
+    warnings = capsys.readouterr().err
+    assert "whisper-1 is not sold" in warnings
+    assert "large has default prices" in warnings
+
+
+@pytest.mark.usefixtures("capsys")
+def test_a_terminal_is_asked_until_each_price_is_valid(vendor, monkeypatch):
+    monkeypatch.setattr(models, "_has_terminal", lambda: True)
+    monkeypatch.setattr("sys.stdin", io.StringIO("\n0\n1,500\n3 USD\n15\nfree\n"))
+    assert choose(vendor) == {
+        "large": (9, {"input": "3", "output": "15"}, True),
+        "vectors": (0, {"input": "free"}, True),
+    }
+
+
+def test_ollama_is_asked_for_capabilities_and_loads_no_model(vendor):
+    vendor.models = {"embedded-c:latest": "completion", "paraphrase:latest": "embedding"}
+    assert choose(vendor, "input=1,output=2") == {
+        "embedded-c:latest": (9, {"input": "1", "output": "2"}, True),
+        "paraphrase:latest": (0, {"input": "1"}, True),
+    }
+    assert {path for path, _ in vendor.requests} == {"/v1/models", "/api/show"}
