@@ -21,6 +21,7 @@ from tallystick_gateway.upstreams.discovery import ModelKind, detect_kinds, kind
 from tallystick_gateway.upstreams.server_check import read_status
 
 PAGES: Final = Pages[ConsoleContext]()
+_MIN_SECRET_CHARACTERS: Final = 12
 _MAX_OUTPUT: Final = 10_000_000  # as in the settings
 
 
@@ -41,7 +42,7 @@ def _server_page(console: ConsoleContext, visit: PageRequest, server: servers.Se
     with showing_rejections(visit):
         route = servers.authorize(console.database, server.base_route)
         status = console.run(read_status(route, DISCOVERY_S))
-        listed = sorted(status.models)
+        listed = sorted(x for x in status.models if not _echoes(x, route.secret))
     search = visit.query("search").casefold()
     found = [each for each in listed if search in each.casefold()]
     return visit.render(
@@ -121,6 +122,11 @@ def _new_model(visit: PageRequest, row: dict[str, str]) -> NewModel:
     if not max_output:
         raise PageError(visit.gettext("A chat model needs an output limit above 0."))
     return NewModel(row["name"], row["model"], max_output, {x: row[x] for x in CHAT_METERS})
+
+
+def _echoes(text: str, key: str) -> bool:
+    """A short key is a placeholder, such as "x", which any model's name may contain."""
+    return len(key) >= _MIN_SECRET_CHARACTERS and key in text
 
 
 def _require_count(visit: PageRequest, count: int) -> None:

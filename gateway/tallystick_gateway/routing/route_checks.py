@@ -57,7 +57,7 @@ class RouteChecks:
         for name in await self._errors(settings, older):
             del older[name]
         running = {
-            name: self._with_server_key(older.get(name, route))
+            name: self._with_server_key(older.get(name, route), settings.name)
             for name, route in wanted.items()
             if name in older or name not in errors
         }
@@ -97,9 +97,9 @@ class RouteChecks:
                 quoted.append(prices)
         return quoted
 
-    def _with_server_key(self, route: Route) -> Route:
-        others = tuple(self._with_server_key(each) for each in route.upstreams if not each.paused)
-        if route.upstream in self.server_keys:
+    def _with_server_key(self, route: Route, seller: str) -> Route:
+        others = tuple(self._with_server_key(x, seller) for x in route.upstreams if not x.paused)
+        if route.upstream in self.server_keys and route.provider in {None, seller}:
             route = route.with_secret(self.server_keys[route.upstream], {}).within(FOR_CONSOLE)
         return route.model_copy(update={"upstreams": others})
 

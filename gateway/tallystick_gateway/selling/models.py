@@ -21,6 +21,7 @@ from tallystick_gateway.selling.settings_file import editing, saved_settings, va
 from tallystick_gateway.settings import FREE, Settings
 from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.providers import ProviderStore
 
 Prices = Mapping[str, str]  # per million tokens by meter, as in the settings
 _NUMBER: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,20})?")
@@ -48,8 +49,15 @@ class OwnModels:
         """Sells models of a server: all of them or none."""
         with editing(self._database) as edit:
             server = servers.get(self._database, address).base_route
+            shared = self._sold_by_providers(edit.settings)
             for model in models:
                 name, served_as = _clean_name(model.name), model.served_as
+                if name in shared:
+                    raise Conflict(
+                        "A provider sells %(model)s, and its route would also set that provider's "
+                        "limits. Choose another name, or add your server in gateway.toml.",
+                        model=name,
+                    )
                 if name in edit.document.get("routes", {}):
                     raise Conflict("You already sell %(model)s. Choose another name.", model=name)
                 if not (served_as and served_as.isprintable()):
@@ -98,11 +106,23 @@ class OwnModels:
             audit_log.record(edit.change, "model.resumed", model)
 
     def remove(self, model: str) -> None:
+        """Other providers keep selling the model, under the same rules."""
         with editing(self._database) as edit:
             if model not in edit.settings.routes:
                 raise Conflict("The gateway's settings no longer have this model.")
-            del edit.document["routes"][model]
+            has_server = model in dict(edit.settings.upstreams)
+            if has_server and model in self._sold_by_providers(edit.settings):
+                edit.remove_own_servers(model)
+            else:
+                del edit.document["routes"][model]
             audit_log.record(edit.change, "model.removed", model)
+
+    def _sold_by_providers(self, settings: Settings) -> set[str]:
+        joined = (each.file for each in ProviderStore(self._database).all() if not each.is_removed)
+        listed = {
+            x for x, route in settings.upstreams if route.provider not in {None, settings.name}
+        }
+        return listed | {model for file in joined for model in file.routes}
 
     def _clean_prices(self, typed: Prices, *, has_output: bool) -> dict[str, str]:
         """Returns the prices that were entered, if the gateway can charge them."""

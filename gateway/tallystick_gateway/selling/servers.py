@@ -26,6 +26,18 @@ _ADDRESS: Final = re.compile(
     r"https?://([\w.-]{1,253}|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?(/[\w.~%@:/-]{0,500})?", re.ASCII
 )
 _KEY: Final = re.compile("[!-~]{0,4096}")
+# The settings that a new model takes from the server's other models.
+_OF_SERVER: Final = {
+    "answer_timeout_s",
+    "cap_field",
+    "finish_abandoned",
+    "probe_usage",
+    "refused_fields",
+    "region",
+    "running_usage",
+    "stream_upstream",
+    "wait_for_usage",
+}
 
 
 @dataclass(slots=True)
@@ -43,14 +55,18 @@ class Server:
     @property
     def base_route(self) -> Route:
         """A route to this server, without a model."""
-        return Route(upstream=self.address, max_output=0, secret_variable=self.secret_variable)
+        first = next(iter(self.routes.values()), None)
+        shared = first.model_dump(include=_OF_SERVER) if first else {}
+        return Route(
+            upstream=self.address, max_output=0, secret_variable=self.secret_variable, **shared
+        )
 
 
 def list_servers(database: Database, settings: Settings) -> dict[str, Server]:
     found = {x: Server(x, has_key=bool(key)) for x, key in server_keys.read(database).items()}
     for model, route in settings.upstreams:
         if route.provider in {None, settings.name}:
-            found.setdefault(route.upstream, Server(route.upstream)).routes[model] = route
+            found.setdefault(route.upstream, Server(route.upstream)).routes.setdefault(model, route)
     return dict(sorted(found.items()))
 
 

@@ -34,14 +34,34 @@ class Edit:
         return table
 
     def tables_at(self, address: str) -> list[Table]:
-        """Returns the routes, and the entries of their `upstreams`, that use a server."""
+        """Returns the seller's routes, and entries of `upstreams`, that use a server."""
         routes = _tables_in([*self.document.get("routes", {}).values()])
-        tables = [x for route in routes for x in (route, *_tables_in(route.get("upstreams")))]
+        tables = [each for route in routes for each in self._own_tables(route)]
         return [each for each in tables if str(each.get("upstream")).rstrip("/") == address]
+
+    def remove_own_servers(self, model: str) -> None:
+        """Leaves a route with only its rules for other providers, and with their servers."""
+        route = self.table(model)
+        for table in self._own_tables(route):
+            if table is not route:
+                route["upstreams"].remove(table)
+                continue
+            for name in ("upstream", "secret_variable", "prices", "prices_confirmed"):
+                route.pop(name, None)
+        if not route.get("upstreams"):
+            route.pop("upstreams", None)
+            route.setdefault("order", "price")  # a route needs a server or a rule
+
+    def _own_tables(self, route: Table) -> list[Table]:
+        own = self.settings.name
+        tables = route, *_tables_in(route.get("upstreams"))
+        return [each for each in tables if each.get("provider", route.get("provider", own)) == own]
 
     def add(self, model: str, route: Route) -> None:
         routes = self.document.setdefault("routes", tomlkit.table(is_super_table=True))
-        table = route.model_dump(exclude_defaults=True) | {"prices": _inline(route.prices or {})}
+        table = route.model_dump(mode="json", exclude_defaults=True) | {
+            "prices": _inline(route.prices or {})
+        }
         routes[model] = _inline(table) if isinstance(routes, InlineTable) else table
 
 

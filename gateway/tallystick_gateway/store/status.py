@@ -96,19 +96,20 @@ class WorkerStatus:
 class RouteStatus:
     """What a worker runs of a route, and the `error` that keeps it from running what was saved.
 
-    `prices` are written as in the settings.
+    `prices` are written as in the settings. `servers` has each server's prices, by its address.
     """
 
     is_selling: bool
-    servers: list[str]
+    servers: dict[str, dict[str, str] | None]
     prices: dict[str, str] | None
     error: str = ""
 
     @classmethod
     def of(cls, running: Route | None, error: str = "") -> Self:
         if running is None or running.paused:
-            return cls(is_selling=False, servers=[], prices=None, error=error)
-        servers = [x.upstream for x in (running, *running.upstreams) if x.upstream and not x.paused]
+            return cls(is_selling=False, servers={}, prices=None, error=error)
+        upstreams = running, *running.upstreams
+        servers = {each.upstream: each.prices for each in upstreams if each.upstream}
         return cls(is_selling=True, servers=servers, prices=running.prices, error=error)
 
 

@@ -12,7 +12,7 @@ from tests.gateway.processes import SHOP
 
 from tallystick import KeyFile, NameKind, write_key_file
 from tallystick.texts.text_files import write_text
-from tallystick_gateway import Gateway, Settings
+from tallystick_gateway import Gateway, Route, Settings
 from tallystick_gateway.runtime import replicas
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -67,6 +67,10 @@ def test_a_vendors_key_reaches_all_replicas_and_no_other_address(
     vendor.model.words = ("Your key is ", KEY)
     pages = [seller.post("/own-prices/test", model="<b>模型").text]
     assert "Your key is [redacted]" in pages[0]
+    vendor.models[f"for {KEY}"] = "completion"
+    vendor.model.status, vendor.model.refusal = 400, {"error": {"message": f"Not for {KEY}"}}
+    pages += [seller.post("/own-prices/test", model="<b>模型").text]
+    assert "Not for [redacted]" in pages[-1]
     pages += [seller.page(x) for x in ("/servers", "/own-prices", "/audit-log.jsonl")]
     pages += [seller.post("/servers/change", server=vendor.url, address="x", api_key=KEY).text]
     assert not any(KEY in page for page in pages)
@@ -156,3 +160,21 @@ def test_a_disabled_route_does_not_let_providers_escape_its_rules(shop, seller, 
     eventually(lambda: shop.chat(key).status_code == 404)
     seller.post("/own-prices/change", model="m-small", action="remove")
     eventually(lambda: shop.chat(key).is_success)
+
+
+def test_a_model_that_providers_also_sell_keeps_its_rules(shop, seller, vendor):
+    assert "A provider sells m-small" in sell(seller, vendor, "m-small").text
+    file = shop.settings.directory / "gateway.toml"
+    route = f"""
+        [routes.m-small]
+        max_output = 7
+        [[routes.m-small.upstreams]]
+        upstream = "{vendor.url}"
+        prices = {{ input = "6", output = "8" }}
+    """
+    write_text(file, file.read_text() + route)
+    eventually(lambda: "own prices. Input 6 · Output 8" in text(seller.page("/own-prices")))
+    assert seller.post("/own-prices/change", model="m-small", action="remove").status_code == 303
+    assert Settings.load(file.parent).routes["m-small"] == Route(max_output=7, order="price")
+    assert seller.post("/own-prices/change", model="m-small", action="remove").status_code == 303
+    assert "m-small" not in Settings.load(file.parent).routes

@@ -167,3 +167,18 @@ def test_the_file_and_the_database_change_together_or_not_at_all(database):
 def test_large_price_changes(changes, is_large):
     old = {"input": "1", "output": "4"}
     assert is_large_change(old, old | changes) == is_large
+
+
+def test_another_providers_server_is_left_alone(database):
+    own = f'[routes.a]\n{TABLE}region = "eu"\nrecount = "charge"\n[[routes.a.upstreams]]\n{TABLE}'
+    theirs = f'[[routes.a.upstreams]]\nupstream = "{OLD}"\nprovider = "lab"\n'
+    (database.directory / "gateway.toml").write_text(TOP + own + theirs)
+    assert servers.get(database, OLD).base_route.region == "eu"
+    servers.change(database, OLD, NEW, KEY)
+    with editing(database) as edit:
+        edit.remove_own_servers("a")
+    checks = RouteChecks(None, None)
+    checks.server_keys = {OLD: KEY}
+    route = asyncio.run(checks.run(Settings.load(database.directory), {})).running["a"]
+    assert route.upstream == ""
+    assert [(x.upstream, x.secret, x.recount) for x in route.upstreams] == [(OLD, "", "charge")]
