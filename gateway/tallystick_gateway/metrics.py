@@ -185,7 +185,9 @@ class Metrics:
             _LOG.warning(
                 "The provider %s reported more tokens for %s than the call %s can have had, or "
                 "hidden reasoning that the hub does not allow. Those are not paid.",
-                *(provider, model, hold),
+                provider,
+                model,
+                hold,
             )
 
     def unknown_fields(self, model: str, names: Iterable[str]) -> None:

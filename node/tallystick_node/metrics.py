@@ -25,8 +25,23 @@ from tallystick_node.errors import AddressTakenError, StartRefusedError
 _NOT_OURS: Final = frozenset({errno.EADDRINUSE, errno.EADDRNOTAVAIL})
 # From 50 µs (a small verification) to 10 s (a disk in trouble).
 BUCKETS_S: Final = (
-    *(0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05),
-    *(0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0),
+    0.00005,
+    0.0001,
+    0.00025,
+    0.0005,
+    0.001,
+    0.0025,
+    0.005,
+    0.01,
+    0.025,
+    0.05,
+    0.1,
+    0.25,
+    0.5,
+    1.0,
+    2.5,
+    5.0,
+    10.0,
 )
 # The metrics that other parts of the node register when they start, with their descriptions.
 GAUGES: Final = {

@@ -348,7 +348,7 @@ CONVERSATIONS: Final = _define_expiring_table(
 # What running gateways publish for the console and for `gateway status`: see `status.py`.
 OFFERS: Final = _define_expiring_table(
     "published_offers",
-    *(Column("region", Text), Column("context_length", BigInteger), Column("prices", JSON)),
+    Column("region", Text), Column("context_length", BigInteger), Column("prices", JSON),
     position=Integer, model=Text, provider=Text, account=Text, max_output=BigInteger,
 )  # fmt: skip
 SERVERS: Final = _define_expiring_table(
