@@ -18,6 +18,7 @@ _FULL_SIZES: Final = (
     "cluster/test_shop_losses.py::*[full",
     "differential/rules/test_check_order.py::test_two_violations*[spec-",
     "gateway/top_up/test_restores.py::*[postgresql]",
+    "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
     "operations/test_shop_hosts.py",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
     "faults/test_failing_calls.py::*[fdatasync ENOSPC]",

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import threading
 import time
-from contextlib import chdir, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, chdir, contextmanager, nullcontext, suppress
 from decimal import Decimal
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from tests.console.browsing import Visitor
 from tests.console.conftest import eventually
 from tests.gateway import fake_model
 from tests.gateway.conftest import HELLO
+from tests.gateway.monitoring.cures import cured
 from tests.gateway.processes import TALLYSTICK
 from typer.testing import CliRunner
 
@@ -29,6 +30,7 @@ from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Shop
+from tallystick_gateway.problems import ProblemKind
 from tallystick_node.config import NodeConfig
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -198,7 +200,9 @@ class Guide:
             link = re.search(r"http\S+#\w+", host.succeed(self.line("console link")))[0]
             seller = Visitor(self.origin, link)
             eventually(lambda: "has no backup" in seller.get("/overview").text)
-        with self.start(host, self.line("shop --backup")) as (said, link):
+        with ExitStack() as stack:
+            with cured(host.shop / "gateway", ProblemKind.NO_BACKUP):
+                said, link = stack.enter_context(self.start(host, self.line("shop --backup")))
             assert re.findall(r"^  shop/(\w+)", said, re.MULTILINE) == ["keys"]
             self.shell(host.shop, "mv keys")
             online = {each.stem for each in host.shop.rglob("*.key")}

@@ -4,10 +4,11 @@ import json
 import re
 import shutil
 import time
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from tests.cluster.shop_guide import Guide, Host, invoke, model, run, running_shop  # noqa: F401
+from tests.cluster.shop_guide import Guide, Host, invoke, model  # noqa: F401
 from tests.console.browsing import Visitor, tile
 from tests.console.conftest import eventually
 from tests.console.pages.test_models import sell
@@ -19,6 +20,7 @@ from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addres
 from tallystick_cluster.manage import kill_node, process_of, start_all, stop_nodes
 from tallystick_cluster.shop import setup
 from tallystick_cluster.shop.directory import Shop
+from tallystick_cluster.shop.run import StartOptions, _Monitor, running_ledger
 from tallystick_gateway import Route
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings import Console
@@ -79,12 +81,14 @@ def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model, vendor):  # 
         eventually(lambda: guide.cost(second))
     assert not any(process_of(layout, each) for each in (1, 2, 3))
 
-    with running_shop(second.home) as (_, link):
-        eventually(lambda: guide.cost(second))
-        seller = Visitor(guide.origin, link)
-        with cured(second.shop / "gateway", ProblemKind.NODE_DOWN) as problem:
-            assert problem.command in seller.get("/overview").text
-            assert "3 nodes vote again" in run(second.shop, *words_of(problem)).stdout
+    shop = Shop(second.shop)
+    with running_ledger(shop, StartOptions()), closing(_Monitor(shop)) as monitor:
+        second.succeed("top-up credit ann '1 USD' --id without-node-1")
+        for _ in range(2):
+            monitor.check()
+        with cured(shop.gateway, ProblemKind.NODE_DOWN) as problem:
+            assert "3 nodes vote again" in invoke(second.shop, *words_of(problem))[1]
+            monitor.check()
 
 
 def test_keys_of_a_node_on_another_disk_are_saved_in_the_shop(tmp_path):

@@ -6,6 +6,7 @@ then sell with everything that it had, unless the output says what is lost.
 
 import random
 import re
+import shlex
 import shutil
 import signal
 import time
@@ -19,17 +20,20 @@ from nacl.exceptions import CryptoError
 from tests.cluster.saved_shop import SavedShop, contents_of, copy
 from tests.cluster.shop_guide import DOCS, model  # noqa: F401 - a fixture
 from tests.console.conftest import eventually
+from tests.gateway.monitoring.cures import cured, words_of
 
 from tallystick import SigningKey
+from tallystick.cli.support.formatting import moment
 from tallystick_cluster.commands import shop as command
 from tallystick_cluster.interrupts import signal_handler
 from tallystick_cluster.manage import kill_node, process_of
 from tallystick_cluster.shop import backup, fencing, limits, restore, run
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.backup_process import BackupWriter
-from tallystick_cluster.shop.directory import Shop
+from tallystick_cluster.shop.directory import Progress, Shop
 from tallystick_cluster.shop.fencing import Fence
 from tallystick_gateway import Settings
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.database import Database
 from tallystick_ledger.genesis import Genesis
@@ -143,9 +147,12 @@ def test_one_flipped_bit_in_a_key_of_the_backup_is_noticed(world, name):
     assert getattr(world.shop.state, name) == key
 
 
-def test_an_older_log_and_a_damaged_journal_are_replaced(world):
+def test_an_older_log_does_not_sell(world):
     world.damage("node-1/db", "older")
     assert "older than its backup" in world.start("shop", world.sell)[1]
+
+
+def test_further_pairs_with_an_older_log(world):
     recover_as_documented(world, ("node-1/db", "older"), ("gateway/journal", "corrupted"))
     assert [*world.host.shop.glob("replaced-*/node-1/db")]
 
@@ -174,7 +181,12 @@ def test_a_lost_backup_starts_anew_and_a_stopped_node_is_restarted(world):
     for name in (world.location / "genesis.bin", "keys", "tallystick-book.json"):
         world.damage(name, "deleted")
     assert "is not empty" in world.start("shop --backup backup/shop", None)[1]
-    assert world.start("shop --backup new", back_up_and_kill)[0] == 0
+    world.shop.save_progress(Progress(error="It is lost."))
+    run._Monitor(world.shop).check()
+    with cured(world.shop.gateway, ProblemKind.STALE_BACKUP) as problem:
+        line = shlex.join(words_of(problem, DIRECTORY_OR_S3="new"))
+        assert world.start(line, back_up_and_kill)[0] == 0
+        run._Monitor(world.shop).check()
     assert (world.host.home / "new/shop/copy-1").exists()
 
 
@@ -227,6 +239,15 @@ def test_a_customer_and_a_provider_in_damaged_log_come_back(world):
 
     code, said = world.start("shop --restore backup --yes", sell)
     assert (code, "Damage to the backup has lost records" in said) == (0, True), said
+
+
+@pytest.mark.usefixtures("_without_nodes")
+def test_older_copies_in_the_backup_show_their_age_and_replace_no_newer_database(world):
+    copy(world.root / "older/backup/shop", world.location / "shop")
+    until = moment(world.files.newest_copy().header.time_ns)
+    _, said = world.start("shop --restore backup --yes", None)
+    assert f"settings up to {until}. Repeat any later revocation" in said
+    assert "bob" in world.host.succeed("gateway keys")
 
 
 def test_a_restore_notices_an_older_log_in_the_backup(world):
@@ -290,6 +311,12 @@ def test_a_revocation_is_saved_with_the_last_files_that_worked(world, name):
     assert world.shop.progress.error
     newest = files.newest_copy()
     assert (newest.header.number, newest.decrypt(world.shop.operator_key(""))[name]) == (3, intact)
+
+
+def test_the_host_of_a_lost_node_gets_a_warning(world, capsys):
+    world.damage("node-1", "deleted")
+    run.nodes.set_host(world.shop, "127.0.0.2")
+    assert "--host is ignored" in capsys.readouterr().err
 
 
 def test_only_the_offline_folder_reads_a_copy_and_no_stranger_writes_one(world):
@@ -390,17 +417,29 @@ def test_a_heartbeat_from_the_future_blocks_a_restore_only_while_it_changes(worl
 @pytest.mark.usefixtures("_without_nodes")
 def test_an_unreachable_backup_is_a_problem_but_does_not_stop_the_shop(world, monkeypatch):
     monkeypatch.setattr(limits, "BACKUP_STALE_S", 10**6)
-    assert not backup.find_problem(world.shop, 0)
+    assert not backup.find_problem(world.shop, str(world.location), 0)
     shutil.rmtree(world.location)
     assert world.start("shop", None)[0] == 0
     assert world.back_up().error
     assert not world.location.exists()
     monkeypatch.setattr(limits, "BACKUP_STALE_S", 0)
-    assert re.search(
-        "ends at 2.*no backup found", str(backup.find_problem(world.shop, time.time_ns()))
-    )
-    world.shop.save_state(backup="")
-    assert "has no backup" in str(backup.find_problem(world.shop, 0))
+    problem = backup.find_problem(world.shop, str(world.location), time.time_ns())
+    assert re.search("ends at 2.*no backup found", str(problem))
+
+
+@pytest.mark.usefixtures("_without_ledger")
+def test_damage_to_a_running_shop_does_not_hide_its_stale_backup(world, monkeypatch):
+    monitor, intact = run._Monitor(world.shop), world.shop.notes.read_bytes()
+    with closing(BackupWriter(world.shop)) as writer:
+        world.damage("shop.json", "truncated")
+        writer.run_round()
+        monkeypatch.setattr(limits, "BACKUP_STALE_S", 0)
+        monitor.check()
+        with cured(world.shop.gateway, ProblemKind.STALE_BACKUP, "shop.json"):
+            world.shop.notes.write_bytes(intact)
+            writer.run_round()
+            monkeypatch.setattr(limits, "BACKUP_STALE_S", 120)
+            run._Monitor(world.shop).check()
 
 
 @pytest.mark.usefixtures("_without_nodes")

@@ -95,9 +95,9 @@ def turn_on(shop: Shop, location: str) -> None:
     shop.save_state(backup=location)
 
 
-def find_problem(shop: Shop, started_ns: int) -> Problem | None:
+def find_problem(shop: Shop, location: str, started_ns: int) -> Problem | None:
     """Describes a missing or stale backup of a shop that runs since `started_ns`."""
-    location, progress = shop.state.backup, shop.progress
+    progress = shop.progress
     if not location:
         return ProblemKind.NO_BACKUP.of(directory=shop.directory.resolve())
     since_ns = progress.complete_ns if progress.error else max(progress.complete_ns, started_ns)

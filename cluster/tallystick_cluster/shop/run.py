@@ -231,7 +231,7 @@ class _Monitor:
     def __init__(self, shop: Shop) -> None:
         self.replaced: ShopReplacedError | None = None
         self._shop = shop
-        self._has_backup = bool(shop.state.backup)
+        self._location = shop.state.backup
         self._fence = Fence(shop)
         self._process = BackupProcess(shop.directory)
         self._restarter = nodes.NodeRestarter(shop)
@@ -242,7 +242,7 @@ class _Monitor:
 
     def start(self) -> None:
         """Starts the parts, which `close` stops in the opposite order."""
-        if self._has_backup:
+        if self._location:
             self._start_thread(self._beat)
             self._process.ensure_running()
             self._stack.callback(self._process.stop)
@@ -282,12 +282,21 @@ class _Monitor:
     def _watch(self, stop: threading.Event) -> None:
         while not stop.is_set():
             with suppress(*ERRORS, TallystickError):
-                if self._has_backup:
+                if self._location:
                     self._process.ensure_running()
-                of_backup = backup.find_problem(self._shop, self._started_ns)
-                self._publish([*filter(None, [of_backup]), *self._restarter.check()])
+                self.check()
                 nodes.refresh_members(self._shop)
             stop.wait(limits.NODE_CHECK_EVERY_S)
+
+    def check(self) -> None:
+        """Restarts the nodes that are down, and publishes the shop's problems."""
+        problems = []
+        if of_backup := backup.find_problem(self._shop, self._location, self._started_ns):
+            problems.append(of_backup)
+        try:
+            problems += self._restarter.check()
+        finally:  # a damaged file must not hide that it has stopped the backup
+            self._publish(problems)
 
     def _publish(self, problems: list[Problem]) -> None:
         for problem in (each for each in problems if each not in self._problems):
