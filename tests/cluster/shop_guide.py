@@ -27,7 +27,8 @@ from typer.testing import CliRunner
 from tallystick import TallystickError
 from tallystick.cli import app
 from tallystick_cluster.layout import free_addresses
-from tallystick_cluster.shop import limits
+from tallystick_cluster.manage import kill_node
+from tallystick_cluster.shop import limits, nodes
 from tallystick_cluster.shop.backup_files import BackupFiles
 from tallystick_cluster.shop.directory import Shop
 from tallystick_gateway.problems import ProblemKind
@@ -105,6 +106,19 @@ class Host:
         code, output = self.attempt(line, self.shop if self.shop.exists() else self.home)
         assert code == 0, (line, output)
         return output
+
+    def lose_first_of_three_nodes(self):
+        """First waits for the proof of the third node's promotion, which needs the first node."""
+        shop = Shop(self.shop)
+
+        def knows_all_nodes():
+            if self.enter is nullcontext:  # sooner than the running shop does
+                nodes.refresh_members(shop)
+            return len(nodes._known_members(shop.layout).addresses) == 3
+
+        eventually(knows_all_nodes)
+        kill_node(shop.layout, 1)
+        shutil.rmtree(self.shop / "node-1")
 
     def lose(self):
         """Kills all processes of the shop, and takes its folder away. Then a minute passes."""

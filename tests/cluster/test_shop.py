@@ -2,7 +2,6 @@
 
 import json
 import re
-import shutil
 import time
 from contextlib import closing
 from dataclasses import replace
@@ -17,7 +16,7 @@ from tests.gateway.monitoring.cures import cured, words_of
 
 from tallystick import ConfigurationError
 from tallystick_cluster.layout import ClusterLayout, create_cluster, free_addresses
-from tallystick_cluster.manage import kill_node, process_of, start_all, stop_nodes
+from tallystick_cluster.manage import process_of, start_all, stop_nodes
 from tallystick_cluster.shop import setup
 from tallystick_cluster.shop.directory import Shop
 from tallystick_cluster.shop.run import StartOptions, _Monitor, running_ledger
@@ -76,8 +75,7 @@ def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model, vendor):  # 
         for _ in range(2):
             second.succeed("cluster add")
         layout = ClusterLayout.open(second.shop)
-        kill_node(layout, 1)
-        shutil.rmtree(layout.node_directory(1))
+        second.lose_first_of_three_nodes()
         eventually(lambda: guide.cost(second))
     assert not any(process_of(layout, each) for each in (1, 2, 3))
 

@@ -15,8 +15,6 @@ from tests.gateway.processes import TALLYSTICK
 from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network
 from tests.operations.s3_server import BUCKET, s3_server
 
-from tallystick_cluster.manage import kill_node
-from tallystick_cluster.shop.directory import Shop
 from tallystick_node.consensus.stale_replica import may_vote_again
 
 pytestmark = pytest.mark.operations
@@ -72,8 +70,7 @@ def test_a_shop_is_restored_from_s3_grows_and_outlives_its_machine(tmp_path):
             guide.take_provider(second, Visitor(guide.origin, link), two)
             for host in (two, three):
                 add_node(guide, network, second, host)
-            kill_node(Shop(second.shop).layout, 1)
-            shutil.rmtree(second.shop / "node-1")
+            second.lose_first_of_three_nodes()
             eventually(lambda: guide.cost(second))
         with guide.start(second, reachable):
             eventually(lambda: guide.cost(second))
