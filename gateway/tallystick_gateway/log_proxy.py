@@ -22,7 +22,7 @@ from aiohttp import web
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis import APIS
-from tallystick_gateway.apis.base import generated_text, logprob_tokens
+from tallystick_gateway.apis.base import CAP_FIELDS, CHOICE_FIELDS, generated_text, logprob_tokens
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in, utf8_size
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
@@ -189,6 +189,7 @@ class _Proxy:
                 "request_id": request.headers.get("X-Request-Id", "")[:_MAX_TEXT],
                 "path": path,
                 "model": model[:_MAX_TEXT] if type(model := body.get("model")) is str else None,
+                "max_tokens": _output_limit(path, body),
                 "status": call.status,
                 "events": 0 if call.has_failed_early else call.events,
                 "usage": call.counts(),
@@ -255,6 +256,14 @@ async def _relay_stream(
         call.status = 502  # the server ended the stream too early
 
 
+def _output_limit(path: str, request: Json) -> int | None:
+    """Returns a request's limit on output tokens, unless another field could override the limit."""
+    name = APIS[path.removeprefix("/v1/")].cap_field
+    others = {*CAP_FIELDS, *CHOICE_FIELDS, "best_of", "min_tokens", "thinking_budget"} - {name}
+    limit = request.get(name)
+    return limit if type(limit) is int and others.isdisjoint(request) else None
+
+
 def _is_failure(body: bytes) -> bool:
     """Whether a body is empty or a web page, as from a proxy in front of a failed server."""
     return body.lstrip()[:1] in {b"", b"<"}
@@ -285,9 +294,8 @@ async def running(upstream: str, host: str, port: int, log: Path) -> AsyncIterat
     log.open("a").close()
     network = http_settings(upstream)
     async with aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(
-            limit=0, keepalive_timeout=limits.UPSTREAM_IDLE_S, ssl=network.tls or True
-        ),
+        # llama.cpp closes a connection after a stream, which fails a request that reuses it.
+        connector=aiohttp.TCPConnector(limit=0, force_close=True, ssl=network.tls or True),
         proxy=network.proxy,
         timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
         cookie_jar=aiohttp.DummyCookieJar(),

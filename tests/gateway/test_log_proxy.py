@@ -177,6 +177,12 @@ async def test_a_hub_that_gives_up_before_the_first_token_owes_nothing(tmp_path,
     assert [request.is_owed for request in read_request_log(log)] == [False]
 
 
+@pytest.mark.parametrize(("more", "limit"), [({}, 1), ({"n_predict": 99}, None), ({"n": 9}, None)])
+async def test_the_output_limit_is_logged_unless_a_field_may_override_it(tmp_path, more, limit):
+    await logged(tmp_path, USAGE, max_tokens=1, **more)
+    assert json.loads((tmp_path / "log").read_text())["max_tokens"] == limit
+
+
 @pytest.mark.parametrize(("stall_s", "min_output"), [(0, 29), (60, 33)])
 async def test_an_interrupted_stream_has_lower_bounds_without_its_last_seconds(
     tmp_path, monkeypatch, stall_s, min_output

@@ -263,8 +263,8 @@ def _with_owed_probes(
     counting_left, marked = _MAX_COUNTING_REQUESTS, []
     for each in requests:
         is_free = True
-        if each.is_probe and each.usage:
-            is_free = probes_left > 0 and tokens(each.usage, Group.INPUT_TOKENS) <= prompt
+        if each.is_probe and (each.usage or each.events):
+            is_free = probes_left > 0 and max(1, _prompt_tokens(each)) <= prompt
             probes_left -= is_free
         elif each.is_probe:
             is_free, counting_left = counting_left > 0, counting_left - 1
@@ -292,7 +292,7 @@ def _paid_calls(evidence: Evidence) -> dict[bytes, tuple[Call, int]]:
 
 def _unmatched_call(request: Request, context: Context) -> Call:
     call = Call(b"", [request], Status.UNPAID, "no hold has this ID", logged=request.usage)
-    if not (request.is_owed or (request.is_probe and request.usage)):
+    if not (request.is_owed or (request.is_probe and (request.usage or request.events))):
         return replace(call, status=Status.NOT_OWED, reason="")
     if not (request.usage or request.events):  # perhaps a health check
         return replace(call, status=Status.NOT_CHECKED, reason=f"{call.reason}; {NO_COUNTS}")
@@ -374,6 +374,10 @@ def _price(usage: Usage, call: Call, hold: Hold, context: Context) -> int | None
         return None
 
 
+def _prompt_tokens(request: Request) -> int:
+    return tokens(request.usage or Usage({}), Group.INPUT_TOKENS) or request.min_prompt_tokens
+
+
 def _as_stopped(request: Request) -> Request:
     """Returns a line with the lowest usage that an honest hub could charge after a stop.
 
@@ -381,7 +385,7 @@ def _as_stopped(request: Request) -> Request:
     reads only as much unpaid output as the cache discount is worth.
     """
     usage = request.usage or Usage({})
-    prompt = tokens(usage, Group.INPUT_TOKENS) or request.min_prompt_tokens
+    prompt = _prompt_tokens(request)
     output = request.min_output_tokens
     if output is None:
         counted = tokens(usage, Group.OUTPUT_TOKENS) if request.is_interrupted else 0

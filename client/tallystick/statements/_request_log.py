@@ -90,7 +90,7 @@ class Request:
         line: The 1-based line number.
         request_id: The ID as logged, possibly shortened.
         hold: The hold ID within the request ID, or empty.
-        is_probe: Whether the hub only counted the prompt, with at most one output token.
+        is_probe: Whether the hub only counted the prompt, and wanted at most one output token.
         is_owed: False for a probe, a path that runs no model, and a failure without output.
         time_ns: The logged time, or None.
         usage: The token counts, or None if the line has none.
@@ -235,6 +235,7 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
     usage = _parse_usage(_unquoted(counts)) if counts else None
     output, events = tokens(usage or Usage({}), Group.OUTPUT_TOKENS), _count(fields, "events") or 0
     is_short = output <= 1 and events <= (_MAX_PROBE_EVENTS if usage else 0)
+    is_short |= _first_present(fields, ("max_tokens",)) == "1"  # even if the server ignored it
     is_probe = bool(found and found[2]) and is_short
     is_interrupted = bool(_FAILED.match(_first_present(fields, _STATUS)))
     has_failed = is_interrupted and not (output or events)

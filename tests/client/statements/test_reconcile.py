@@ -192,6 +192,7 @@ def test_a_recent_line_does_not_keep_older_lines_of_its_hold_pending(hub, run):
 
 
 STOPPED = {"status": 499, "events": 300, "usage": None}
+LONG_PROBE = STOPPED | {"suffix": "-probe", "max_tokens": 1}  # the server ignores the limit
 
 
 def estimate(hub, *lines):
@@ -204,7 +205,7 @@ def estimate(hub, *lines):
 
 
 def test_stopped_streams_pass_if_they_are_paid_their_lower_bound(hub, run):
-    estimate(hub, STOPPED)
+    estimate(hub, STOPPED, LONG_PROBE)
     estimate(hub, STOPPED | {"events": 9_000, "min_prompt_tokens": 200, "min_output_tokens": 30})
     estimate(hub, STOPPED | {"status": 502, "usage": {"input_tokens": 100}})
     estimate(hub, {"status": 499, "output": 12})  # a running count
@@ -219,6 +220,8 @@ def test_a_stop_excuses_neither_a_low_payment_nor_a_second_call(hub, run):
         estimate(hub, STOPPED | {"usage": {"input_tokens": 1_402}}): ("underpaid", "200"),
         estimate(hub, STOPPED | {"events": 712}): ("underpaid", "260000"),
         estimate(hub, STOPPED, STOPPED): ("not_checked", None),
+        estimate(hub, STOPPED, LONG_PROBE, LONG_PROBE): ("not_checked", None),
+        estimate(hub, STOPPED, LONG_PROBE | {"max_tokens": 2}): ("not_checked", None),
         estimate(hub, STOPPED, {}): ("not_checked", "0"),
         estimate(hub, STOPPED | {"status": 200}): ("not_checked", None),
     }
