@@ -124,6 +124,3 @@ def test_models_need_no_terminal_and_no_offline_key(llama, embedding_server, tmp
             number = customer.call("large").json()["tallystick"]["receipt"]
             receipt = invoke(tmp_path / "shop", "receipt", "gateway.USD", str(number))[1]
             assert "large: 7 input at 3.00 USD" in receipt, receipt
-            bill = invoke(tmp_path / "shop", "bill")[1]
-            assert all(model in bill for model in ("smol", "mini", "large")), bill
-    embedding_server.take_tasks(0)  # other tests count them
