@@ -44,6 +44,10 @@ def read_period_balances(
     outside the gateway, or has too many transfers.
     """
     row = client.accounts.get(account, signer=signer)  # first, because calls go on meanwhile
+    # Later calls must not hide a payment elsewhere. The ledger's clock may be ahead of ours.
+    read_ns = client.now_ns()
+    for newest in islice(client.history(account, page_size=1, signer=signer), 1):
+        read_ns = max(read_ns, newest.timestamp_ns + 1)
     entries = client.history(account, wanted=_TRANSFERS, oldest_first=True, signer=signer)
     movements = [
         Movement(each.timestamp_ns, each.amount if each.side is Side.CREDIT else -each.amount)
@@ -56,7 +60,7 @@ def read_period_balances(
     ever = Selection(sales.accounts, customers=[account], counterparties=[account])
 
     def is_complete() -> bool:
-        calls = _total(follower, ever)
+        calls = _total(follower, replace(ever, to_ns=read_ns))
         return (
             row is not None
             and received + calls.given_back >= row.credits_posted
