@@ -69,9 +69,14 @@ _Party = Customer | ProviderFile
 
 
 class RestoreHandler:
-    """Notices restores. `retry_payments` completes the pending and the lost credits and debits."""
+    """Notices restores. `retry_payments` completes the pending and the lost credits and debits.
+
+    Attributes:
+        on_restore: Called after each restore of the ledger, also if another worker has handled it.
+    """
 
     def __init__(self, teams: Customers, retry_payments: Callable[[], Awaitable[object]]) -> None:
+        self.on_restore: Callable[[], None] = lambda: None
         self._teams = teams
         self._retry_payments = retry_payments
         self._epoch: int | None = None  # of the last restore of the ledger that was handled
@@ -98,6 +103,7 @@ class RestoreHandler:
                     epoch = restore.epoch if restore else epoch
                     if not repair.needs_register_key:  # else the next start goes on
                         await to_thread(audit_log.notify, database, _HANDLED, str(epoch), "")
+            self.on_restore()
         self._epoch = epoch
 
 

@@ -43,6 +43,7 @@ MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
 START_AFTER_S: Final = 2.0  # so that the first calls need not wait for the checks
 _REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
 _PENDING_S: Final = 300  # as in deploy/prometheus/alerts.yml
+_LOSS_NOTICE_NS: Final = 4 * DAY_NS
 _RESTORE_NOTICE_NS: Final = 4 * DAY_NS  # a restore decision is valid for three days
 
 
@@ -95,6 +96,7 @@ class Watchdog:
             "the providers' prices and counts": self._check_offers,
             "the webhook": self._check_webhook,
             "restores": self._check_restores,
+            "lost changes": self._check_lost_changes,
             "the gateway's expiries": partial(self._scan, scan.gateway_expiries),
             "the customers' expiries": partial(self._scan, scan.customer_expiries),
         }
@@ -261,11 +263,13 @@ class Watchdog:
                 if not self._catalog.settings.console:
                     kind = ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE
                 found.note(kind.of(time=format_instant(restore.epoch)))
-                await self._check_lost_changes(found, since_s=restore.epoch // 10**9)
 
-    async def _check_lost_changes(self, found: CheckResults, since_s: int) -> None:
+    async def _check_lost_changes(self, found: CheckResults) -> None:
         read = partial(audit_log.latest, self._database.blocking, LOST_CHANGE, MAX_LISTED)
+        since_ns = 0  # only a console can mark a loss as done
+        if not self._catalog.settings.console:
+            since_ns = self._client.now_ns() - _LOSS_NOTICE_NS
         for each in await self._database.run(read):
-            if each.time >= since_s:
+            if each.time * 10**9 >= since_ns:
                 values = {"customer": each.subject, "entry": each.number}
                 found.note(ProblemKind.CHANGE_LOST.of(**values, advice=each.text("problem")))

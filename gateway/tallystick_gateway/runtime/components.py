@@ -278,13 +278,13 @@ async def _start_reloader(parts: Components, worker: Worker) -> Reloader:
         syncs_replicas=worker.index == 0 and database.blocking.is_remote,
     )
 
-    async def after_outage() -> None:
-        await parts.restores.catch_up()
+    def forget_names() -> None:
         if quotes:
             quotes.names.expire()
             reloader.invalidate()
 
-    parts.holds.health.before_resuming = after_outage
+    parts.restores.on_restore = forget_names
+    parts.holds.health.before_resuming = parts.restores.catch_up
     if quotes:
         quotes.names.registrant = NameOwner(client, database.blocking, parts.catalog.settings)
     await reloader.start()

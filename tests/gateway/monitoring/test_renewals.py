@@ -459,11 +459,11 @@ async def test_the_commission_resumes_its_search_and_follows_a_restore(place, mo
 
     await asyncio.to_thread(restore)
     await totals_are(4 * a.cost() - 30)
+    async with cured(hub.directory, ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE):
+        monkeypatch.setattr(watchdog, "_RESTORE_NOTICE_NS", 0)
     async with cured(hub.directory, ProblemKind.CHANGE_LOST, "of late is lost") as problem:
         await seller(place, "revoke", "late")
         assert dismiss(ApiKeys(hub.directory).database, problem.id)
-    async with cured(hub.directory, ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE):
-        monkeypatch.setattr(watchdog, "_RESTORE_NOTICE_NS", 0)
     assert "totals of lab-a are recomputed" in caplog.text
     assert members.all()[1].totals == released
     await until(lambda: ApiKeys(hub.directory).get("m").mandates[0][1] == mandate.hex())

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack, closing
+from unittest.mock import Mock
 
 import pytest
 from tests.gateway.top_up.conftest import Shop, on_both
@@ -134,6 +135,18 @@ async def test_a_lost_customer_comes_back_once_the_gateway_can_register_it(shop:
     await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
     team = await shop.customers.customer("new")
     assert (team.state, (await shop.customers.account(team)).available) == ("paused", 40)
+
+
+async def test_every_worker_learns_of_a_restore_without_an_outage(shop: Shop):
+    handlers = [RestoreHandler(shop.customers, shop.top_ups.retry_pending) for _ in range(2)]
+    for handler in handlers:
+        await handler.catch_up()
+        handler.on_restore = Mock()
+    async with shop.losing_records():
+        pass
+    for handler in handlers * 2:
+        await handler.catch_up()
+        handler.on_restore.assert_called_once()
 
 
 async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
