@@ -16,6 +16,7 @@ import pytest
 from tests.cluster.nodes import until
 from typer.testing import CliRunner
 
+from tallystick import SigningKey
 from tallystick.cli import app
 from tallystick.errors import TallystickError
 from tallystick.profile import load_profile
@@ -161,6 +162,18 @@ def test_a_founder_sends_and_receives_no_secrets() -> None:
 
 def text_of(line: str) -> str:
     return CliRunner().invoke(app, line.split(), catch_exceptions=False).stdout
+
+
+def test_prepare_says_whose_each_operator_key_is() -> None:
+    # The genesis sorts its operators, so low keys come before the new one.
+    requested, added, *_ = sorted(SigningKey(bytes([n]) * 32).public_key.hex() for n in range(256))
+    run(f"node request node --raft-id 2 --operator {requested}")
+    options = f"--request node/request.json --operator {added} --quorum 2"
+    shown = text_of(f"prepare ledger {THREE} {options}")
+    own = load_profile("ledger").read_signer().public_key.hex()
+    assert f"{own} (yours)" in shown
+    assert f"{requested} (request of node 2)" in shown
+    assert f"{added}\n" in shown
 
 
 @pytest.mark.thorough

@@ -366,8 +366,8 @@ def _build_report(
     genesis = bundles[1].genesis
     ports, ledger_id = node_ports(plan.places), genesis.ledger_id.hex()
     notes = {key: f"request of node {each}" for key, each in plan.requested_operators.items()}
-    if plan.needs_operator_key:
-        notes[genesis.operators[0]] = "yours"
+    given = {*plan.terms.operators, *plan.requested_operators}
+    notes |= {key: "yours" for key in genesis.operators if key not in given}
     nodes = [
         {
             "raft_id": raft_id,
