@@ -271,7 +271,7 @@ def _without_ledger(monkeypatch):
     monkeypatch.setattr(BackupWriter, "_copy_ledger", lambda _: None)
 
 
-@pytest.mark.usefixtures("_without_ledger")
+@pytest.mark.usefixtures("_without_ledger", "_without_nodes")
 def test_copies_follow_changes_are_bounded_and_never_take_in_damage(world):
     assert world.back_up().copy_number == 2
     world.host.succeed("gateway rotate bob")
@@ -282,7 +282,22 @@ def test_copies_follow_changes_are_bounded_and_never_take_in_damage(world):
     assert len([*world.location.glob("shop/copy-*")]) == limits.COPY_COUNT
     world.damage(world.location / "shop/copy-2", "truncated")
     assert world.back_up().copy_number == 7
+
+    settings = world.shop.gateway / "gateway.toml"
+    intact = settings.read_bytes()
+    with closing(BackupWriter(world.shop)) as writer:
+        writer.run_round()
+        settings.write_bytes(intact + b"\n[routes.damaged]\nmax_outpud = 1\n")
+        (world.shop.gateway / "tokenizer.json").write_text("8")
+        writer.run_round()
+    assert "routes.damaged" in world.shop.progress.error
+    files = world.files.newest_copy().decrypt(world.shop.operator_key(""))
+    assert (files["gateway/gateway.toml"], files["gateway/tokenizer.json"]) == (intact, b"8")
     before = contents_of(world.location)
+    assert world.start("shop", None)[0] == 0
+    assert "routes.damaged" in world.back_up().error
+    settings.write_bytes(intact)
+
     for path in world.shop.gateway.glob("gateway.db-*"):
         path.unlink()
     for name, message in (("gateway.db", "lost"), ("meter.key", "meter.key")):
@@ -379,6 +394,23 @@ def test_a_fresh_heartbeat_stops_a_clone_but_not_a_restart(world):
     copy(world.host.shop, world.host.home / "clone")
     Fence(world.shop).write_heartbeat(is_running=True)
     assert "still runs" in world.start("shop --dir clone", None)[1]
+    assert world.start("shop", None)[0] == 0
+
+    killed, original = world.files.read_heartbeat(), Fence(world.shop)
+    for name in ("last-heartbeat", "backup-progress.json"):
+        world.damage(name, "deleted")
+    for offset_s in (-10, 0, 3600, 3600):  # replays, also after the clock was set back
+        time_ns = killed.time_ns + offset_s * 10**9
+        world.files.write_heartbeat(killed.model_copy(update={"time_ns": time_ns}))
+        original.write_heartbeat(is_running=True)
+
+    clone = Fence(Shop(world.host.home / "clone"))  # as if it had missed the heartbeat at its start
+    for fence in (clone, original, clone, original):
+        fence.write_heartbeat(is_running=True)
+    with pytest.raises(fencing.ShopReplacedError):
+        clone.write_heartbeat(is_running=True)
+    original.write_heartbeat(is_running=False)
+    assert "already running" in world.start("shop --dir clone", None)[1]
     assert world.start("shop", None)[0] == 0
 
 

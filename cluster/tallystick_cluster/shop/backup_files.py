@@ -47,6 +47,7 @@ class Heartbeat(BaseModel, frozen=True):
     """A shop's sign of life. `restored_ns` and `released_ns` come from its `ShopState`.
 
     A shop that changes to another backup leaves that `next_location` in its last heartbeat.
+    `started_ns` identifies the run, which is all that tells a shop from a clone of its disk.
     """
 
     time_ns: int
@@ -56,6 +57,7 @@ class Heartbeat(BaseModel, frozen=True):
     released_ns: int
     progress: Progress
     next_location: str = ""
+    started_ns: int = 0
 
     def fresh_for_s(self, now_ns: int) -> int:
         """Returns for how much longer the shop must be assumed to run, or 0."""

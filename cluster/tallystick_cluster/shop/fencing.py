@@ -1,7 +1,8 @@
 """Keeps two shops from selling with one backup.
 
 A restore or a copy refuses to start while the heartbeat is fresh, and a shop stops when it finds
-its successor. A backup that cannot be reached decides nothing.
+its successor. If two clones of a disk run at once, the clone that started later stops. A backup
+that cannot be reached decides nothing.
 """
 
 import socket
@@ -41,6 +42,8 @@ class Fence:
         self._shop = shop
         self._state = shop.state
         self._genesis = Genesis.decode(shop.layout.genesis)
+        self._started_ns = time.time_ns()
+        self._rival_heartbeat_ns = 0
 
     @cached_property
     def files(self) -> BackupFiles:
@@ -85,8 +88,20 @@ class Fence:
         """Writes the last heartbeat of a shop that goes on with another backup."""
         self._write(reached, is_running=False, next_location=next_location)
 
+    def _yield_to_earlier_run(self, heartbeat: Heartbeat) -> None:
+        """Raises `ShopReplacedError` if a run that started before this run is still writing.
+
+        That takes two heartbeats. After the clock was set back, the last heartbeat of this
+        directory's previous run also seems to overlap with this run.
+        """
+        if heartbeat.is_running and heartbeat.started_ns < self._started_ns < heartbeat.time_ns:
+            if 0 < self._rival_heartbeat_ns < heartbeat.time_ns:
+                raise self._retire(f"This shop was already running on {heartbeat.host}")
+            self._rival_heartbeat_ns = self._rival_heartbeat_ns or heartbeat.time_ns
+
     def _write(self, reached: Progress, *, is_running: bool, next_location: str = "") -> None:
-        self.require_not_replaced()
+        if last := self.require_not_replaced():
+            self._yield_to_earlier_run(last)
         if not self.files.exists():
             return
         heartbeat = Heartbeat(
@@ -97,6 +112,7 @@ class Fence:
             released_ns=self._state.released_ns,
             progress=reached.model_copy(update={"error": ""}),  # an error may quote a setting
             next_location=next_location,
+            started_ns=self._started_ns,
         )
         with suppress(OSError):  # a restart after a crash then has to wait
             write_text(self._shop.heartbeat_file, f"{heartbeat.time_ns}\n")
