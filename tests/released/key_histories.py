@@ -107,16 +107,33 @@ class History:
 
 
 def remove_before_the_team_changes(keys, seed):
-    """The key `removed` has its own rate limit, and the terms that its team once had."""
+    """The key `removed` has the terms that its team had at its removal. Its rate limit is its own,
+    although the team has the same value for a while, both earlier and later.
+    """
     team = History(keys, seed).team
     main = teams.NewMember("*", {}, "changed", "", Restrictions(regions=["eu"]), True)
     for new in (main, teams.NewMember("ann", {}, "removed", "", Restrictions(rate_limit=5))):
         key = teams.new_key(team, new, members.keys_of(keys, team.account).get("*"))
         members.issue(keys, team, [(teams.new_member(team, new.identity), key, {})])
     keys.set_discount("changed", 2_000)
+    for name, rate_limit in (("changed", 5), ("changed", 0), ("removed", 5)):
+        keys.restrict(name, Restrictions(rate_limit=rate_limit))
     keys.revoke("removed")
+    for rate_limit in (5, 0):
+        keys.restrict("changed", Restrictions(rate_limit=rate_limit))
     keys.set_discount("changed", 0)
     keys.restrict("changed", Restrictions(models=["a"], regions=["us"]))
+
+
+def overrule_a_lead(keys, seed):
+    """A lead sets the models and the expiry of the key `overruled`. The seller sets new models."""
+    team = History(keys, seed).team
+    for identity, name in (("*", "lead"), ("ann", "overruled")):
+        key = teams.new_key(team, teams.NewMember(identity, {}, name, is_lead=True), None)
+        members.issue(keys, team, [(teams.new_member(team, identity), key, {})])
+    with audit_log.acting_as("customer:lead"):
+        keys.restrict("overruled", Restrictions(models=["a"], expires_at=5))
+    keys.restrict("overruled", Restrictions(models=["b"]))
 
 
 def main(directory, count):
@@ -125,6 +142,7 @@ def main(directory, count):
         for seed in range(count):
             History(keys, seed).run()
         remove_before_the_team_changes(keys, count)
+        overrule_a_lead(keys, count + 1)
     found = [
         asdict(key) | {"first_key": members.first_keys(keys.database, key.account).get(key.member)}
         for key in keys.all()

@@ -41,6 +41,9 @@ def test_no_key_gains_or_loses_anything(tmp_path, customer_count):
         if first_key:  # the ledger counts the member's spending on this key
             assert members.find(keys.database, key.member_id).first_key == first_key
 
+    overruled = members.find(keys.database, keys.get("overruled").member_id)
+    assert ([*overruled.terms], [*overruled.lead_terms]) == (["models"], ["expires_at"])
+
     team = customers.get(keys.database, "changed")
     returning = enrolment.identify(keys.database, team, [NewMember("ann", name="again")])
     enrolment.issue(keys.database, team, returning)

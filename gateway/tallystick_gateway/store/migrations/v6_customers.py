@@ -11,7 +11,7 @@ inherited, and follows the team's current terms if it is created again.
 
 import hashlib
 import json
-from collections import defaultdict
+from collections import ChainMap, defaultdict
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -61,14 +61,23 @@ CREATE TABLE customer_leases (
 
 @dataclass(slots=True)
 class _History:
-    """What the audit log says about the API keys with one tag. `former_terms` has each
-    field and value that a change has replaced.
+    """What the audit log says about the API keys with one tag.
+
+    Attributes:
+        former_terms: The values that each change has replaced, by the number of its entry.
+        revocation: The number of the entry of the last revocation.
     """
 
     made_at: int = 0
     made_by: str = ""
     set_by_leads: set[str] = field(default_factory=set)
-    former_terms: list[tuple[str, Any]] = field(default_factory=list)
+    former_terms: dict[int, _Row] = field(default_factory=dict)
+    revocation: int = 0
+
+    def replaced_since(self, number: int) -> _Row:
+        """Returns the terms that have changed since an entry, with their values at that entry."""
+        later = [terms for changed, terms in self.former_terms.items() if changed > number]
+        return dict(ChainMap(*later))
 
 
 def migrate(migration: Migration) -> None:
@@ -105,18 +114,20 @@ def _read_history(entries: list[_Row]) -> dict[str, _History]:
     found: dict[str, _History] = defaultdict(_History)
     tags: dict[str, str] = {}  # by the names that keys had at the time
     for entry in sorted(entries, key=lambda row: row["number"]):
-        if entry["action"] not in {"key.created", "key.rotated", "key.changed"}:
+        if entry["action"] not in {"key.created", "key.rotated", "key.changed", "key.revoked"}:
             continue
         details = json.loads(entry["details"])
         tag = tags[entry["subject"]] = details["tag"]
         role, _, login = entry["actor"].partition(":")
         lead = tags.get(login.partition(":")[0], "") if role == "customer" else ""
-        found[tag].former_terms.extend(details.get("before", {}).items())
+        found[tag].former_terms[entry["number"]] = details.get("before", {})
         if entry["action"] == "key.created":
             set_by_leads = {*_SET_BY_LEADS} if lead else set()
             found[tag] = _History(entry["time"], lead, set_by_leads, found[tag].former_terms)
         elif entry["action"] == "key.rotated":
             found[tag].made_by = found[tag].made_by if lead == tag else lead
+        elif entry["action"] == "key.revoked":
+            found[tag].revocation = entry["number"]
         elif lead:
             found[tag].set_by_leads |= _SET_BY_LEADS.intersection(details["after"])
         else:
@@ -141,10 +152,10 @@ def _named_members(
         member = found.get((account, identity))
         if member is None or (not key["revoked_at"] and key["seed"] != member["seed"]):
             member = _new_member(key["tag"], key, b"" if key["revoked_at"] else key["seed"])
-        inherited = [*customers[account]["terms"].items()]
+        inherited = dict(customers[account]["terms"])
         if key["revoked_at"] and (main := newest.get((account, _MAIN))):
-            inherited += history[main["tag"]].former_terms
-        own = {x: key[x] for x in _TERMS if key[x] and (x, key[x]) not in inherited}
+            inherited |= history[main["tag"]].replaced_since(history[key["tag"]].revocation)
+        own = {name: key[name] for name in _TERMS if key[name] and key[name] != inherited.get(name)}
         by_leads = history[key["tag"]].set_by_leads
         found[account, identity] = member | {
             "identity": identity,
