@@ -368,7 +368,8 @@ class Teams:
             rows = await self.client.limits(signer=signer)
             limited = {row.subject.hex() for row in rows if row.amount < UNLIMITED}
             member = await to_thread(members.find, self.database, key.member_id)
-            if member and member.first_key in limited and signer.public_key.hex() not in limited:
+            is_limited = member and limited & {member.first_key, member.spend_key}
+            if is_limited and signer.public_key.hex() not in limited:
                 raise InvalidArgument(
                     f"The SPEND key of {name} has a spending limit, but the new one has none.",
                     advice="Its owner sets one with `tallystick limit set --of-key`.",

@@ -118,6 +118,12 @@ async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_in
     with pytest.raises(InvalidArgument, match="the new one has none"):
         await service.attach("acme", set(), unlimited)
 
+    await service.set_budget(team, "acme", {"daily": None, "total": None})
+    current = LimitOf.key(service.keys.payer_of("acme").signer.public_key)
+    await service.client.limits.set(current, await service.unit(), 500, signer=owner)
+    with pytest.raises(InvalidArgument, match="the new one has none"):
+        await service.attach("acme", set(), unlimited)
+
 
 async def test_key_for_an_account_keeps_its_spending_within_the_cap_on_anchors(seller, monkeypatch):
     monkeypatch.setattr(limits, "MAX_UNNAMED_ANCHORS", 1)
@@ -222,6 +228,14 @@ async def test_lead_cannot_escape_the_sellers_restrictions(seller):
     for each in (found["lead"], found[ANN], found["new"]):
         assert (each.key.models, each.key.expires_at, each.budget) == (("a",), LATER, {})
     assert service.rotate_key(found["new"].key, lead)
+
+
+async def test_a_lead_passes_its_limits_on_routing_to_the_members_that_it_adds(seller):
+    service, (team, _) = seller.service, await seller.team()
+    lead = await add_lead(service, team, providers=["lab"], regions=["eu"], max_price="input=2")
+    await service.add(team, [NewMember(ANN)], lead)
+    key = await service.key_of(team, ANN)
+    assert (key.providers, key.regions, key.max_price) == (("lab",), ("eu",), "input=2")
 
 
 async def test_logins_reach_only_the_members_that_they_lead(seller):
