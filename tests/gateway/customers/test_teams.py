@@ -64,6 +64,7 @@ async def test_members_get_the_default_budget_and_the_teams_restrictions(seller)
     service = seller.service
     team, _ = await seller.team(restrictions=Restrictions(models=("a", "b"), rate_limit=9))
     await service.set_default_budget(team, {"daily": 7})
+    await service.set_default_budget(team, {"total": 70})  # leaves the daily budget alone
     team = await service.customer("acme")
     await service.add(
         team, [NewMember("x"), NewMember("y", restrictions=Restrictions(models=["b"]))]

@@ -46,7 +46,7 @@ from tallystick_gateway.store import (
 from tallystick_gateway.store.admission import claim_payment
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.directory import lock_directory, replica_id
+from tallystick_gateway.store.directory import REPLICA_MARKER, lock_directory, replica_id
 from tallystick_gateway.store.float_cache import FloatCache
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.logins import Logins
@@ -230,6 +230,13 @@ def test_only_a_live_worker_of_a_replica_prevents_an_upgrade(old):
         run(old, "upgrade-database")
     sql(old, "DELETE FROM worker_status WHERE name = 'live'")
     assert_whole(SECRETS, reopen(old))
+
+
+@pytest.mark.parametrize("kind", [POSTGRESQL])
+def test_a_replica_does_not_upgrade_by_itself(old):
+    (old.directory / REPLICA_MARKER).touch()
+    with pytest.raises(ConfigurationError, match="start the first gateway"):
+        reopen(old)
 
 
 @on_both
