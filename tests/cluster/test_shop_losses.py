@@ -293,10 +293,13 @@ def test_copies_follow_changes_are_bounded_and_never_take_in_damage(world):
     assert "routes.damaged" in world.shop.progress.error
     files = world.files.newest_copy().decrypt(world.shop.operator_key(""))
     assert (files["gateway/gateway.toml"], files["gateway/tokenizer.json"]) == (intact, b"8")
-    before = contents_of(world.location)
     assert world.start("shop", None)[0] == 0
-    assert "routes.damaged" in world.back_up().error
+    progress = world.back_up()
+    assert "routes.damaged" in progress.error
+    assert progress.copy_number == 9  # a disabled route does not stop the database's copies
     settings.write_bytes(intact)
+    world.back_up()
+    before = contents_of(world.location)
 
     for path in world.shop.gateway.glob("gateway.db-*"):
         path.unlink()

@@ -127,9 +127,8 @@ class BackupWriter:
             files |= {name: self._shop_files[name] for name in contents.CONNECTION_FILES}
         if error := contents.route_error(self._shop):
             self._update(error=self._progress.error or f"{contents.SETTINGS}: {error}")
-            if not self._shop_files:
-                return
-            files[contents.SETTINGS] = self._shop_files[contents.SETTINGS]
+            if self._shop_files:  # otherwise the shop has started without that route
+                files[contents.SETTINGS] = self._shop_files[contents.SETTINGS]
         self._shop_files = files
         for node in layout.nodes:
             self._node_files |= contents.read_node_files(layout.node_directory(node.raft_id))
