@@ -109,6 +109,8 @@ class Upstreams:
         self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), CpuBudget()  # outside calls
         self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
+        # These servers announce keep-alive but close after a stream, which can fail the next call.
+        self._closing_after_streams: set[str] = set()
 
     async def __aenter__(self) -> Self:
         return self
@@ -210,7 +212,9 @@ class Upstreams:
             headers["X-Request-Id"] = request.id if attempt else f"{request.id}-probe"
         if "anthropic-version" in headers and route.secret:
             headers["x-api-key"] = route.secret
-        return await self._session(route).post(
+        if body.get("stream") and route.upstream in self._closing_after_streams:
+            headers["Connection"] = "close"
+        response = await self._session(route).post(
             url,
             data=_JsonBody(dumps(body), attempt or Attempt()),
             headers=headers,
@@ -218,6 +222,9 @@ class Upstreams:
             proxy=_http_settings(route.upstream).proxy,
             ssl=_http_settings(route.upstream).tls or True,
         )
+        if response.headers.get("Server") == "llama.cpp":
+            self._closing_after_streams.add(route.upstream)
+        return response
 
     def body_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamBody:
         return UpstreamBody(response, request.share or ResponseBudget(*self._budgets, ""))
