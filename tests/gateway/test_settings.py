@@ -45,6 +45,7 @@ ALL = {
     "account": TEXT,
     "database": TEXT,
     "cors_origins": [],
+    "max_provider_output": 9,
     "publish_prices": False,
     "routes": {TEXT: ROUTE, "a.b/c": {"max_output": 1, "order": "price"}},
     "console": CONSOLE,

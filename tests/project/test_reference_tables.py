@@ -22,6 +22,7 @@ BUILDERS = {
     "forbidden": (0, 403),
     "rate_limited": (2, 429),
 }
+METRIC_IMPORT = re.compile(r"prometheus_client.* import (\([^)]*|.*)(Counter|Gauge|Histogram)")
 CODE = re.compile(r"[a-z]+(_[a-z0-9]+)+")
 
 
@@ -66,7 +67,7 @@ def test_metrics_are_created_only_where_the_reference_finds_them(repository_root
         path.relative_to(repository_root).as_posix()
         for server in ("node", "gateway", "console", "bridge")
         for path in (repository_root / server).rglob("*.py")
-        if re.search(r"prometheus_client.* import .*(Counter|Gauge|Histogram)", path.read_text())
+        if METRIC_IMPORT.search(path.read_text())
     }
     assert creating == {f"{x}/tallystick_{x}/metrics.py" for x in ("node", "gateway", "bridge")}
 

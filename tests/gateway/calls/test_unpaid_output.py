@@ -17,6 +17,7 @@ from tallystick import Meter
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import CHAT
 from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.errors import ApiError
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
 AT_END = {"running_usage": False}
@@ -151,7 +152,8 @@ def test_checking_tool_choice_takes_linear_time(place):
     """A quadratic check would take half an hour for this, and run into the test's timeout."""
     body = MODEL | {"messages": HELLO, "tools": [{"type": "a"}] * 90_000}
     body["tool_choice"] = {"mode": "auto", "tools": [{"type": "b"}] * 90_000}
-    assert "tool_choice" not in CHAT.parse(body, place.settings().routes).fields
+    with pytest.raises(ApiError, match="only server-side tools"):
+        CHAT.parse(body, place.settings().routes)
 
 
 async def test_unauthenticated_request_gets_401_and_its_connection_is_closed(place):

@@ -20,9 +20,10 @@ def page(repository_root: Path) -> str:
     return (repository_root / "docs/guides/top-up.md").read_text(encoding="utf-8")
 
 
-def test_guide_lists_every_setting(page: str):
+def test_reference_lists_every_setting(repository_root: Path):
+    page = (repository_root / "docs/reference/settings.md").read_text(encoding="utf-8")
     names = {*TopUp.model_fields, *Stripe.model_fields, *PaymentLink.model_fields}
-    assert names <= {*re.findall(r"`(\w+)`", page)}
+    assert names <= {*re.findall(r"[`.](\w+)[`\]]", page)}
 
 
 @pytest.mark.cluster
