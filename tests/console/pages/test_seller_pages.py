@@ -208,5 +208,5 @@ def test_the_seller_sees_an_offer_accepts_it_pauses_and_removes_the_provider(sho
 def test_a_provider_is_not_active_before_it_has_a_price(shop):
     shop.run(shop.hub.join("unpriced", (1, 1), {"prices": None}, commission=COMMISSION))
     seller = shop.staff("seller")
-    eventually(lambda: "lab-aActive" in text(seller.page("/providers")))
-    assert "unpricedNo price in effect yet" in text(seller.page("/providers"))
+    eventually(lambda: "lab-a Active" in text(seller.page("/providers")))
+    assert "unpriced No price in effect yet" in text(seller.page("/providers"))
