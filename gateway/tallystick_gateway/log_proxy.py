@@ -157,7 +157,14 @@ class _Call:
         return usage if "output_tokens" in usage else {"completion_tokens": 0} | usage
 
     def lower_bounds(self, request: Json) -> Json:
-        """Returns what `reconcile` needs for a stream that the hub's customer may have stopped."""
+        """Returns what `reconcile` needs for a stream that was stopped or not fully counted."""
+        if self.events and self.usage.keys() == {"output_tokens"} and self.status == 200:
+            # llama.cpp omits `message_start` if the first token is only a part of a character.
+            return {
+                "uncounted": "prompt",
+                "min_output_tokens": self.usage["output_tokens"],
+                "min_prompt_tokens": _prompt_words(request) // _WORDS_PER_TOKEN,
+            }
         is_short = time.monotonic() - self.started_at < limits.DRAIN_S
         if not (self.events and self.has_text) or (self.status == 200 and is_short):
             return {}

@@ -183,6 +183,15 @@ async def test_the_output_limit_is_logged_unless_a_field_may_override_it(tmp_pat
     assert json.loads((tmp_path / "log").read_text())["max_tokens"] == limit
 
 
+async def test_only_a_stream_with_counted_output_may_lack_its_prompts_count(tmp_path):
+    text = {"type": "content_block_delta", "delta": {"text": "北京"}}
+    usage, end = {"type": "message_delta", "usage": {"output_tokens": 16}}, {"type": "message_stop"}
+    request = await logged(tmp_path, [text, usage, end], prompt="word " * 40)
+    assert (request.is_owed, request.is_interrupted) == (True, True)
+    assert (request.min_prompt_tokens, request.min_output_tokens) == (10, 16)
+    assert not (await logged(tmp_path, [text, end])).is_interrupted
+
+
 @pytest.mark.parametrize(("stall_s", "min_output"), [(0, 29), (60, 33)])
 async def test_an_interrupted_stream_has_lower_bounds_without_its_last_seconds(
     tmp_path, monkeypatch, stall_s, min_output

@@ -98,7 +98,7 @@ class Request:
         model: The requested model, or empty.
         events: How many events of a stream the hub received, or 0 if unknown.
         has_output_count: Whether the line states its output tokens, even 0.
-        is_interrupted: Whether the status is a failure or a disconnect.
+        is_interrupted: Whether the call failed, was stopped, or lost its prompt's count.
         min_prompt_tokens: A lower bound on a prompt that the server has not counted.
         min_output_tokens: A lower bound on the output that the hub must have delivered, or None.
     """
@@ -253,7 +253,7 @@ def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Req
         _first_present(fields, ("model",)),
         events,
         bool(output or _STATES_OUTPUT.search(stated)),
-        is_interrupted,
+        is_interrupted or fields.get("uncounted") == "prompt",
         _count(fields, "min_prompt_tokens") or 0,
         _count(fields, "min_output_tokens"),
     )
