@@ -20,7 +20,7 @@ from tallystick_node.throttle import Throttle
 
 @planted(says="knows to be replaced", scene=members.a_voter_has_a_slow_kernel)
 def guard_1_nodes_stand_before_they_know_who_votes(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(CampaignGuard, "is_allowed", lambda _: True)
+    patch.setattr(CampaignGuard, "is_allowed", lambda *_: True)
 
 
 @planted(says="durable on . of 3 disks", scene=members.a_change_waits_for_the_kernel)
