@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tallystick_ledger.errors import LedgerError
@@ -195,12 +196,15 @@ def transport_identity(certificate_pem: bytes) -> bytes:
     node.
 
     Raises:
-        ValueError: The input is not a PEM certificate.
+        ValueError: The input is not a PEM certificate with a supported key.
     """
     certificate = x509.load_pem_x509_certificate(certificate_pem)
-    return hashlib.sha256(
-        certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    ).digest()
+    try:
+        key = certificate.public_key()
+    except UnsupportedAlgorithm as error:
+        raise ValueError(str(error)) from error
+    encoded = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(encoded).digest()
 
 
 @dataclass(frozen=True, slots=True)
