@@ -123,7 +123,7 @@ MAX_IDENTITY_CHARACTERS: Final = 255  # as for an OpenID Connect subject
 # By default the ledger allows a principal 1,000 keys and 4,096 limits. A member takes one key and
 # up to three limits.
 MAX_TEAM_MEMBERS: Final = 900
-# Of a principal's remaining keys, so many preserve the spending of members without an identity.
+# The most ledger keys per principal that preserve the spending of members without an identity.
 MAX_UNNAMED_ANCHORS: Final = 50
 # A staff list, checked before it is parsed. It may also have empty rows and disabled accounts.
 MAX_IMPORT_CHARACTERS: Final = 1_000_000

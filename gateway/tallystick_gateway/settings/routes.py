@@ -161,7 +161,7 @@ class Route(Section):
 
     @classmethod
     def invalid(cls, error: str) -> Self:
-        """Returns a paused route that stands in for an invalid table of the settings file."""
+        """Returns a paused placeholder route for an invalid table of the settings file."""
         route = cls(max_output=0, order="price", paused=True)
         route._error = error
         return route
