@@ -54,7 +54,7 @@ class Recount:
                 )
         try:
             reported = hold.cost(used.usage)
-            excess = max(0, reported - hold.cost(fair))
+            excess = 0 if fair == used.usage else max(0, reported - hold.cost(fair))
             cost = CallCost(reported, _cost_of_groups(used.usage, checked, hold), excess)
         except TallystickError:  # a rate card with a gap; the charge reports it
             return used

@@ -7,6 +7,7 @@ own. These are statistics, not money, so they are floats.
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -111,10 +112,10 @@ class CountRatio:
         if customer == BY_X402 or history is None or history.whole.calls < limits.RATIO_CALLS:
             return listed
         inflation = round(history.whole.reported / history.whole.fair, 2)
-        try:
-            return max(listed, price(history.spread(plain))) * inflation
-        except Unpriced:  # a newer rate card has a gap for one of the meters
-            return listed * inflation
+        if (spread := history.spread(plain)) != plain:
+            with suppress(Unpriced):  # a newer rate card has a gap for one of the meters
+                return max(listed, price(spread)) * inflation
+        return listed * inflation
 
     @property
     def shown(self) -> float | None:
