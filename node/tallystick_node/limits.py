@@ -420,6 +420,10 @@ MAX_METADATA_BYTES: Final = 8 * _KIB
 # larger one only lets clients fill memory (measured: 16 MiB let 60 streams hold 940 MiB, at 1.2
 # GiB/s; this value reaches 2 GiB/s).
 UNREAD_STREAM_BYTES: Final = 64 * _KIB
+# New calls that wait inside gRPC for the event loop, each with at most one unread window. Beyond
+# this, gRPC cancels calls whoever sent them. Its default of 1,000 is below `MAX_OPEN_CALLS`, so one
+# host's burst would cancel other hosts' calls before its own quota applied.
+MAX_PENDING_CALLS: Final = 8_192
 CLIENT_SERVER_OPTIONS: Final = (
     # A Submit message plus overhead and headroom. gRPC's limit is only a backstop.
     ("grpc.max_receive_message_length", MAX_BLOCK_BODY_BYTES + 4 * _KIB),
@@ -431,6 +435,8 @@ CLIENT_SERVER_OPTIONS: Final = (
     # This feature also counts calls that just ended, and so resets legitimate ones. Per-connection
     # quotas bound the cost of calls instead (clients/grpc_server.py).
     ("grpc.http.overload_protection", 0),
+    ("grpc.server.max_pending_requests", MAX_PENDING_CALLS),
+    ("grpc.server.max_pending_requests_hard_limit", MAX_PENDING_CALLS),
     ("grpc.server_handshake_timeout_ms", HANDSHAKE_TIMEOUT_MS),
     ("grpc.max_connection_idle_ms", IDLE_CONNECTION_MS),
     ("grpc.max_connection_age_ms", MAX_CONNECTION_AGE_MS),

@@ -9,12 +9,12 @@ from typing import Any, Final
 import grpc
 import pytest
 from grpc import aio
-from tests.hostile.http2 import GOAWAY, HEADERS, RawConnection, grpc_message
+from tests.hostile.http2 import ACK, DATA, GOAWAY, HEADERS, PING, RawConnection, frame, grpc_message
 
 from tallystick_node.clients import grpc_server as client_port
 from tallystick_node.clients.access import RULES
 from tallystick_node.fair_queue import ConnectionTable
-from tallystick_node.limits import CLIENT_SERVER_OPTIONS, MAX_CONNECTION_STREAMS
+from tallystick_node.limits import CLIENT_SERVER_OPTIONS, MAX_CONNECTION_STREAMS, MAX_OPEN_CALLS
 
 METHOD: Final = "/a.B/Echo"
 
@@ -128,3 +128,26 @@ def _is_told_to_go(connection: RawConnection, *, patience_s: float = 20) -> bool
     while time.monotonic() < until_s and connection.pump(0.05):
         pass
     return any(kind == GOAWAY for kind, *_ in connection.seen)
+
+
+async def test_a_burst_of_calls_at_a_busy_node_cancels_no_call_of_another_host(monkeypatch):
+    """The calls wait inside gRPC, because this test blocks the event loop while it sends them."""
+
+    def open_calls(source: str, count: int) -> RawConnection:
+        connection = stack.enter_context(RawConnection(address, None, source=source))
+        for number in range(count):
+            connection.call(2 * number + 1, METHOD)
+        connection.send(frame(PING, 0, 0, bytes(8)))
+        while not any(kind == PING and flags & ACK for kind, flags, *_ in connection.seen):
+            assert connection.pump(0.002)
+        return connection
+
+    async with echoing(monkeypatch) as (address, _):
+        with contextlib.ExitStack() as stack:
+            for _ in range(MAX_OPEN_CALLS // MAX_CONNECTION_STREAMS + 1):
+                open_calls("127.0.0.2", MAX_CONNECTION_STREAMS)
+            payer, streams = open_calls("127.0.0.1", 20), range(1, 40, 2)
+            for stream in streams:
+                payer.data(stream, grpc_message(b"hello"), patience_s=30)
+            await asyncio.to_thread(payer.wait_for, DATA, len(streams))
+            assert {stream for kind, _, stream, _ in payer.seen if kind == DATA} == set(streams)
