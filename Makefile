@@ -13,6 +13,7 @@ PYTHON ?= $(or $(abspath $(wildcard $(OPTIMIZED_PYTHON))),$(shell \
 VENV := .venv
 BIN := $(VENV)/bin
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
+export HF_HUB_DISABLE_TELEMETRY := 1
 # Tests start hundreds of processes. Without cached bytecode, each would recompile its imports.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -297,7 +298,7 @@ $(REAL)/jupyter/.stamp:
 
 $(REAL)/%.gguf: tests/real/convert.py | $(REAL)/venv/.stamp
 	@echo "==> downloading and converting the $* model"
-	@HF_HUB_DISABLE_TELEMETRY=1 $(REAL)/venv/bin/python -m tests.real.convert $* $@
+	@$(REAL)/venv/bin/python -m tests.real.convert $* $@
 
 # Node looks for packages beside the script, so the script is copied there.
 $(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs package.json package-lock.json)

@@ -4,6 +4,7 @@ Encoding runs in a thread, so it keeps no other call waiting.
 """
 
 import asyncio
+import os
 from collections.abc import Iterable
 from functools import partial
 from importlib import import_module
@@ -36,6 +37,8 @@ class Tokenizer:
         Raises:
             ConfigurationError: It cannot be loaded, or `tokenizers` is missing or too old.
         """
+        # Otherwise the download describes this machine's software. It is read at the first import.
+        os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
         try:
             import tokenizers  # noqa: PLC0415 - an extra
         except ModuleNotFoundError as error:

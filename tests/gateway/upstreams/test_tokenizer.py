@@ -1,6 +1,8 @@
 """Prompt counts from the model's own tokenizer are never too low and rarely too high."""
 
 import json
+import os
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -149,3 +151,16 @@ async def test_unloadable_tokenizer_prevents_startup(
     settings = place.settings({"tokenizer": "." if content else "./none"})
     with pytest.raises(ConfigurationError, match=f"cannot be loaded: .*{reason}"):
         await Gateway(settings).__aenter__()
+
+
+@pytest.mark.thorough
+def test_the_download_library_sends_no_telemetry(folder: Path) -> None:
+    program = (
+        "from pathlib import Path\n"
+        "from tallystick_gateway.upstreams.tokenizer import Tokenizer\n"
+        "Tokenizer.load('.', Path())\n"
+        "from huggingface_hub import constants\n"
+        "assert constants.HF_HUB_DISABLE_TELEMETRY\n"
+    )
+    environment = {"PATH": os.environ["PATH"]}
+    subprocess.run([sys.executable, "-c", program], cwd=folder, env=environment, check=True)
