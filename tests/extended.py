@@ -10,13 +10,19 @@ import re
 from typing import Final
 
 _FULL_SIZES: Final = (
+    "ageing/test_ageing.py::*three_years",
     "cluster/test_catch_up.py::test_follower_catches_up_after_missing_100_mib[frozen]",
     "cluster/test_demo.py",  # CI runs `make demo`
+    "cluster/test_dev.py::test_sample_traffic",
     "cluster/test_economy.py",
     "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
+    "cluster/test_operator_campaign.py::test_backups_recovery_and_payments_work_after_every",
     "cluster/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
+    "cluster/test_recover.py::test_node_recovers_from_disk_loss_under_load",
     "cluster/test_shop_losses.py::*[full",
-    "differential/rules/test_check_order.py::test_two_violations*[spec-",
+    "differential/rules/test_check_order.py::test_two_violations",
+    "gateway/customers/test_campaign.py::*[200]",
+    "gateway/hub/test_campaign.py::*[128]",
     "gateway/top_up/test_restores.py::*[postgresql]",
     "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
     "operations/test_shop_hosts.py",
@@ -30,6 +36,21 @@ _FULL_SIZES: Final = (
     "real/test_models.py",  # CI has console/pages/test_models.py
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )
+# CI runs the same scenario with another database, distance, time zone or fault.
+_FURTHER_VARIANTS: Final = (
+    "cluster/test_backups_after_changes.py::test_a_restore_asks",
+    "cluster/test_backups_after_changes.py::test_a_restore_counts_a_new_voter",
+    "cluster/test_nat.py::test_payments_continue*[nat]",  # CI has operations/test_real_nat.py
+    "cluster/test_nat.py::test_payments_continue*[balancer]",
+    "cluster/test_write_failures.py::test_follower",  # CI has faults/test_failing_calls.py
+    "cluster/test_write_failures.py::test_nothing",
+    "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
+    "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[UTC]",
+    "gateway/top_up/test_debits.py::test_lost_debits*[postgresql]",
+    "simulator/test_scenes.py::test_scripted_scenarios_succeed_at_shorter_distances",
+    "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-30]",
+    "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-150]",
+)
 _FURTHER_SEEDS: Final = (
     "cluster/test_shop_losses.py::test_further_pairs",
     "core/test_raft_chaos.py",
@@ -37,6 +58,7 @@ _FURTHER_SEEDS: Final = (
     "released/test_key_migration.py::*[120]",
     "gateway/model_based/test_model.py::test_further_seeds",
     "simulator/test_claims.py::test_further_seeds",
+    "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-106",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-11",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-12",
     "simulator/test_watchers.py::test_further_seeds",
@@ -52,7 +74,7 @@ _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
 )
 _FUZZERS_AND_SWEEPS: Final = (
     "browser/test_console.py::test_pages_are_accessible_and_fit_a_phone_screen",
-    "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
+    "console/pages/test_pages.py::test_bad_queries_and_forms_get_no_server_error[9999",
     "console/pages/test_overview.py::test_further",
     "gateway/monitoring/test_problems.py::test_further",
     "differential/test_costs.py",
@@ -68,6 +90,7 @@ _FURTHER_INSTALLATIONS: Final = (
 )
 ENTRIES: Final = (
     *_FULL_SIZES,
+    *_FURTHER_VARIANTS,
     *_FURTHER_SEEDS,
     *_TESTS_OF_TESTS_AND_LOAD_TOOLS,
     *_FUZZERS_AND_SWEEPS,

@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 
 from tests.ageing import clock, coverage, operators
+from tests.ageing.__main__ import MIN_BURSTS
 from tests.ageing.hub import LOG, Hub
 from tests.ageing.ledger import Ledger
 from tests.ageing.pages import Pages
@@ -74,6 +75,25 @@ class Run:
             self.state.check()
             self.ledger.check_nodes()
             print(f"{month.last}: {self.replay.state.next_sequence_number - 1:,} records")
+        self._review_after_restart()
+
+    def age_one_burst(self) -> None:
+        """Makes one burst, and waits only until its rows are pruned and its log is deleted."""
+        self.hub.start()
+        self._jump_to(self.months[0].last)
+        self._burst()
+        archive = self.snapshots.archive
+        for days in (30, 120, 121, 122, 123):
+            self._jump_to(self.months[0].last + timedelta(days))
+            archive.pass_days([0])
+        archive.catch_up()
+        assert archive.first_local_sequence() > self.traffic.charges["card"]
+        self.traffic.burst()  # for the reports and pages about the present
+        self.hub.burst()
+        self._review_after_restart()
+        assert any(self.replay.deleted.values())
+
+    def _review_after_restart(self) -> None:
         self.hub.stop_and_delete_caches()
         self.ledger.restart()
         self.hub.start()
@@ -110,10 +130,12 @@ class Run:
         for reader in (self.log, self.reports, self.pages):
             reader.remember()
 
-    def conclude(self) -> None:
+    def check_coverage(self) -> None:
         with self.past.checking("coverage"):
             gaps = coverage.gaps(self.ledger, self.replay, self.segment_counts)
             assert not gaps, "; ".join(gaps)
+
+    def conclude(self) -> None:
         for log in (LOG, *self.ledger.directory.glob("node-*/node.log")):
             with self.past.checking(str(log)):
                 found = re.search(r"(?s)(Traceback|ERROR Unexpected).{,2000}", log.read_text())
@@ -129,9 +151,13 @@ class Run:
 def main(seed: int, burst_count: int) -> int:
     started_s = time.monotonic()
     with interrupt_on_signals(), ExitStack() as stack:
-        run = Run(stack, seed, burst_count)
+        run = Run(stack, seed, max(burst_count, MIN_BURSTS))
         try:
-            run.age()
+            if burst_count == 1:
+                run.age_one_burst()
+            else:
+                run.age()
+                run.check_coverage()
         except Exception:
             print(f"The hub's log ends with:\n{LOG.read_text()[-2_000:]}")
             run.ledger.check_nodes()

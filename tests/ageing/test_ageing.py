@@ -1,9 +1,13 @@
-"""A short run of the ageing test: the same years and coverage, with fewer bursts."""
+"""Short runs of the ageing test, with fewer bursts."""
 
 import pytest
 from tests.ageing.__main__ import MIN_BURSTS, run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1_800)]
+
+
+def test_responses_about_old_records_are_unchanged_after_four_months(tmp_path):
+    assert run(tmp_path, seed=0, bursts=1) == 0
 
 
 def test_responses_about_old_records_are_unchanged_after_three_years(tmp_path):

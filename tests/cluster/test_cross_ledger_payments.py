@@ -42,7 +42,7 @@ from tallystick.cross_ledger.route_offers import sign_offers
 from tallystick_ledger.proofs.cross_ledger import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 REFERENCES = itertools.count(1)
 PAYEE = "provider@north"
 AMOUNT, PRICE, FEE = 9_000, 1_273, 23  # 90 CNY are 12.50 USD; 1 % of that is 12.5 cents
@@ -158,7 +158,6 @@ def test_slow_relayer_leaves_the_payment_pending(
     assert alice.bridges.outcome(hold, raised.value.account, deadline_s=0).price == PRICE
 
 
-@pytest.mark.thorough
 def test_expired_hold_raises_payment_expired(world: World, alice: Client) -> None:
     world.swift.does, world.swift.changes = "nothing", {"margin_s": 0}
     before = world.balances()
@@ -304,7 +303,6 @@ def test_spend_key_pays_without_an_address_book(world: World, alice: Client) -> 
         assert bare.bridges.send(PAYEE, AMOUNT, from_account=account, signer=spender).price == PRICE
 
 
-@pytest.mark.thorough
 def test_payment_verifies_after_remote_membership_change(tmp_path: Path) -> None:
     with world_in(tmp_path) as world, Client.from_profile(world.south, key="alice") as alice:
         tallystick("cluster", "add", "--dir", world.north)
@@ -370,7 +368,6 @@ def test_repeating_the_payment_command_pays_once(world: World) -> None:
     assert world.balances() == after
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(("typed", "more", "pays"), [("n", (), 0), ("y", (), 1), ("n", ["-y"], 1)])
 def test_payment_command_asks_for_confirmation_on_a_terminal(
     world, monkeypatch, typed: str, more: tuple, pays: int

@@ -19,7 +19,7 @@ from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_ledger.codes import Code
 from tallystick_proto.v1 import ledger_pb2, ledger_pb2_grpc
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 @pytest.fixture(scope="module")

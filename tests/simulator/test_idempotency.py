@@ -22,6 +22,8 @@ from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.clients import idempotency_service
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsResponse, KeyedRecord
 
+pytestmark = pytest.mark.thorough
+
 PAID, NOT_PAID = ts.RowStatus.PAID, ts.RowStatus.NOT_PAID
 
 
@@ -192,7 +194,6 @@ async def test_not_found_never_covers_a_forgotten_key(payers):
         await payers.operator.send(ReferenceWindow(400 * DAY_NS, 1_000))
 
 
-@pytest.mark.thorough
 @simulated
 async def test_a_key_is_used_even_if_the_archive_is_unreachable(payers):
     simulation = payers.simulation

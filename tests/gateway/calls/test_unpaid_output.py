@@ -20,6 +20,8 @@ from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.errors import ApiError
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker
 
+pytestmark = pytest.mark.thorough
+
 AT_END = {"running_usage": False}
 
 

@@ -40,6 +40,8 @@ from tallystick_gateway import Gateway
 from tallystick_gateway.calls.x402 import X402
 from tallystick_ledger.records import Capture, Release, Reserve
 
+pytestmark = pytest.mark.thorough
+
 ACCOUNT = "agent.token"
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
 

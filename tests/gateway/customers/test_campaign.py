@@ -25,7 +25,7 @@ from tallystick_gateway.store.database import URL_VARIABLE
 from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-ZONE, CALLERS = "Asia/Shanghai", 200
+ZONE = "Asia/Shanghai"
 # The small budgets bind first, and the team's limit stops the others.
 BUDGETS = {f"m{x}": 200_000 if x < 10 else 2_000_000 for x in range(20)}
 LIMIT = 4_000_000
@@ -92,7 +92,8 @@ async def charges(service, team, boundary_ns: int) -> Counter:
     return found
 
 
-async def test_no_key_or_team_overspends(tmp_path, monkeypatch):
+@pytest.mark.parametrize("callers", [60, 200])
+async def test_no_key_or_team_overspends(tmp_path, monkeypatch, callers):
     month = datetime.now(ZoneInfo(ZONE)).replace(day=1, hour=0, minute=0, second=0, microsecond=0)
     boundary_ns, home = int(month.timestamp()) * 10**9, tmp_path / "ledger"
     async with AsyncExitStack() as stack:
@@ -125,7 +126,7 @@ async def test_no_key_or_team_overspends(tmp_path, monkeypatch):
         session = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(load.renew_keys())
-            for number in range(CALLERS):
+            for number in range(callers):
                 tasks.create_task(load.call_forever(session, f"m{number % 20}"))
             await load.exhaust_the_month(0)
             async with load.renewing:  # the step would expire a renewal's envelope

@@ -1,7 +1,7 @@
 """A hub keeps its accounts exact while providers, workers, the leader and the database are killed.
 
 Three providers sell through two replicas with two workers each, PostgreSQL and three nodes. Each
-fault meets 128 running streams, which the model servers pause at a chosen token so that no check
+fault meets many running streams, which the model servers pause at a chosen token so that no check
 depends on speed. The expected amounts come from the model servers' records and the prices here.
 """
 
@@ -43,8 +43,7 @@ from tallystick_gateway.store.encryption import SECRET_VARIABLE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1_200)]
 
-STREAMS, CUSTOMERS = 128, 4
-LATE = 32  # further streams, whose holds are being placed as a fault begins
+CUSTOMERS = 4
 TOKENS, PAUSED_AT = 12, 4
 COMMISSION, BASIS_POINTS = "2.37", 237
 # Per input and output token, in minor units. The last provider sells by rate card.
@@ -131,6 +130,12 @@ class Hub:
     customers: list[Party]
     replicas: list[Replica] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
+    size: int = 128  # the streams that each fault meets
+
+    @property
+    def late(self) -> int:
+        """The number of further streams, whose holds are being placed as a fault begins."""
+        return self.size // 4
 
     def start(self, count: int, labs: list[Lab]) -> list[Stream]:
         """Starts streams that prefer each of these providers in turn."""
@@ -143,10 +148,10 @@ class Hub:
         return streams
 
     async def start_paused(self, labs: list[Lab]) -> list[Stream]:
-        """Starts `STREAMS` streams, and waits until all have paused in the middle."""
+        """Starts `size` streams, and waits until all have paused in the middle."""
         for lab in self.labs:
             lab.pause_at(PAUSED_AT)
-        streams = self.start(STREAMS, labs)
+        streams = self.start(self.size, labs)
         await until(lambda: all(x.request.read == PAUSED_AT or x.task.done() for x in streams))
         assert [each.request for each in streams if each.task.done()] == []
         return streams
@@ -292,15 +297,16 @@ async def running_hub(directory: Path, patch: pytest.MonkeyPatch) -> AsyncIterat
         yield Hub(client, session, layout, database, labs, own, customers)
 
 
+@pytest.mark.parametrize("size", [32, 128])
 async def test_a_hub_charges_exactly_through_kills(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     async with (
         running_hub(tmp_path, monkeypatch) as hub,
         replica(tmp_path / "ledger/first") as first,
         replica(tmp_path / "second") as second,
     ):
-        hub.replicas = [first, second]
+        hub.replicas, hub.size = [first, second], size
         quoted = hub.labs[:2]
         await kill_one_worker_of_each_replica(hub, quoted)
         await kill_the_leader(hub, quoted)
@@ -315,8 +321,8 @@ async def test_a_hub_charges_exactly_through_kills(
 
 async def kill_one_worker_of_each_replica(hub: Hub, labs: list[Lab]) -> None:
     streams = await hub.start_paused(labs)
-    streams += hub.start(LATE, labs)
-    await until(lambda: any(each.request.read for each in streams[STREAMS:]))
+    streams += hub.start(hub.late, labs)
+    await until(lambda: any(each.request.read for each in streams[hub.size :]))
     await asyncio.gather(hub.replicas[0].kill_workers(0), hub.replicas[1].kill_workers(1))
     outcomes = await hub.finish("Two workers killed", streams)
     assert outcomes.keys() <= {"complete", "disconnected"}
@@ -327,7 +333,7 @@ async def kill_the_leader(hub: Hub, labs: list[Lab]) -> None:
     leader = await asyncio.to_thread(wait_ready, hub.layout, TIMEOUT_S)
     hub.resume()
     await until(lambda: any(each.request.read == TOKENS for each in streams))
-    streams += hub.start(LATE, labs)
+    streams += hub.start(hub.late, labs)
     await asyncio.to_thread(kill_node, hub.layout, leader)
     outcomes = await hub.finish("Leader killed", streams)
     assert outcomes.keys() == {"complete"}
@@ -346,18 +352,22 @@ async def kill_the_database(hub: Hub, labs: list[Lab]) -> None:
         async with asyncio.timeout(TIMEOUT_S), gateway.connection_to(index) as worker:
             while not await has_noticed(worker):  # noqa: ASYNC110
                 await asyncio.sleep(0.2)
-    refused = [(Request(number % CUSTOMERS), hub.replicas[number % 2]) for number in range(LATE)]
+    refused = [
+        (Request(number % CUSTOMERS), hub.replicas[number % 2]) for number in range(hub.late)
+    ]
     statuses = await asyncio.gather(*(hub.send(*each, labs[0]) for each in refused))
     assert {*statuses} == {503}
     assert {request.error for request, _ in refused} == {"database_unavailable"}
-    assert await hub.finish("Database killed", streams) == {"complete": STREAMS}
+    assert await hub.finish("Database killed", streams) == {"complete": hub.size}
 
     gateway = hub.replicas[1]  # a worker that starts now must wait for the database
     replaced = asyncio.create_task(gateway.kill_workers(0))
     await until(lambda: "waits for the database" in gateway.log)
     await asyncio.to_thread(hub.database.start)
     await replaced
-    assert await hub.finish("Database restarted", hub.start(LATE, labs)) == {"complete": LATE}
+    assert await hub.finish("Database restarted", hub.start(hub.late, labs)) == {
+        "complete": hub.late
+    }
 
 
 async def kill_providers_before_the_first_token(hub: Hub) -> None:
@@ -369,15 +379,15 @@ async def kill_providers_before_the_first_token(hub: Hub) -> None:
     delays = await hub.ledger_delays()
     for lab in hub.labs:
         lab.pause_at(0)
-    streams = hub.start(STREAMS, hub.labs[:1])
+    streams = hub.start(hub.size, hub.labs[:1])
     for number, lab in enumerate(hub.labs[:2]):
         alive = hub.labs[number:]
-        await until(lambda x=alive: waiting(x) + sum(y.task.done() for y in streams) >= STREAMS)
+        await until(lambda x=alive: waiting(x) + sum(y.task.done() for y in streams) >= hub.size)
         assert waiting([lab])
         lab.kill()
     outcomes = await hub.finish("Two providers killed before the first token", streams)
     # A fallback needs a new hold. Without one in time, the client gets the provider's error.
-    assert outcomes == {"complete": STREAMS} or await hub.ledger_delays() > delays
+    assert outcomes == {"complete": hub.size} or await hub.ledger_delays() > delays
     assert {x.request.provider for x in streams if x.request.is_complete} <= {"lab-c"}
     for lab in hub.labs:
         await lab.start()
@@ -390,7 +400,7 @@ async def kill_a_provider_after_the_first_token(hub: Hub) -> None:
     attempts = sum(len(each.model.asked) for each in hub.labs)
     lab.kill()
     outcomes = await hub.finish("A provider killed after the first token", streams)
-    assert outcomes["complete"] == STREAMS - cut < STREAMS
+    assert outcomes["complete"] == hub.size - cut < hub.size
     assert "disconnected" not in outcomes  # each client got an error event
     assert sum(len(each.model.asked) for each in hub.labs) == attempts
     await lab.start()

@@ -47,6 +47,8 @@ from tallystick_node.peers.transport import PeerStream
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_proto.transport import tls as secure_transport
 
+pytestmark = pytest.mark.thorough
+
 
 class Wire:
     """A fake transport that records what is written."""
@@ -257,7 +259,6 @@ async def test_unauthenticated_peer_or_invalid_frame_is_rejected(cluster):
 
 
 @pytest.mark.parametrize("is_deferred", [True, False], ids=["system waits", "node waits"])
-@pytest.mark.thorough
 async def test_connection_flood_does_not_lock_out_peers(cluster, monkeypatch, is_deferred):
     """Floods from the nodes' own address with silent, TLS and fake direct connections."""
     if not is_deferred:  # as on non-Linux systems, or with a full accept queue
@@ -356,7 +357,6 @@ async def test_handshakes_run_on_a_thread(cluster, monkeypatch):
     assert threading.get_ident() not in threads
 
 
-@pytest.mark.thorough
 async def test_connection_to_unresponsive_peer_is_replaced(cluster, monkeypatch):
     """A suspended process keeps its connections open."""
     for raft_id in (1, 2):
