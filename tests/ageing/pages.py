@@ -63,7 +63,9 @@ class Pages:
         for viewer, path in _views():
             with self._past.checking(f"today's {path} for {viewer}"):
                 hub, sequence = self._hub, calls.get(viewer, calls["acme"])
-                query = f"?customer={hub.team}&key={hub.member_tag}" * path.startswith("/team")
+                query = (
+                    f"?customer={hub.team}&key={hub.member_tag}" if path.startswith("/team") else ""
+                )
                 self.open(viewer, path.format(sequence=sequence, account=hub.team) + query)
                 self._ledger.used.add(path)
         for customer in self._hub.api_keys:

@@ -98,7 +98,7 @@ def _restore(saved: dict, *, is_whole: bool = False) -> float:
     node, layout = _HOME / "node-1", ClusterLayout.open(_HOME)
     back_up_keys(node)
     shutil.rmtree(node)
-    options = f"--decide --yes -k {_HOME}/keys/operator.key {'--full' * is_whole}"
+    options = f"--decide --yes -k {_HOME}/keys/operator.key {'--full' if is_whole else ''}"
     used_s = _command(f"restore {ARCHIVE} {node} {options}")
     manage.start_all(layout, 10 * clock.TIMEOUT_S)
 
@@ -130,7 +130,8 @@ def _check_first_day(saved: dict) -> None:
 def _time(measure: Callable[..., float], saved: dict, *, is_whole: bool = False) -> float:
     with _copy_of(saved):
         used_s = measure(saved, is_whole=is_whole)
-    print(f"day {saved['day']}: {measure.__name__[1:]}{', whole log' * is_whole}: {used_s:.2f} s")
+    extent = ", whole log" if is_whole else ""
+    print(f"day {saved['day']}: {measure.__name__[1:]}{extent}: {used_s:.2f} s")
     return used_s
 
 

@@ -57,7 +57,9 @@ class Scene:
     ) -> int:
         """Simulates a payment that the relayer made before it crashed."""
         receipt = await self.north.client.payments.transfer(
-            *(self.pool.account, to or self.payee.account, amount),
+            self.pool.account,
+            to or self.payee.account,
+            amount,
             reference=int.from_bytes(hold, "little"),
             unique=True,
             signer=self.pool.signer,

@@ -52,7 +52,8 @@ class Cluster:
         layout = self.layout
         clock = replace(Environment(), now_ns=lambda: time.time_ns() + self.ahead_s * 10**9)
         return AsyncClient(
-            *(layout.endpoints, layout.genesis),
+            layout.endpoints,
+            layout.genesis,
             tls=layout.ca_pem,
             signer=layout.operator_key,
             surroundings=clock,

@@ -50,7 +50,8 @@ def test_two_region_walkthrough_runs_as_documented(run, page):
                 running.callback(agent.terminate)
                 assert agent.stdout.readline().startswith("Serving 1 route at http://127.0.0.1:")
                 continue
-            time.sleep(limits.POSITION_AGE_S * (words[0] == "transfer"))  # nobody types faster
+            if words[0] == "transfer":
+                time.sleep(limits.POSITION_AGE_S)  # nobody types faster
             ran, until_s = run(*words), time.monotonic() + 30
             while words[1] == "show" and "909.955" not in ran.out and time.monotonic() < until_s:
                 ran = run(*words)

@@ -307,7 +307,9 @@ async def test_payee_cannot_hide_payment_by_reusing_its_reference(scene):
     hold, payee = await scene.send(), scene.payee
     sequence = await scene.pay_by_hand(hold)
     await scene.north.client.payments.transfer(
-        *(payee.account, scene.pool.account, 1),
+        payee.account,
+        scene.pool.account,
+        1,
         reference=int.from_bytes(hold, "little"),
         unique=True,
         signer=payee.signer,

@@ -164,7 +164,9 @@ async def test_restarted_relayer_resumes_unfinished_payments(scene):
     await scene.pay_by_hand(marked, 1, scene.company.spares[1])
     stranger = await scene.north.party("stranger")
     await scene.north.client.payments.transfer(  # looks like the relayer's own, but is incoming
-        *(stranger.account, scene.pool.account, 700),
+        stranger.account,
+        scene.pool.account,
+        700,
         reference=int.from_bytes(paid, "little"),
         unique=True,
         signer=stranger.signer,

@@ -196,7 +196,7 @@ async def test_only_a_stream_with_counted_output_may_lack_its_prompts_count(tmp_
 async def test_an_interrupted_stream_has_lower_bounds_without_its_last_seconds(
     tmp_path, monkeypatch, stall_s, min_output
 ):
-    times = (tick / 8 + stall_s * (tick > 90) for tick in itertools.count())
+    times = (tick / 8 + (stall_s if tick > 90 else 0) for tick in itertools.count())
     monkeypatch.setattr(log_proxy, "time", SimpleNamespace(monotonic=lambda: next(times)))
     messages = [{"role": role, "content": "word " * 400} for role in ("user", "assistant")]
     request = await logged(tmp_path, [{"choices": CHOICES[:1]}] * 100, messages=messages)

@@ -147,8 +147,22 @@ def _pair(ledger: RunStatistics, peer: RunStatistics) -> BaselineComparison:
     counts: dict[str, int] = {}
     speeds: dict[str, float] = {}
     report = Report(
-        *("bulk", 3, 1.0, ledger.transfers_per_s, 1.0, latency_ms, 1, 0, 0, counts, counts),
-        *(speeds, speeds, 1.0, Machine(1_000.0, 2.0, 3.0, 4.0), "unknown"),
+        "bulk",
+        3,
+        1.0,
+        ledger.transfers_per_s,
+        1.0,
+        latency_ms,
+        1,
+        0,
+        0,
+        counts,
+        counts,
+        speeds,
+        speeds,
+        1.0,
+        Machine(1_000.0, 2.0, 3.0, 4.0),
+        "unknown",
     )
     return BaselineComparison(report, peer)
 

@@ -137,8 +137,16 @@ def test_json_output_is_one_object_with_the_run_statistics(run: Run) -> None:
 
 def test_offered_rate_and_phase_latencies_are_reported_on_request(run: Run) -> None:
     ran = run(
-        *("--nodes", "1", "--profile", "unary", "--seconds", "1", "--rate", "50"),
-        *("--phases", "--json"),
+        "--nodes",
+        "1",
+        "--profile",
+        "unary",
+        "--seconds",
+        "1",
+        "--rate",
+        "50",
+        "--phases",
+        "--json",
     )
     assert ran.exit_code == 0, ran.stderr
     figures = json.loads(ran.stdout)
@@ -250,8 +258,19 @@ def test_baseline_alternates_with_the_ledger_or_prints_install_advice(
     reachable.chmod(0o711)
     monkeypatch.chdir(reachable)
     ran = run(
-        *("--beside", peer, "--profile", profile, "--nodes", "3"),
-        *("--best-of", "1", "--seconds", "1", "--json", "--dir", "runs"),
+        "--beside",
+        peer,
+        "--profile",
+        profile,
+        "--nodes",
+        "3",
+        "--best-of",
+        "1",
+        "--seconds",
+        "1",
+        "--json",
+        "--dir",
+        "runs",
     )
     missing = ""
     try:

@@ -41,8 +41,13 @@ async def test_no_request_causes_a_server_error(shop, tag, repository_root, tmp_
     process = await asyncio.create_subprocess_exec(
         os.environ.get("SCHEMATHESIS", repository_root / ".build/real/schemathesis/bin/st"),
         *f"run {shop.url}/openapi.json --include-tag {tag} --checks {_CHECKS} --seed 1".split(),
-        *("--phases", "coverage,fuzzing", "--max-examples", "25", "--continue-on-failure"),
-        *("--header", f"Authorization: Bearer {TOKEN if tag == 'admin' else key}"),
+        "--phases",
+        "coverage,fuzzing",
+        "--max-examples",
+        "25",
+        "--continue-on-failure",
+        "--header",
+        f"Authorization: Bearer {TOKEN if tag == 'admin' else key}",
         cwd=tmp_path,
         stdout=asyncio.subprocess.PIPE,
     )

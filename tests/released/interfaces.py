@@ -140,7 +140,7 @@ def _messages(messages, enums) -> Entries:
 def _field(field) -> str:
     named = field.message_type or field.enum_type
     kind = named.name if named else field.type  # a number of FieldDescriptor.TYPE_*
-    return f"{field.name}={field.number}:{kind}{'[]' * field.is_repeated}"
+    return f"{field.name}={field.number}:{kind}{'[]' if field.is_repeated else ''}"
 
 
 def _settings(name: str, model: type[BaseModel]) -> Entries:
@@ -187,7 +187,7 @@ def _metric_names(server: str) -> Iterator[str]:
             yield from (key.value for key in node.value.keys)
         if isinstance(node, ast.Call) and len(node.args) > 1:
             function = ast.unparse(node.func)
-            name = _text(node.args[0]) + "_seconds" * (function == "phase")
+            name = _text(node.args[0]) + ("_seconds" if function == "phase" else "")
             is_metric = re.fullmatch(r"Counter|[Gg]auge|Histogram|phase|.*metrics\.watch", function)
             if is_metric and re.fullmatch(r"[a-z]\w*[a-z]", name) and "__" not in name:
                 yield name

@@ -171,7 +171,7 @@ class Programs:
         amounts, since = [self._amount("transfer_many") for _ in range(_ROWS)], self._claims.now
         atomic = self._random.random() < 0.15
         amounts = amounts[:2] if atomic else amounts
-        invalid = [-1] * (self._random.random() < 0.1)
+        invalid = [-1] if self._random.random() < 0.1 else []
         options = self._deadline() | {"atomic": atomic}
         options["idempotency_keys"] = amounts + invalid if with_keys else None
         try:

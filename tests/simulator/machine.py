@@ -87,7 +87,7 @@ class SimMachine:
         """Starts timing a worker's next job."""
         self._is_working = True
         self._spent_s = self.work_s * self._chance.random()
-        self._spent_s += self.apply_s * (worker == "apply")
+        self._spent_s += self.apply_s if worker == "apply" else 0
 
     def rest(self) -> float:
         """Finishes the current job and returns its duration."""

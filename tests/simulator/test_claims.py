@@ -11,7 +11,7 @@ pytestmark = pytest.mark.thorough
 def run(seed: int) -> Simulation:
     """Runs a seed. Of four seeds, one has a single node, and one has distant nodes."""
     founded = found(1 if seed % 4 == 2 else 3, 0)
-    simulation = Simulation(seed, founded.ledger, founded, rtt_ms=300 * (seed % 4 == 3))
+    simulation = Simulation(seed, founded.ledger, founded, rtt_ms=300 if seed % 4 == 3 else 0)
     simulation.run(check_claims)
     return simulation
 

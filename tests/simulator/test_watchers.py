@@ -12,7 +12,7 @@ pytestmark = pytest.mark.thorough
 
 
 def play_seed(seed):
-    play(WatchedTrouble(profile_of(seed), 8.0), seed, rtt_ms=300 * (seed % 5 < 2))
+    play(WatchedTrouble(profile_of(seed), 8.0), seed, rtt_ms=300 if seed % 5 < 2 else 0)
 
 
 @pytest.mark.parametrize("seed", range(4))

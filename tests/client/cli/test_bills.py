@@ -31,8 +31,17 @@ def charged(run: Run, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)
     Path("book.json").write_text(json.dumps(BOOK))
     published = run(
-        *("card", "publish", "--from", "book.json", "--provider", "acme", "--in", "0"),
-        *("-k", "bob", "--json"),
+        "card",
+        "publish",
+        "--from",
+        "book.json",
+        "--provider",
+        "acme",
+        "--in",
+        "0",
+        "-k",
+        "bob",
+        "--json",
     )
     card = published.json["cards"][0]["card"]
     terms = ("--card", card, "--model", "m-large", "--tier", "standard")

@@ -21,8 +21,15 @@ STORY = (
 
 def rows(run: Run, kind: str, file: str, principal: str) -> list[dict[str, Any]]:
     ran = run(
-        *("export", "--format", kind, "--out", f"out-{principal}", "--principal", principal),
-        *("-k", principal),
+        "export",
+        "--format",
+        kind,
+        "--out",
+        f"out-{principal}",
+        "--principal",
+        principal,
+        "-k",
+        principal,
     )
     assert ran.exit_code == 0, ran.err
     with Path(f"out-{principal}", file).open(encoding="utf-8-sig", newline="") as read:

@@ -109,7 +109,7 @@ def test_a_node_that_omits_history_cannot_remove_what_no_decision_discards(busie
 def test_a_cache_without_a_cursor_continues(busiest, is_restored, lost):
     projection, row, entries = busiest
     surviving = entries[: len(entries) - lost]
-    decisions = [(1, 1)] * is_restored + [(surviving[-1].sequence, 2)] * bool(lost)
+    decisions = ([(1, 1)] if is_restored else []) + ([(surviving[-1].sequence, 2)] if lost else [])
     catch_up(Node(row, surviving, int, decisions), projection, [row.account])
     expected = content(projection)
     projection.forget(row.account)

@@ -183,7 +183,7 @@ def captured(
     usage = ServedUsage(TIER, NameId(NO_ID), lines)
     record = Capture(HOLD, cumulative, CaptureSource.PROVIDER_REPORTED, final, usage=usage)
     effect = Effect(Cause.CAPTURE, 0, PAYER, PAYEE, Amount(paid), HOLD, CARD)
-    return entry(number, record, *[effect] * bool(paid), code=code)
+    return entry(number, record, *([effect] if paid else []), code=code)
 
 
 def metered(number: int, mandate: bytes = NO_ID) -> HistoryRecord:
@@ -242,7 +242,7 @@ def late(
         replace(each, beyond=each.amount) if each.cause is Cause.CAPTURE else each
         for each in effects
     ]
-    return entry(number, record, *[expiry] * is_expiry, *beyond)
+    return entry(number, record, *([expiry] if is_expiry else []), *beyond)
 
 
 def test_expired_hold_records_usage_only_for_captures_that_charge() -> None:

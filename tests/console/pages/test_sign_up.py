@@ -108,7 +108,7 @@ def test_concurrent_requests_register_one_principal(shop, seller, kind):
         statuses = [*threads.map(lambda post: post().status_code, posts)]
     assert statuses.count(200) == registered(shop) - before == 1
     assert max(statuses) < 500
-    assert balance(shop, f"{kind}{statuses.index(200)}") == VALUE * (kind == "code")
+    assert balance(shop, f"{kind}{statuses.index(200)}") == (VALUE if kind == "code" else 0)
 
 
 @pytest.mark.usefixtures("seller")

@@ -67,7 +67,11 @@ def test_months_and_days_equal_the_statements(directory, zone):
                 )
                 assert "Agrees with the ledger" in page
                 assert steps(tile(page, "(?:Revenue|Earned) in")) == expected > 0
-                for grouping in ("Day", "Model", *(("Provider", "Customer") * (role == "seller"))):
+                for grouping in (
+                    "Day",
+                    "Model",
+                    *(("Provider", "Customer") if role == "seller" else ()),
+                ):
                     rows = {x[0]: steps(x[5]) for x in table(page, grouping) if x[0] != "Total"}
                     assert sum(rows.values()) == expected, grouping
                     days |= rows

@@ -27,7 +27,7 @@ def tracker(choices=1, prompts=1):
 
 def charged(tracked):
     used = tracked.used()
-    return str(used.usage) + " estimated" * used.is_estimate
+    return str(used.usage) + (" estimated" if used.is_estimate else "")
 
 
 @pytest.mark.parametrize(

@@ -68,7 +68,7 @@ async def test_charge_matches_reported_usage_for_every_server_and_api(place, rou
                 for more in (
                     {},
                     {"stream": True},
-                    *[{"n": 3}, {"n": 3, "stream": True}] * has_choices,
+                    *([{"n": 3}, {"n": 3, "stream": True}] if has_choices else []),
                 ):
                     before = place.earned
                     reply = await place.post(gateway, path, PROMPTS[path] | more)

@@ -220,7 +220,7 @@ class FakeModel:
         call.sent, choice.sent = call.sent + 1, choice.sent + 1
         call.reasoning_tokens += token.kind == "reasoning"
         choice.reasoning += token.kind == "reasoning"
-        for piece in [token._replace(text="-")] * (self.pieces - 1) * (token.kind == "text"):
+        for piece in [token._replace(text="-")] * (self.pieces - 1) if token.kind == "text" else []:
             choice.tokens.append(piece)
             events += wire.add(index, piece)
         choice.tokens.append(token)

@@ -178,8 +178,8 @@ def test_a_customer_cannot_hide_reasoning_that_would_then_be_unpaid(is_allowed):
     route = ROUTE.with_limits(JoinedLimits(100), {"hidden_reasoning": is_allowed})
     given = {"model": "m", "messages": HELLO, "include_reasoning": False}
     request = CHAT.parse(given | {"reasoning": {"exclude": True}}, {"m": route})
-    assert [*request.prompt.dropped] == ["include_reasoning", "reasoning.exclude"] * (
-        not is_allowed
+    assert [*request.prompt.dropped] == (
+        ["include_reasoning", "reasoning.exclude"] if not is_allowed else []
     )
     assert ("include_reasoning" in request.fields) is is_allowed
 

@@ -131,7 +131,7 @@ async def test_a_provider_combines_its_ways_to_cheat(guide, seed):
         }
         a.model.mode, a.model.counts = "vllm", rng.choice(("running", "end", "never"))
         is_padded = rng.random() < 0.3
-        a.model.words = ("Good", " day" + " " * 50_000 * is_padded)
+        a.model.words = ("Good", " day" + (" " * 50_000 if is_padded else ""))
         a.model.breaks_after = rng.choice((None, None, 1))
         await guide.chat(stream=rng.random() < 0.5, provider={"order": ["lab-a"]})
         cost, total = await guide.spent() - total, await guide.spent()

@@ -193,7 +193,7 @@ async def test_a_mandate_that_was_pruned_before_its_expiry_counts_as_cancelled(p
     await give(place, payer, 10**6)
     (row,) = await place.hub.client.mandates(signer=payer.signer)
     row = replace(row, mandate=pruned, created_at_ns=1, expires_at_ns=time.time_ns() + 600 * 10**9)
-    KnownMandates(ApiKeys(place.hub.directory).database).assign([row] * was_seen)
+    KnownMandates(ApiKeys(place.hub.directory).database).assign([row] if was_seen else [])
     key = key_under(place, payer, pruned)
     await place.start()
     assert "cancelled" in await refusal(place, key)

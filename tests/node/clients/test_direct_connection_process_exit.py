@@ -85,7 +85,11 @@ COMPLAINTS = ("ResourceWarning", "was destroyed", "never retrieved", "never awai
 
 async def run(program: str, directory: Path) -> tuple[int | None, str, str]:
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-W", "default", "-c", PROGRAM + program + "\nprint(kept)"),
+        sys.executable,
+        "-W",
+        "default",
+        "-c",
+        PROGRAM + program + "\nprint(kept)",
         str(directory),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

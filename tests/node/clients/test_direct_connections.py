@@ -205,7 +205,7 @@ def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
         runner.run(send())
     assert len(sent) == (case == "sent")
-    assert reported == [TypeError] * (case == "defect")
+    assert reported == ([TypeError] if case == "defect" else [])
 
 
 def test_envelope_past_deadline_is_not_sent_over_grpc(monkeypatch: pytest.MonkeyPatch) -> None:

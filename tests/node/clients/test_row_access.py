@@ -206,7 +206,7 @@ def test_issuers_see_the_accounts_of_their_unit_without_amounts() -> None:
             foreign += row.owner != issuer
             if row.owner != issuer:
                 assert row == AccountRow(
-                    *(whole.account, whole.owner, unit, whole.flags), whole.credit_limit
+                    whole.account, whole.owner, unit, whole.flags, whole.credit_limit
                 )
         assert kernel.page(Table.ACCOUNT, Table.UNIT, unit, b"", 1000, STRANGER)[0] == b""
     assert foreign

@@ -170,7 +170,7 @@ class Judged:
         return 2
 
     def match_index(self, peer: int) -> int:
-        return 40 * (peer > 1)
+        return 40 if peer > 1 else 0
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         self.doubt = doubt
