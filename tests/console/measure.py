@@ -162,6 +162,8 @@ class Hub:
     def time_pages(self, rounds: int) -> None:
         for who, paths in PAGES.items():
             with self.browser(who) as browser:
+                # An export waits for the real calls. A synthetic call has no page of its own.
+                browser.get("/calls.csv?model=none")
                 calls = re.findall(r"/console(/calls/\d+)", browser.get("/calls").text)
                 for path in [*paths, *calls[:1]]:
                     seconds = [
