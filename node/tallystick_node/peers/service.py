@@ -185,24 +185,35 @@ class PeerServer:
 
     async def _read(self, lane: str, context: Context) -> bytes:
         peer = await self._authenticate(context)
-        end = cast("asyncio.Task[object]", asyncio.current_task()).cancel
-        self._open_lanes.open(peer, lane, _caller_certificate(context), end)
+        # Closing the stream cancels only its reads. If it interrupted the sending of the metadata,
+        # gRPC would try to send them again with the status, and the status would be lost.
+        reading = asyncio.create_task(self._deliver_frames(peer, context))
         try:
+            self._open_lanes.open(peer, lane, _caller_certificate(context), reading.cancel)
             await context.send_initial_metadata(self._open_lanes.hello.metadata())
-            # Explicit reads are a fifth faster than iterating (measured).
-            while (frame := await _next_frame(context)) is not None:
-                taken = self._inlet.take(peer, frame)
-                if taken is DeliveryResult.REFUSED:
-                    await _refuse(context, Refusal.BAD_FRAME, "invalid Raft frame")
-                elif taken is DeliveryResult.FULL:
-                    await self._inlet.room(peer)
+            is_valid = await reading
         except asyncio.CancelledError:
-            if self._open_lanes.is_open(peer, lane, end):
+            if self._open_lanes.is_open(peer, lane, reading.cancel):
                 raise
             # Otherwise gRPC would not notify the sender, and a live peer would write to a dead
             # stream forever. The abort makes it reconnect.
             await context.abort(grpc.StatusCode.ABORTED, "the stream was replaced by a newer one")
+        finally:
+            reading.cancel()
+        if not is_valid:
+            await _refuse(context, Refusal.BAD_FRAME, "invalid Raft frame")
         return b""
+
+    async def _deliver_frames(self, peer: int, context: Context) -> bool:
+        """Delivers frames until the stream ends. Returns False at the first invalid frame."""
+        # Explicit reads are a fifth faster than iterating (measured).
+        while (frame := await _next_frame(context)) is not None:
+            taken = self._inlet.take(peer, frame)
+            if taken is DeliveryResult.REFUSED:
+                return False
+            if taken is DeliveryResult.FULL:
+                await self._inlet.room(peer)
+        return True
 
     async def _authenticate(self, context: Context) -> int:
         """Authenticates a call and returns the peer's Raft id, or aborts the call."""
