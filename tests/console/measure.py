@@ -33,6 +33,7 @@ from tests.gateway.processes import MONEY, TALLYSTICK
 from tallystick.cli.support.report_period import FILE_NAME
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.statements._slim import Retention, SlimProjection
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.reports import projection_sync as follower
@@ -107,8 +108,9 @@ class Hub:
             assert all(self.client.submit(each.seal()).ok for each in (opening, issuing))
 
     def book(self, charges: int) -> None:
-        """Fills the projection, which the console and `bill` then share."""
-        client, count, path = self.client, -(-charges // len(LABS)), self.market.home / FILE_NAME
+        """Fills the console's cache, and the full cache that `bill` uses."""
+        client, count = self.client, -(-charges // len(LABS))
+        path, full_path = self.server.directory / follower.FILE_NAME, self.market.home / FILE_NAME
         self._skip_sequence_numbers(2 * count * len(LABS))
         texts = [f"model-{number}" for number in range(MODELS)]
         models = [client.names.register(NameKind.MODEL, x, signer=self.lab).id for x in texts]
@@ -119,23 +121,30 @@ class Hub:
         with self.keys.database.connect() as connection:
             tags = {bytes.fromhex(x): bytes.fromhex(y) for x, y in connection.execute(query)}
         spent_s = 0.0
-        with SlimProjection(path, client.ledger_id, Retention()) as projection:
+        with (
+            SlimProjection(path, client.ledger_id, Retention(zone=ZONE)) as projection,
+            Projection(full_path, client.ledger_id) as full,
+        ):
             for turn, account in enumerate(self.accounts):
                 client.units.issue("USD", account, count * AMOUNT, signer=self.market.shop)
                 time.sleep(0.1)  # the last synthetic charge must be later than that record
                 projection.add(account, self.lab.principal, self.unit)
+                full.add(account, self.lab.principal, self.unit)
                 for page in pages(account, count, tags, models, used, turn=turn, turns=len(LABS)):
                     began = time.process_time()
                     projection.book(account, page, 0)
                     projection.trim(account)
                     spent_s += time.process_time() - began
+                    full.book(account, page, 0)
                 # The ledger must have the last record, or it would look restored.
                 client.units.issue("USD", account, 1, signer=self.market.shop)
-                projection.book(account, [next(client.history(account, signer=self.lab))], 0)
+                last = next(client.history(account, signer=self.lab))
+                projection.book(account, [last], 0)
+                full.book(account, [last], 0)
             projection.compact()
-        (self.server.directory / follower.FILE_NAME).symlink_to(path)
         size_mb = path.stat().st_size / 1e6
         print(f"Booking: {1000 * spent_s / charges:.3f} ms a charge; {size_mb:,.0f} MB on disk")
+        print(f"The cache of `bill`: {full_path.stat().st_size / 1e6:,.0f} MB")
 
     def _skip_sequence_numbers(self, count: int) -> None:
         """Makes real calls come after the synthetic ones."""
