@@ -62,6 +62,7 @@ class Manner(Enum):
 
     DROP_ANSWER = auto()  # commits, then aborts the call
     BREAK = auto()  # aborts the call without committing
+    CANCEL = auto()  # as gRPC does when its backlog of new calls is full
     HANG = auto()  # neither commits nor responds
     COMMIT_AND_HANG = auto()
     UNAVAILABLE = auto()  # code 14, without committing
@@ -73,6 +74,14 @@ class Manner(Enum):
     NONSENSE = auto()  # a response of invalid length
     TOO_LATE = auto()  # code 10, regardless of the clock
     DENY = auto()
+
+
+_ABORTS = {
+    Manner.DROP_ANSWER: (grpc.StatusCode.UNAVAILABLE, "the connection broke"),
+    Manner.BREAK: (grpc.StatusCode.UNAVAILABLE, "the connection broke"),
+    Manner.CANCEL: (grpc.StatusCode.CANCELLED, "CANCELLED"),
+    Manner.DENY: (grpc.StatusCode.PERMISSION_DENIED, "not you"),
+}
 
 
 class Clock:
@@ -362,10 +371,8 @@ class FakeNode:
             ledger.submit(message)
         if manner in {Manner.HANG, Manner.COMMIT_AND_HANG}:
             await asyncio.Event().wait()
-        if manner in {Manner.DROP_ANSWER, Manner.BREAK}:
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
-        if manner is Manner.DENY:
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "not you")
+        if manner in _ABORTS:
+            await context.abort(*_ABORTS[manner])
         if manner in {Manner.UNAVAILABLE, Manner.COMMIT_UNAVAILABLE}:
             return _whole(message, Code.UNAVAILABLE)
         if manner in {Manner.OVERLOADED, Manner.STORAGE_FULL}:

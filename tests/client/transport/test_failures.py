@@ -38,6 +38,7 @@ async def balance(market: Market) -> int:
     [
         Manner.DROP_ANSWER,
         Manner.BREAK,
+        Manner.CANCEL,
         Manner.COMMIT_UNAVAILABLE,
         Manner.UNAVAILABLE,
         Manner.OVERLOADED,
