@@ -26,6 +26,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 MIN_BURSTS = 4
+SHORT_RUN = 1  # in place of a count of bursts: one burst, which ages by only four months
 
 
 def run(directory: Path, seed: int, bursts: int) -> int:

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 
 from tests.ageing import clock, coverage, operators
-from tests.ageing.__main__ import MIN_BURSTS
+from tests.ageing.__main__ import MIN_BURSTS, SHORT_RUN
 from tests.ageing.hub import LOG, Hub
 from tests.ageing.ledger import Ledger
 from tests.ageing.pages import Pages
@@ -153,7 +153,7 @@ def main(seed: int, burst_count: int) -> int:
     with interrupt_on_signals(), ExitStack() as stack:
         run = Run(stack, seed, max(burst_count, MIN_BURSTS))
         try:
-            if burst_count == 1:
+            if burst_count == SHORT_RUN:
                 run.age_one_burst()
             else:
                 run.age()

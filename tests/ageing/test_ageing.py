@@ -1,13 +1,13 @@
 """Short runs of the ageing test, with fewer bursts."""
 
 import pytest
-from tests.ageing.__main__ import MIN_BURSTS, run
+from tests.ageing.__main__ import MIN_BURSTS, SHORT_RUN, run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1_800)]
 
 
 def test_responses_about_old_records_are_unchanged_after_four_months(tmp_path):
-    assert run(tmp_path, seed=0, bursts=1) == 0
+    assert run(tmp_path, seed=0, bursts=SHORT_RUN) == 0
 
 
 def test_responses_about_old_records_are_unchanged_after_three_years(tmp_path):

@@ -327,9 +327,9 @@ def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> Non
     right = format_amount(1, symbol, world.units[symbol])
     other = next(each for each in world.units if each not in {symbol, "IOU"})
     is_option = QUOTED in case.line
-    wrongs = (["12.00"] if not is_option else []) + (
-        [f"3 {other}"] if is_option or not case.has_unit else []
-    )
+    wrongs = [] if is_option else ["12.00"]
+    if is_option or not case.has_unit:
+        wrongs.append(f"3 {other}")
     for wrong in wrongs:
         amounts = ([right], wrong) if is_option else ([wrong], right)
         before = repr(world.state.accounts), world.state.next_sequence_number

@@ -220,9 +220,11 @@ class FakeModel:
         call.sent, choice.sent = call.sent + 1, choice.sent + 1
         call.reasoning_tokens += token.kind == "reasoning"
         choice.reasoning += token.kind == "reasoning"
-        for piece in [token._replace(text="-")] * (self.pieces - 1) if token.kind == "text" else []:
-            choice.tokens.append(piece)
-            events += wire.add(index, piece)
+        if token.kind == "text":
+            piece = token._replace(text="-")
+            for _ in range(self.pieces - 1):
+                choice.tokens.append(piece)
+                events += wire.add(index, piece)
         choice.tokens.append(token)
         return events + wire.add(index, token)
 

@@ -52,7 +52,8 @@ class Receiver:
             assert event["data"]["id"] == request.headers["webhook-id"]
             self.attempts.append(event)
             await self.is_answering.wait()
-            self.taken += [event] if self.status == 200 else []
+            if self.status == 200:
+                self.taken.append(event)
             return web.Response(status=self.status, headers={"location": "/elsewhere"})
 
         runner = web.ServerRunner(web.Server(receive, handler_cancellation=True))
