@@ -11,52 +11,74 @@ from typing import Final
 
 _FULL_SIZES: Final = (
     "ageing/test_ageing.py::*three_years",
+    "browser/test_console.py::test_one_code*[20]",
     "cluster/test_catch_up.py::test_follower_catches_up_after_missing_100_mib[frozen]",
     "cluster/test_demo.py",  # CI runs `make demo`
     "cluster/test_dev.py::test_sample_traffic",
     "cluster/test_economy.py",
     "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
+    "cluster/test_kills.py::test_sdk_receipts*[6-3]",
     "cluster/test_operator_campaign.py::test_backups_recovery_and_payments_work_after_every",
     "cluster/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
     "cluster/test_recover.py::test_node_recovers_from_disk_loss_under_load",
     "cluster/test_shop_losses.py::*[full",
     "differential/rules/test_check_order.py::test_two_violations",
-    "gateway/customers/test_campaign.py::*[200]",
-    "gateway/hub/test_campaign.py::*[128]",
-    "gateway/top_up/test_restores.py::*[postgresql]",
-    "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
-    "operations/test_shop_hosts.py",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
     "faults/test_failing_calls.py::*[fdatasync ENOSPC]",
     "faults/test_failing_calls.py::test_leader*[pwrite EIO]",
     "faults/test_failing_calls.py::test_no_write*[pwrite EIO]",
+    "gateway/customers/test_campaign.py::*[200]",
+    "gateway/hub/test_campaign.py::*[128]",
+    "gateway/top_up/test_restores.py::*[postgresql]",
+    "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
+    "node/archive/test_old_log.py::*[60]",
     "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
+    "operations/test_shop_hosts.py",
     "real/test_hub.py::*[250-",
     "real/test_models.py",  # CI has console/pages/test_models.py
     "simulator/test_simulator.py::test_ledger_survives_200_power_losses",
 )
 # CI runs the same scenario with another database, distance, time zone or fault.
 _FURTHER_VARIANTS: Final = (
+    "cluster/test_backups_after_changes.py::test_a_backup_is_made_and_restored_after_all_founders",
     "cluster/test_backups_after_changes.py::test_a_restore_asks",
     "cluster/test_backups_after_changes.py::test_a_restore_counts_a_new_voter",
-    "cluster/test_nat.py::test_payments_continue*[nat]",  # CI has operations/test_real_nat.py
+    "cluster/test_dev.py::test_providers_are_paid_directly",  # CI has cluster/test_hub_guide.py
+    "cluster/test_idle.py::test_new_leader_resolves_envelopes_admitted",
     "cluster/test_nat.py::test_payments_continue*[balancer]",
-    "cluster/test_write_failures.py::test_follower",  # CI has faults/test_failing_calls.py
-    "cluster/test_write_failures.py::test_nothing",
+    "cluster/test_nat.py::test_payments_continue*[nat]",  # CI has operations/test_real_nat.py
+    "cluster/test_restarts.py::test_kill_before_the_first_snapshot",
+    "cluster/test_write_failures.py",  # CI has faults/test_failing_calls.py
+    "console/pages/test_overview.py::test_the_next_steps",  # CI has real/test_first_week.py
     "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
     "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[UTC]",
+    "faults/test_failing_calls.py::test_follower*[fdatasync EIO]",
+    "gateway/http/test_admin.py::test_with_its_own_listener*[2]",
+    "gateway/top_up/test_credits.py::test_concurrent_and_late_repeats*[sqlite]",
     "gateway/top_up/test_debits.py::test_lost_debits*[postgresql]",
+    "node/applying/test_history_index.py::test_missing_index*[catalogue]",
+    "node/applying/test_history_index.py::test_missing_index*[family]",
+    "node/clients/test_direct_connection_process_exit.py::*-grpc]",
+    "node/clients/test_market_reads.py::test_name_index_survives*[family]",
+    "node/reading/test_proofs.py::test_restarted_node_signs*[family]",
+    "operations/test_s3_backups.py::test_a_ledger_is_restored",  # CI has test_s3_archives.py
+    "real/test_charges.py::test_a_cached_call_that_is_stopped*[completions]",
+    "real/test_clients.py::test_langchain*-json]",
     "simulator/test_scenes.py::test_scripted_scenarios_succeed_at_shorter_distances",
-    "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-30]",
     "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-150]",
+    "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-30]",
+    "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[5-300]",
 )
 _FURTHER_SEEDS: Final = (
     "cluster/test_shop_losses.py::test_further_pairs",
     "core/test_raft_chaos.py",
     "differential/machines/",
-    "released/test_key_migration.py::*[120]",
+    "gateway/calls/test_charge_property.py::*[seeds1]",
+    "gateway/hub/test_worst_losses.py::test_a_provider_combines*[2]",
+    "gateway/hub/test_worst_losses.py::test_a_provider_combines*[3]",
     "gateway/model_based/test_model.py::test_further_seeds",
+    "released/test_key_migration.py::*[120]",
     "simulator/test_claims.py::test_further_seeds",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-106",
     "simulator/test_simulator.py::test_ledger_survives_long_random_fault_runs[*-11",
@@ -69,15 +91,18 @@ _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
     "differential/test_mutants.py",
     "fuzz/test_compare.py",
     "loadtests/",
+    "project/test_ci.py::test_the_merge_check_continues",
     "real/test_fake.py",
     "simulator/test_scenes.py::test_a_planted_fault_is_found",
 )
 _FUZZERS_AND_SWEEPS: Final = (
     "browser/test_console.py::test_pages_are_accessible_and_fit_a_phone_screen",
-    "console/pages/test_pages.py::test_bad_queries_and_forms_get_no_server_error[9999",
     "console/pages/test_overview.py::test_further",
-    "gateway/monitoring/test_problems.py::test_further",
+    "console/pages/test_pages.py::test_bad_queries_and_forms_get_no_server_error[*xb2]",
+    "console/pages/test_pages.py::test_bad_queries_and_forms_get_no_server_error[9999",
     "differential/test_costs.py",
+    "gateway/monitoring/test_problems.py::test_further",
+    "ledger/test_imports.py::test_each_module_can_be_imported_first",
     "operations/test_prometheus.py",
     "real/test_openapi.py",
 )

@@ -108,7 +108,8 @@ def test_console_works_from_first_login_to_refund(browser, dev, tmp_path):
     assert errors == []  # such as a violation of the content security policy
 
 
-def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, dev):
+@pytest.mark.parametrize("count", [4, 20])
+def test_one_code_redeemed_from_many_browsers_at_once_credits_once(browser, dev, count):
     gateway = ["--dir", dev.directory / "gateway"]
     link = subprocess.check_output([TALLYSTICK, "console", "link", "seller", *gateway], text=True)
     seller = log_in(browser, link.strip())
@@ -116,11 +117,11 @@ def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, de
     seller.get_by_label("Value of each").fill("7")
     click(seller, "button", "Create codes")
     code = seller.locator("pre").first.inner_text()
-    add = [TALLYSTICK, "gateway", "add-customer", "rival", "--daily", "1 USD", *gateway]
+    add = [TALLYSTICK, "gateway", "add-customer", f"rival-{count}", "--daily", "1 USD", *gateway]
     added = subprocess.check_output(
         [*add, "-p", dev.directory], cwd=dev.directory.parent, text=True
     )
-    keys = [dev.api_key, re.search("sk-tally-[0-9a-f]+", added)[0]] * 10
+    keys = [dev.api_key, re.search("sk-tally-[0-9a-f]+", added)[0]] * (count // 2)
     pages = [new_page(browser) for _ in keys]
     for page, key in zip(pages, keys, strict=True):
         same_origin = {"sec-fetch-site": "same-origin"}
@@ -134,8 +135,8 @@ def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, de
         page.evaluate(f"at => void setTimeout({submit}, at - Date.now())", at_ms)
     outcomes = [page.locator(".alert").inner_text() for page in pages]
     assert sum("the money is in your account" in each for each in outcomes) == 1
-    assert sum("You have already redeemed" in each for each in outcomes) == 9
-    assert sum("has already been redeemed" in each for each in outcomes) == 10
+    assert sum("You have already redeemed" in each for each in outcomes) == count // 2 - 1
+    assert sum("has already been redeemed" in each for each in outcomes) == count // 2
     assert available(pages[0]) + available(pages[1]) == before + 7 * 10**9
     for page in pages:
         page.context.close()

@@ -37,14 +37,15 @@ def test_no_acknowledged_payment_is_lost_after_single_and_total_kills(
     _check_counts(findings, 30, leaders=10)
 
 
+@pytest.mark.parametrize(("kills", "leaders"), [(2, 1), (6, 3)])
 def test_sdk_receipts_match_the_ledger_after_node_kills(
-    tmp_path: Path, record_property: Callable[[str, object], None]
+    tmp_path: Path, record_property: Callable[[str, object], None], kills: int, leaders: int
 ) -> None:
     findings = run_campaign(
-        tmp_path / "cluster", kills=6, between=BETWEEN, seed=2, client=ClientKind.SDK
+        tmp_path / "cluster", kills=kills, between=BETWEEN, seed=2, client=ClientKind.SDK
     )
     print(findings.as_json())
     record_property("campaign", findings.as_json())
     assert findings.faults == []
-    _check_counts(findings, 6, leaders=3)
+    _check_counts(findings, kills, leaders)
     assert findings.looked_up >= findings.witness.count

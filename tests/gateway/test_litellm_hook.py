@@ -19,6 +19,8 @@ from tallystick import CaptureSource
 from tallystick_gateway import ApiKeys, Restrictions, limits
 from tallystick_gateway.settings import as_toml
 
+pytestmark = pytest.mark.thorough
+
 HELLO = [{"role": "user", "content": "Hello!"}]
 USAGE = {"prompt_tokens": 7, "completion_tokens": 5}
 

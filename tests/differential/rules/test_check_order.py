@@ -25,6 +25,8 @@ from tests.differential.cases.reprice import REPRICE_KINDS
 
 from tallystick_ledger.codes import Code
 
+pytestmark = pytest.mark.thorough
+
 KINDS = (
     *MONEY_KINDS,
     EXCHANGE,
@@ -67,7 +69,6 @@ def test_each_single_rule_violation_returns_its_code(kind: KindCases, engine: Ma
     assert given == {rule.name: [rule.code] for rule in kind.violations}
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(("kind", "place"), RULES)
 def test_two_violations_return_code_of_earlier_check(
     kind: KindCases, place: int, engine: MakeEngine

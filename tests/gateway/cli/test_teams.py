@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from tests.gateway.cli.test_joining import at, run  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 
@@ -9,6 +10,8 @@ from tallystick import Scope, SigningKey
 from tallystick_gateway import ApiKeys
 from tallystick_gateway.cli import commands
 from tallystick_gateway.cli.shared import SpendKeyFile
+
+pytestmark = pytest.mark.thorough
 
 # ruff: noqa: F811 - fixtures
 AUTHORIZE = "gateway authorize ../hub/lab.invitation.json"

@@ -53,8 +53,9 @@ from tallystick_gateway.store.logins import Logins
 from tallystick_gateway.store.lost_calls import read_lost_calls
 from tallystick_gateway.store.maintenance import back_up, restore
 
-POSTGRESQL = pytest.param("postgresql", marks=pytest.mark.thorough)
-on_both = pytest.mark.parametrize("kind", ["sqlite", POSTGRESQL])
+pytestmark = pytest.mark.thorough
+
+on_both = pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
 from_both_releases = pytest.mark.parametrize("version", [2, 5])
 
 
@@ -200,7 +201,6 @@ def test_a_failed_upgrade_changes_nothing(old, monkeypatch):
 
 
 @on_both
-@pytest.mark.thorough
 def test_a_killed_upgrade_changes_nothing(old, repository_root):
     command = [sys.executable, "-m", "tests.gateway.store.killed_upgrade", old.directory, "40"]
     assert int(subprocess.check_output(command, cwd=repository_root)) >= 4
@@ -217,7 +217,7 @@ def test_no_command_upgrades_under_a_running_gateway(old, tmp_path):
     os.close(lock)
 
 
-@pytest.mark.parametrize("kind", [POSTGRESQL])
+@pytest.mark.parametrize("kind", ["postgresql"])
 def test_only_a_live_worker_of_a_replica_prevents_an_upgrade(old):
     insert = "INSERT INTO worker_status VALUES ('{} 0', '{}', 0, false, false, 0, '[]', '[]', {})"
     sql(
@@ -232,7 +232,7 @@ def test_only_a_live_worker_of_a_replica_prevents_an_upgrade(old):
     assert_whole(SECRETS, reopen(old))
 
 
-@pytest.mark.parametrize("kind", [POSTGRESQL])
+@pytest.mark.parametrize("kind", ["postgresql"])
 def test_a_replica_does_not_upgrade_by_itself(old):
     (old.directory / REPLICA_MARKER).touch()
     with pytest.raises(ConfigurationError, match="start the first gateway"):

@@ -26,6 +26,8 @@ from tallystick_node.peers.wire import ENTRY, REFUSAL_KEY, SERVICE, Hello
 from tallystick_node.storage import Store
 from tallystick_node.storage.row_encoding import index_key
 
+pytestmark = pytest.mark.thorough
+
 LAST = 12
 
 

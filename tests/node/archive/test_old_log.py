@@ -48,6 +48,8 @@ from tallystick_node.storage.indexes import REBUILD_FILE
 from tallystick_node.storage.log import LogRows
 from tallystick_node.storage.segment_chain import SealedLog
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def archived(tmp_path_factory):
@@ -156,7 +158,7 @@ async def world(archived, tmp_path, monkeypatch, request):
     made.store.close()
 
 
-@pytest.mark.parametrize("world", [10, pytest.param(60, marks=pytest.mark.thorough)], indirect=True)
+@pytest.mark.parametrize("world", [10, 60], indirect=True)
 async def test_answers_stay_the_same_after_moves_restarts_and_a_rebuild(world):
     before = await world.answers()
     world.move(1, 1)
@@ -183,7 +185,6 @@ async def test_answers_stay_the_same_after_moves_restarts_and_a_rebuild(world):
         attach(world.store, SimpleNamespace(archive=None, directory=world.directory))
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("world", [14], indirect=True)
 async def test_a_read_is_repeated_if_the_base_moves_during_it(world, monkeypatch):
     store, numbers = world.store, count(1)
@@ -224,7 +225,6 @@ async def test_a_read_is_repeated_if_the_base_moves_during_it(world, monkeypatch
     assert (store.base.number, store.segments.damage.pending()) == (5, [])
 
 
-@pytest.mark.thorough
 async def test_cold_history_pauses_between_epochs_and_never_ends_early(world, monkeypatch):
     before = [await world.listing(query) for query in world.queries()]
     world.move(5, 4)
@@ -301,7 +301,6 @@ async def test_cold_epochs_without_the_account_are_searched_once(world, monkeypa
     assert (await world.listing(idle_account))[0] == b""
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("world", [60], indirect=True)
 async def test_the_signer_continues_after_a_segment_is_repaired(world, monkeypatch):
     monkeypatch.setattr(limits, "SNAPSHOT_EVERY_NS", DAY_NS // 2)

@@ -41,7 +41,7 @@ from tallystick_node.clients.access import Reader
 from tallystick_node.reading import history_pages as history_reads
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
 INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 NOBODY: Final = AccountId(b"\xab" * 16)
@@ -62,7 +62,6 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 
 @pytest.mark.parametrize("page_size", [1, 7, 16, 1_000])
 @pytest.mark.parametrize("oldest_first", [False, True])
-@pytest.mark.thorough
 async def test_pagination_returns_full_history_at_any_page_size(
     world: World, page_size: int, oldest_first: bool
 ) -> None:
@@ -94,7 +93,6 @@ async def test_page_token_resumes_at_next_record(world: World) -> None:
     ("bound", "value"),
     [("MAX_PAGE_BLOCK_BYTES", 1), ("MAX_PAGE_BYTES", 1), ("MAX_PAGE_CANDIDATES", 3)],
 )
-@pytest.mark.thorough
 async def test_pages_cut_short_by_limits_omit_no_records(
     world: World, monkeypatch: pytest.MonkeyPatch, bound: str, value: int, oldest_first: bool
 ) -> None:
@@ -119,7 +117,6 @@ async def test_pages_cut_short_by_limits_omit_no_records(
 
 @pytest.mark.parametrize("oldest_first", [False, True])
 @pytest.mark.parametrize("candidates", [1, 3, 4_096])
-@pytest.mark.thorough
 async def test_counterparty_filter_returns_only_shared_records(
     world: World, monkeypatch: pytest.MonkeyPatch, candidates: int, oldest_first: bool
 ) -> None:

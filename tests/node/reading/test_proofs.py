@@ -46,7 +46,7 @@ from tallystick_node.storage.merkle_tree import AppendedLeaves
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
 NO_HOLD: Final = HoldId(bytes(16))
 # More than one subtree of 256 leaves, with one envelope per block.
@@ -94,7 +94,6 @@ async def test_stored_merkle_tree_matches_kernel(world: World) -> None:
     assert merkle_tiles.root(store.tree_hashes, status.tree_size) == status.tree_root
 
 
-@pytest.mark.thorough
 async def test_every_history_record_has_valid_receipt(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
@@ -154,7 +153,6 @@ async def test_receipt_over_effect_limit_keeps_last_effects() -> None:
         merkle.verify_inclusion(leaf_hash, each.position, size, each.path, root)
 
 
-@pytest.mark.thorough
 async def test_expiry_effect_grants_no_receipt_for_unrelated_record(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]
@@ -255,7 +253,6 @@ async def signed_before(directory: Path) -> tuple[ClusterLayout, Market, Note]:
 
 
 @pytest.mark.parametrize("damage", ["none", "family", "rows"])
-@pytest.mark.thorough
 async def test_restarted_node_signs_identical_checkpoint(tmp_path: Path, damage: str) -> None:
     layout, market, note = await signed_before(tmp_path / "cluster")
     home = layout.node_directory(1)

@@ -28,6 +28,8 @@ from tallystick_node.errors import (
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.storage import HardState, Store, database
 
+pytestmark = pytest.mark.thorough
+
 
 def test_synced_writes_survive_restart(tmp_path: Path) -> None:
     store = new_store(tmp_path)
