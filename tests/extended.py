@@ -31,7 +31,7 @@ _FULL_SIZES: Final = (
     "gateway/hub/test_campaign.py::*[128]",
     "gateway/top_up/test_restores.py::*[postgresql]",
     "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
-    "node/archive/test_old_log.py::*[60]",
+    "node/archive/test_old_log.py::test_answers_stay*[60]",
     "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
     "operations/test_shop_hosts.py",
@@ -41,16 +41,13 @@ _FULL_SIZES: Final = (
 )
 # CI runs the same scenario with another database, distance, time zone or fault.
 _FURTHER_VARIANTS: Final = (
-    "cluster/test_backups_after_changes.py::test_a_backup_is_made_and_restored_after_all_founders",
     "cluster/test_backups_after_changes.py::test_a_restore_asks",
     "cluster/test_backups_after_changes.py::test_a_restore_counts_a_new_voter",
-    "cluster/test_dev.py::test_providers_are_paid_directly",  # CI has cluster/test_hub_guide.py
     "cluster/test_idle.py::test_new_leader_resolves_envelopes_admitted",
     "cluster/test_nat.py::test_payments_continue*[balancer]",
     "cluster/test_nat.py::test_payments_continue*[nat]",  # CI has operations/test_real_nat.py
     "cluster/test_restarts.py::test_kill_before_the_first_snapshot",
     "cluster/test_write_failures.py",  # CI has faults/test_failing_calls.py
-    "console/pages/test_overview.py::test_the_next_steps",  # CI has real/test_first_week.py
     "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
     "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[UTC]",
     "faults/test_failing_calls.py::test_follower*[fdatasync EIO]",
@@ -58,11 +55,12 @@ _FURTHER_VARIANTS: Final = (
     "gateway/top_up/test_credits.py::test_concurrent_and_late_repeats*[sqlite]",
     "gateway/top_up/test_debits.py::test_lost_debits*[postgresql]",
     "node/applying/test_history_index.py::test_missing_index*[catalogue]",
-    "node/applying/test_history_index.py::test_missing_index*[family]",
-    "node/clients/test_direct_connection_process_exit.py::*-grpc]",
+    "node/clients/test_direct_connection_process_exit.py::*[program1-grpc]",
+    "node/clients/test_direct_connection_process_exit.py::*[program2-grpc]",
+    "node/clients/test_direct_connection_process_exit.py::*[program3-grpc]",
+    "node/clients/test_direct_connection_process_exit.py::*[program4-grpc]",
     "node/clients/test_market_reads.py::test_name_index_survives*[family]",
     "node/reading/test_proofs.py::test_restarted_node_signs*[family]",
-    "operations/test_s3_backups.py::test_a_ledger_is_restored",  # CI has test_s3_archives.py
     "real/test_charges.py::test_a_cached_call_that_is_stopped*[completions]",
     "real/test_clients.py::test_langchain*-json]",
     "simulator/test_scenes.py::test_scripted_scenarios_succeed_at_shorter_distances",
@@ -98,6 +96,7 @@ _TESTS_OF_TESTS_AND_LOAD_TOOLS: Final = (
 _FUZZERS_AND_SWEEPS: Final = (
     "browser/test_console.py::test_pages_are_accessible_and_fit_a_phone_screen",
     "console/pages/test_overview.py::test_further",
+    "console/pages/test_overview.py::test_the_next_steps",
     "console/pages/test_pages.py::test_bad_queries_and_forms_get_no_server_error[*xb2]",
     "console/pages/test_pages.py::test_bad_queries_and_forms_get_no_server_error[9999",
     "differential/test_costs.py",
