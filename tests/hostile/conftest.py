@@ -1,7 +1,9 @@
 """One cluster shared by all attack tests, checked for data loss at the end."""
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 
+import grpc
 import pytest
 from tests.cluster.nodes import nodes_in
 from tests.hostile.arena import Arena, same_leader
@@ -14,7 +16,8 @@ from tallystick_demo.acknowledgements import AcknowledgementLog
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Arena]:
     """Three running nodes, whose stores are compared with all responses at the end."""
     with nodes_in(tmp_path_factory.mktemp("hostile")) as nodes:
-        nodes.start()
+        # Other tests can starve the leader for longer than the default election timeout.
+        nodes.start(env={"TALLYSTICK_RAFT__TICK_MS": "100"})
         nodes.ready()
         arena = Arena(nodes, setup_traffic(nodes.layout), AcknowledgementLog())
         yield arena
@@ -27,3 +30,17 @@ def arena(cluster: Arena) -> Iterator[Arena]:
     """The cluster, which must have the same leader and still commit after the attack."""
     with same_leader(cluster):
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def open_channels() -> Iterator[ExitStack]:
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def forger(arena: Arena, open_channels: ExitStack) -> grpc.Channel:
+    """A channel that the leader may block. It stays open, because a later connection from the same
+    port would be blocked too.
+    """
+    return open_channels.enter_context(arena.nodes.channel(arena.leader))

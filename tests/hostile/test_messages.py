@@ -91,14 +91,15 @@ def test_only_bad_signature_is_rejected_in_full_message(arena: Arena, at: int) -
         arena.tell(envelopes[0], answer, sent_after)
 
 
-def test_alternating_bad_signatures_are_rejected_individually(arena: Arena) -> None:
+def test_alternating_bad_signatures_are_rejected_individually(
+    arena: Arena, forger: grpc.Channel
+) -> None:
     envelopes = [arena.payment() for _ in range(400)]
     bad = [flipped(each, S_BYTE) if n % 2 else each for n, each in enumerate(envelopes)]
-    with arena.nodes.channel(arena.leader) as own:
-        submit = submitter(own)
-        # On a new connection only a sample is verified first, and all of it could be invalid.
-        assert codes(submit(arena.payment())) == [Code.OK]
-        assert codes(submit(b"".join(bad))) == [Code.OK, Code.BAD_SIGNATURE] * 200
+    submit = submitter(forger)
+    # On a new connection only a sample is verified first, and all of it could be invalid.
+    assert codes(submit(arena.payment())) == [Code.OK]
+    assert codes(submit(b"".join(bad))) == [Code.OK, Code.BAD_SIGNATURE] * 200
 
 
 def test_record_changed_after_signing_returns_bad_root(arena: Arena) -> None:
@@ -171,28 +172,31 @@ def test_unregistered_signer_is_rejected(arena: Arena) -> None:
     assert codes(answer) == [Code.OK, Code.UNKNOWN_SIGNER]
 
 
-def test_thousands_of_expired_envelopes_are_looked_up_within_bounds(arena: Arena) -> None:
+def test_thousands_of_expired_envelopes_are_looked_up_within_bounds(
+    arena: Arena, forger: grpc.Channel
+) -> None:
     """Only the key's holder can trigger index lookups, and their time is bounded."""
     forged = forged_message(arena.payment(), FULL, age_s=120)
     started_s = time.monotonic()
-    told = Counter(codes(arena.submit(forged)))
+    told = Counter(codes(submitter(forger)(forged)))
     print(f"\n2,730 forged expired ones: {1e3 * (time.monotonic() - started_s):.0f} ms, {told}")
     assert set(told) <= {Code.BAD_SIGNATURE, Code.OVERLOADED}
     assert told[Code.BAD_SIGNATURE] > 0
 
 
-def test_forged_signature_flood_does_not_block_victim_key(arena: Arena) -> None:
+def test_forged_signature_flood_does_not_block_victim_key(
+    arena: Arena, forger: grpc.Channel
+) -> None:
     """Nothing is sequenced, few signatures are verified, and the connection is blocked."""
     victim = arena.payment()
     forged = forged_message(victim, FULL)
     before = arena.nodes.must_say(arena.leader)
-    with arena.nodes.channel(arena.leader) as own:
-        submit = submitter(own)
-        told = Counter(codes(submit(forged)))
-        assert set(told) == {Code.BAD_SIGNATURE, Code.OVERLOADED}
-        with pytest.raises(grpc.RpcError) as barred:
-            submit(forged)
-        assert status_of(barred.value) == grpc.StatusCode.PERMISSION_DENIED
+    submit = submitter(forger)
+    told = Counter(codes(submit(forged)))
+    assert set(told) == {Code.BAD_SIGNATURE, Code.OVERLOADED}
+    with pytest.raises(grpc.RpcError) as barred:
+        submit(forged)
+    assert status_of(barred.value) == grpc.StatusCode.PERMISSION_DENIED
     after = arena.nodes.must_say(arena.leader)
     assert after.next_sequence == before.next_sequence
     assert after.signatures_verified - before.signatures_verified <= 8

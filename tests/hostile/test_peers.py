@@ -46,6 +46,7 @@ async def send(
     response to a concurrent write failure (grpc/grpc#36066).
     """
     for _ in range(_PUSHED_ASIDE_TIMES):
+        await asyncio.sleep(0.2)  # the peer port limits each host's rate of gRPC connections
         told = await _send_once(arena, target, frames, credentials, hello, lane)
         if told[0] not in (grpc.StatusCode.ABORTED, grpc.StatusCode.INTERNAL):
             break

@@ -86,24 +86,32 @@ def unary(through: aio.Channel, name: str) -> "aio.UnaryUnaryMultiCallable[bytes
     return through.unary_unary(name)
 
 
+async def _send_on_stream(
+    through: aio.Channel, method: MethodDescriptor, content: bytes
+) -> grpc.StatusCode:
+    """Repeats the call if gRPC's client lost its status to a failed write (grpc/grpc#36066)."""
+    for _ in range(3):
+        call: aio.StreamStreamCall[bytes, bytes] = through.stream_stream(path(method))(timeout=3)
+        try:
+            await call.write(content)
+            await call.done_writing()
+            # Stop after one response, because a watch stream never ends.
+            await call.read()
+            call.cancel()
+        except (aio.AioRpcError, asyncio.InvalidStateError):
+            pass
+        code = await _end(call)
+        if code != grpc.StatusCode.INTERNAL:
+            break
+    return grpc.StatusCode.OK if code == grpc.StatusCode.CANCELLED else code
+
+
 async def _send_all(through: aio.Channel, method: MethodDescriptor, seed: int) -> Counter[str]:
     """Sends every payload, both as a separate call and together on one stream."""
     told: Counter[str] = Counter()
     for content in noise(seed):
         if method.client_streaming or method.server_streaming:
-            call: aio.StreamStreamCall[bytes, bytes] = through.stream_stream(path(method))(
-                timeout=3
-            )
-            try:
-                await call.write(content)
-                await call.done_writing()
-                # Stop after one response, because a watch stream never ends.
-                await call.read()
-                call.cancel()
-            except (aio.AioRpcError, asyncio.InvalidStateError):
-                pass
-            code = await _end(call)
-            code = grpc.StatusCode.OK if code == grpc.StatusCode.CANCELLED else code
+            code = await _send_on_stream(through, method, content)
         else:
             code = await _end(unary(through, path(method))(content, timeout=10))
         told[code.name] += 1

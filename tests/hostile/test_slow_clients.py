@@ -147,10 +147,10 @@ class Deaf:
     told: bytes = b""
 
 
-def _flood_unread(arena: Arena, message: bytes, until_s: float) -> Deaf:
+def _flood_unread(target: str, ca_pem: bytes, message: bytes, until_s: float) -> Deaf:
     """Streams with a zero response window, then opens the window and reads."""
     deaf = Deaf()
-    with RawConnection(arena.target, arena.ca_pem, window_bytes=0) as connection:
+    with RawConnection(target, ca_pem, window_bytes=0) as connection:
         connection.call(1, wire.SUBMIT_STREAM_METHOD)
         while time.monotonic() < until_s:
             deaf.sent += connection.data(1, message, patience_s=1)
@@ -201,7 +201,9 @@ async def test_slow_and_non_reading_clients_are_disconnected(arena: Arena) -> No
         limit_s = max(limits.REQUEST_TIMEOUT_S, limits.ANSWER_WRITE_TIMEOUT_S)
         over_s = time.monotonic() + limit_s + 10
         async with asyncio.TaskGroup() as group:
-            deaf = group.create_task(asyncio.to_thread(_flood_unread, arena, unread, over_s))
+            deaf = group.create_task(
+                asyncio.to_thread(_flood_unread, target, ca_pem, unread, over_s)
+            )
             hello = group.create_task(asyncio.to_thread(_never_hello, arena))
             for connection in dribbling:
                 group.create_task(_byte_a_second(connection, request, over_s))
