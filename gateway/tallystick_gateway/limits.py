@@ -110,7 +110,7 @@ DATABASE_LOCK_S: Final = 10.0
 # A failure that repeats is logged this often.
 DATABASE_LOG_EVERY_S: Final = 10.0
 DATABASE_THREADS: Final = 2
-# Each cached API key takes 2 kB, and each change searches them. A lookup takes half a millisecond.
+# Each cached API key takes 2 kB, and each change searches them. A lookup reads three signed rows.
 MAX_CACHED_KEYS: Final = 2_000
 # The maximum number of concurrent lookups, because anybody can send unknown API keys.
 MAX_KEY_LOOKUPS: Final = 1_000

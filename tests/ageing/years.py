@@ -247,6 +247,7 @@ def main() -> int:
     parser.add_argument("--days", type=int, nargs=2, default=[150, 1_500], help="The two ages.")
     parser.add_argument("--calls", type=int, default=100, help="Paid calls a day.")
     parser.add_argument("--keep", type=Path, help="New directory for the data and the logs.")
+    parser.add_argument("--normal-buffers", action="store_true", help="Do not shrink buffers.")
     options = parser.parse_args()
     young, old = options.days
     if options.calls < 1 or not 120 <= young <= old - 2 * _CYCLE_DAYS or old > 1_900:
@@ -257,7 +258,8 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="years-") as temporary:
         folder = (options.keep or Path(temporary, "run")).resolve()
         folder.mkdir(parents=True)
-        os.environ["AGEING_SMALL_BUFFERS"] = "1"
+        if not options.normal_buffers:
+            os.environ["AGEING_SMALL_BUFFERS"] = "1"
         return run_with_clock(folder, "tests.ageing.years", *sys.argv[1:]) or run_with_clock(
             folder, "tests.ageing.years_copies", young, old
         )
