@@ -43,7 +43,10 @@ class TrustedLedgers:
         self._introduced = known_histories(self.directory)
         try:
             self._own = load_profile(profile).read_genesis()
-        except ConfigurationError:
+        except ConfigurationError as error:
+            if not self.given and found is None:
+                advice = "Pass the ledger's genesis file with --genesis. That needs no profile."
+                raise ConfigurationError(error.message, advice=advice) from error
             if not self.given:
                 raise
             self._own = None  # with --genesis, the command needs no profile

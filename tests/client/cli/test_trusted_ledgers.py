@@ -1,0 +1,16 @@
+"""Which ledgers `tallystick verify` trusts."""
+
+import pytest
+
+from tallystick import ConfigurationError
+from tallystick.cli.support.trusted_ledgers import TrustedLedgers
+
+
+def test_without_a_profile_the_error_asks_for_the_genesis_file(tmp_path, monkeypatch):
+    """A customer who only has a receipt gains nothing from starting a ledger."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    with pytest.raises(ConfigurationError, match="No profile found") as caught:
+        TrustedLedgers([], None)
+    assert "--genesis" in caught.value.advice
+    assert "cluster up" not in str(caught.value)
