@@ -26,6 +26,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_loadtests.hardware_probes import require_disk
+from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,
@@ -153,6 +154,14 @@ class Nodes:
     def ready(self) -> int:
         """Waits until all nodes are ready, and returns the leader."""
         return wait_ready(self.layout, WAIT_S)
+
+    def ready_after_restore(self) -> None:
+        """Also waits for each node's next periodic check, after which its directory no longer
+        counts as a copy.
+        """
+        self.ready()
+        directories = [self.directory(raft_id) for raft_id in self.raft_ids]
+        until(lambda: all(map(may_vote_again, directories)), "no directory counts as a copy")
 
     def settled(self) -> bytes:
         """Waits until all nodes converge, and returns their state digest."""

@@ -111,7 +111,7 @@ def test_ledger_is_followed_restored_and_audited(nodes, run, clock, url, tmp_pat
     assert "starts at the genesis" in run("restore", url, homes[2], "--full").out
 
     nodes.start()
-    nodes.ready()
+    nodes.ready_after_restore()
     assert nodes.settled() == digest
     assert shop.receipt(first, tmp_path / "again.tlog-proof", 1, 2)
     with client_of(nodes) as client:

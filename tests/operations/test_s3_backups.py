@@ -86,7 +86,7 @@ def test_a_ledger_is_restored_from_a_bucket(
     succeed("restore", url, "--decide", "--yes", "-k", "operator")
     succeed("restore", url, *homes)
     nodes.start()
-    nodes.ready()
+    nodes.ready_after_restore()
     assert nodes.settled() == digest
     assert shop.pay() == last + 1
     assert succeed("backup", url, "-k", "auditor")["added"] == 1
