@@ -64,6 +64,8 @@ LOST_CHANGE: Final = "alert.lost_change"
 _HANDLED: Final = "restore.handled"
 _LEASE: Final = "restore"  # no account has this name
 _CLOCK_MARGIN_NS: Final = 3_600 * 10**9  # between the gateway and whoever signed the restore
+# `end_at` errs towards an earlier position, by the node's allowance for skew and by the latency.
+_POSITION_MARGIN_NS: Final = 10**9
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _Party = Customer | ProviderFile
 
@@ -337,10 +339,12 @@ class _Repair(Customers):
         }
 
     async def _may_be_lost(self, entry: Entry | None) -> bool:
-        """Whether an entry is from between the last record that was kept and the restore."""
+        """Whether an entry is from between the last record that was kept and the restore. The
+        margins are up to two seconds before that record, and an hour after the restore.
+        """
         if entry is None or self._restore is None:
             return False
-        client, end_ns = self.client, (entry.time + 1) * 10**9
+        client, end_ns = self.client, (entry.time + 1) * 10**9 + _POSITION_MARGIN_NS
         if end_ns > self._restore.epoch + _CLOCK_MARGIN_NS:
             return False
         connection = client._connection  # noqa: SLF001 - no public method converts a time

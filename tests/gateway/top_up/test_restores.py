@@ -1,6 +1,7 @@
 """After a restore of its ledger or its database, a gateway makes them agree before it serves."""
 
 import asyncio
+import time
 from contextlib import AsyncExitStack, closing
 from unittest.mock import Mock
 
@@ -102,6 +103,19 @@ async def test_a_restored_ledger_gets_all_that_the_gateway_can_sign(shop: Shop, 
     assert len(audit_log.latest(shop.database, "restore.handled", 9)) == 1
 
 
+async def test_a_change_just_after_the_last_kept_record_is_repeated(shop: Shop, monkeypatch):
+    """Both are late in one second, so rounding up the audit log's time adds almost no margin."""
+    team = await shop.team("team", 100)
+    await asyncio.sleep((0.8 - time.time()) % 1)
+    async with shop.losing_records():
+        last_ns = (await shop.client.status()).log_time_ns
+        with monkeypatch.context() as patch:
+            patch.setattr(shop.database, "now_ns", lambda: last_ns)
+            await shop.customers.set_limit(team, {"daily": 3})
+    await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+    await spends_exactly(shop, "team", 3)
+
+
 async def test_an_idle_gateway_catches_up_before_it_takes_calls_again(shop: Shop, monkeypatch):
     async def fail(*_, **__):
         raise ConnectionFailed("The ledger is down.")
@@ -156,7 +170,7 @@ async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
     for name in ("lowered", "leaked"):
         await add(teams, team, name, 50)
     maintenance.back_up(shop.database, tmp_path / "backup")
-    await asyncio.sleep(2)  # the audit log counts in seconds
+    await asyncio.sleep(3)  # changes in the last two seconds before a backup may count as lost
     await teams.set_budget(team, "lowered", {"monthly": 2})
     await teams.revoke("leaked")
     await teams.close(leaving)
