@@ -6,7 +6,7 @@ from collections import Counter
 
 import grpc
 import pytest
-from tests.hostile.arena import MIB, Arena, codes, status_of
+from tests.hostile.arena import ANSWER_TIMEOUT_S, MIB, Arena, codes, status_of
 from tests.hostile.forgery import flipped, forged_message, spoilt
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
@@ -178,7 +178,7 @@ def test_thousands_of_expired_envelopes_are_looked_up_within_bounds(
     """Only the key's holder can trigger index lookups, and their time is bounded."""
     forged = forged_message(arena.payment(), FULL, age_s=120)
     started_s = time.monotonic()
-    told = Counter(codes(submitter(forger)(forged)))
+    told = Counter(codes(submitter(forger)(forged, timeout=ANSWER_TIMEOUT_S)))
     print(f"\n2,730 forged expired ones: {1e3 * (time.monotonic() - started_s):.0f} ms, {told}")
     assert set(told) <= {Code.BAD_SIGNATURE, Code.OVERLOADED}
     assert told[Code.BAD_SIGNATURE] > 0
