@@ -5,6 +5,7 @@ address book. A remote ledger's nodes can sign anything about any account ID, so
 only the names introduced on that ledger, never those of your own accounts.
 """
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from tallystick.cli.support.record_descriptions import Names
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, known_histories
 from tallystick.errors import ConfigurationError
 from tallystick.profile import find_profile, load_profile
+from tallystick_ledger.config.settings import misspelt_variable
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.checkpoints import origin_of
@@ -44,7 +46,7 @@ class TrustedLedgers:
         try:
             self._own = load_profile(profile).read_genesis()
         except ConfigurationError as error:
-            if not self.given and found is None:
+            if not self.given and found is None and not misspelt_variable(os.environ):
                 advice = "Pass the ledger's genesis file with --genesis. That needs no profile."
                 raise ConfigurationError(error.message, advice=advice) from error
             if not self.given:
