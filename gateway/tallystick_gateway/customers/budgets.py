@@ -170,9 +170,9 @@ def add_key(client: AsyncClient, owner: Signer, key: SigningKey) -> Record:
 def team_key(
     owner: Signer, account: AccountId, seller: PrincipalId, status: Mapping[str, KeyStatus]
 ) -> SigningKey:
-    """Derives a team's key from a signature that is never published. So the gateway's commands and
-    the customer's own find the same key, even if the OWNER key is in a hardware token. It skips
-    the keys that are revoked according to `status`.
+    """Derives an unmanaged team's key from a signature that is never published. So the gateway's
+    commands and the customer's own find the same key, even if the OWNER key is in a hardware token.
+    It skips the keys that are revoked according to `status`.
     """
     signature = owner.key.sign(b"tallystick/gateway/team-key" + account + seller)
     seeds = (hashlib.sha256(signature + b"%d" % index).digest() for index in count())

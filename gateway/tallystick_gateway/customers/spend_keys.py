@@ -63,12 +63,20 @@ class SpendKeys:
         """Creates the key that has the team's limit, unless the ledger has it."""
         if self._is_active(self.team.team_key):
             return
-        key = budgets.team_key(self.owner, self.team.id, self.client.principal, self.status)
+        if self.team.is_managed:  # nobody may know it, because it outlives a stolen custody seed
+            key = new_key()
+            await self._save_team_key(key.public_key.hex())  # or a crash would leave a second key
+        else:
+            key = budgets.team_key(self.owner, self.team.id, self.client.principal, self.status)
         public = key.public_key.hex()
         if public not in self.status:
             budget = {**LIFTED, **(limit or {})}
             await self._send([budgets.add_key(self.client, self.owner, key)], {public: budget})
         self.status[public] = KeyStatus.ACTIVE
+        if self.team.team_key != public:
+            await self._save_team_key(public)
+
+    async def _save_team_key(self, public: str) -> None:
         self.team = replace(self.team, team_key=public)
         if await to_thread(customers.find, self.database, self.team.account):
             await to_thread(customers.update, self.database, self.team, "", team_key=public)

@@ -2,13 +2,13 @@
 
 import pytest
 
-from tallystick import CorrectionReason, KeyStatus, Scope, Signer, SigningKey
+from tallystick import CorrectionReason, KeyStatus, Scope, Signer, SigningKey, UnknownKey
 from tallystick_gateway import ApiKeys, Gateway
-from tallystick_gateway.customers import custody
+from tallystick_gateway.customers import budgets, custody
 from tallystick_gateway.customers.managed import Customers, takeover_code
 from tallystick_gateway.customers.rules import NewMember, split_name
 from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
-from tallystick_gateway.store import maintenance, members
+from tallystick_gateway.store import customers, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.top_up.debits import Debits
@@ -162,6 +162,31 @@ async def test_new_seed_revokes_all_that_a_thief_has(seller):
     async with Gateway(seller.settings) as gateway:
         assert (await seller.chat(gateway, key)).status == 200
     assert await seller.used(team, "ann") == seller.place.earned
+
+
+async def test_replaced_seed_cannot_derive_the_team_key(seller):
+    """The team key outlives rotations and takeovers, and can spend up to the team's limit."""
+    service, client = seller.service, seller.service.client
+    team, _ = await seller.team()
+    old = await service.owner(team)
+    await custody.replace_seed(service, b"n" * 32)
+    thief = Signer(budgets.team_key(old, team.id, client.principal, {}), old.principal)
+    with pytest.raises(UnknownKey):
+        await client.payments.transfer(team.id, seller.settings.account, 1, signer=thief)
+
+
+async def test_crash_leaves_no_second_team_key(seller, monkeypatch):
+    service, client = seller.service, seller.service.client
+    team, _ = await seller.team()
+    owner = await service.owner(team)
+    await client.keys.revoke(bytes.fromhex(team.team_key), signer=owner)
+    before = await client.keys(signer=owner)
+    with monkeypatch.context() as patch:
+        patch.setattr(customers, "update", crash)
+        with pytest.raises(ZeroDivisionError):
+            await service.set_limit(team, {"daily": 5})
+    await service.set_limit(team, {"daily": 5})
+    assert len(await client.keys(signer=owner)) == len(before) + 1
 
 
 async def test_repeated_replacement_of_the_seed_leaves_no_gap(seller, monkeypatch):
