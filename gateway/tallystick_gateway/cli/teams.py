@@ -273,7 +273,10 @@ def recover(
 
     rows, names = serve_customers(directory, work), ("name", "account", "available")
     data = {"customers": [dict(zip(names, each, strict=True)) for each in rows]}
-    headline = f"Recovered {counted(len(rows), 'customer')}. Next: `gateway customer replace-key`."
+    headline = (
+        f"Recovered {counted(len(rows), 'customer')}. If a customer's API keys are lost, run "
+        "`gateway customer replace-key`. If this seed was stolen, run `gateway custody rotate`."
+    )
     Report(data, headline, table=Table(names, rows)).print(as_json=as_json)
 
 

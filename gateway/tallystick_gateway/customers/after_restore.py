@@ -62,6 +62,8 @@ from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 
 LOST_CHANGE: Final = "alert.lost_change"
 _HANDLED: Final = "restore.handled"
+_REPEAT_FROM: Final = "repeat_from"  # the epoch to start from again after `custody recover`
+_MEMBERS_AT_ONCE: Final = 100  # their old and new limits both count towards the ledger's cap
 _LEASE: Final = "restore"  # no account has this name
 _CLOCK_MARGIN_NS: Final = 3_600 * 10**9  # between the gateway and whoever signed the restore
 # `end_at` errs towards an earlier position, by the node's allowance for skew and by the latency.
@@ -102,9 +104,12 @@ class RestoreHandler:
                 if restore or is_database_restored:
                     repair = _Repair(self._teams, restore)
                     await repair.run(self._retry_payments)
+                    details = {_REPEAT_FROM: str(epoch)} if repair.needs_old_seed else {}
                     epoch = restore.epoch if restore else epoch
                     if not repair.needs_register_key:  # else the next start goes on
-                        await to_thread(audit_log.notify, database, _HANDLED, str(epoch), "")
+                        await to_thread(
+                            audit_log.notify, database, _HANDLED, str(epoch), "", **details
+                        )
             self.on_restore()
         self._epoch = epoch
 
@@ -115,7 +120,12 @@ def _read_progress(database: Database) -> tuple[int, bool]:
     restored = audit_log.latest(database, "database.restored", 1)
     if not handled:
         return 0, bool(restored)
-    return int(handled[0].subject), any(each.number > handled[0].number for each in restored)
+    last, epoch = handled[0], int(handled[0].subject)
+    if _REPEAT_FROM in last.details:
+        recovered = audit_log.latest(database, "customer.recovered", 1)
+        if any(each.number > last.number for each in recovered):
+            epoch = int(last.details[_REPEAT_FROM])
+    return epoch, any(each.number > last.number for each in restored)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +150,7 @@ class _Repair(Customers):
     def __init__(self, teams: Customers, restore: Restore | None) -> None:
         super().__init__(teams.client, teams.keys, teams.settings)
         self.needs_register_key = False
+        self.needs_old_seed = False
         self._restore = restore
 
     async def run(self, retry_payments: Callable[[], Awaitable[object]]) -> None:
@@ -172,6 +183,16 @@ class _Repair(Customers):
                     "register_key, and it opens the account again.",
                 )
                 return
+        elif account is None and await self._may_be_lost(history.rekeyed):
+            self.needs_old_seed = True
+            await self._report(
+                team,
+                "The rotation of its keys is lost, so the replaced keys work again. Run "
+                "`tallystick gateway custody recover FILE` with the old seed, then "
+                "`tallystick gateway custody rotate FILE` with a new file, and restart the "
+                "gateway.",
+            )
+            return
         elif account is None:
             await self._report(
                 team,
@@ -198,10 +219,14 @@ class _Repair(Customers):
         if owner is None:
             owner = Signer(key, (await client.principals.register(key, signer=self.registrar())).id)
         opened = [x.account async for x in client.rows(AccountRow, signer=owner) if x.unit == unit]
-        account = opened[0] if opened else (await client.accounts.open(unit, signer=owner)).id
+        if opened:
+            account, sequence = opened[0], None
+        else:
+            new = await client.accounts.open(unit, signer=owner)
+            account, sequence = new.id, new.receipt.sequence
         ids = account.hex(), owner.principal.hex()
         await to_thread(self._update_address_book, team, account, owner.principal)
-        return await to_thread(lost_accounts.replace_account, self.database, team, *ids)
+        return await to_thread(lost_accounts.replace_account, self.database, team, *ids, sequence)
 
     def _update_address_book(
         self, lost: Customer, account: AccountId, principal: PrincipalId
@@ -238,8 +263,13 @@ class _Repair(Customers):
                 await to_thread(self._record, "key.budget_set", each.name, team, budget)
         if any(member.first_key in status for member, _ in lost):
             await self._revoke_replaced_keys(ledger)
-        if lost:
-            await ledger.register(lost)
+        for start in range(0, len(lost), _MEMBERS_AT_ONCE):
+            batch = lost[start : start + _MEMBERS_AT_ONCE]
+            await ledger.register(batch)
+            stored = await to_thread(members.with_spend_keys, self.database, team.account)
+            replaced = {x.first_key for x, _ in batch} - {x.first_key for x in stored}
+            unused = [row for key in replaced for row in rows.get(key, {}).values()]
+            await budgets.send(self.client, ledger.owner, [*map(key_records.end_limit, unused)])
 
     async def _revoke_replaced_keys(self, ledger: SpendKeys) -> None:
         """Revokes the SPEND keys whose rotation was lost. The database no longer has them."""
@@ -340,13 +370,16 @@ class _Repair(Customers):
 
     async def _may_be_lost(self, entry: Entry | None) -> bool:
         """Whether an entry is from between the last record that was kept and the restore. The
-        margins are up to two seconds before that record, and an hour after the restore.
+        margins are up to two seconds before that record, and an hour after the restore. The first
+        margin does not apply to an entry that has its record's sequence number.
         """
         if entry is None or self._restore is None:
             return False
         client, end_ns = self.client, (entry.time + 1) * 10**9 + _POSITION_MARGIN_NS
         if end_ns > self._restore.epoch + _CLOCK_MARGIN_NS:
             return False
+        if sequence := entry.details.get("sequence"):
+            return int(sequence) > self._restore.last_sequence
         connection = client._connection  # noqa: SLF001 - no public method converts a time
         account = connection.ids.account(self.settings.account)
         with suppress(ArchiveUnavailable):  # the entry is months older than the backup

@@ -20,6 +20,7 @@ class CustomerHistory:
     Attributes:
         opened: The entry that followed the opening of its account.
         taken_over: The entry of its takeover.
+        rekeyed: The entry of its latest move to another custody seed.
         limit: Those of its limit.
         budgets: Those of its members' budgets, by the tag of an API key, or else by its name.
         created: The creation of each API key, by its tag.
@@ -29,6 +30,7 @@ class CustomerHistory:
 
     opened: Entry | None = None
     taken_over: Entry | None = None
+    rekeyed: Entry | None = None
     limit: BudgetEntries = field(default_factory=dict)
     budgets: dict[str, BudgetEntries] = field(default_factory=dict)
     created: dict[str, Entry] = field(default_factory=dict)
@@ -43,6 +45,8 @@ class CustomerHistory:
                 self.opened = entry
             case "customer.taken_over":
                 self.taken_over = entry
+            case "customer.rekeyed":
+                self.rekeyed = entry
             case "customer.limited":
                 self.limit |= periods
             case "key.budget_set":

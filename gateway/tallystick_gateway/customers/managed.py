@@ -117,7 +117,8 @@ class Customers(Teams):
             owner = Signer(key, (await client.principals.register(key, signer=registrar)).id)
         else:
             owner = await custody.register(client, self.database, registrar)
-        account = (await client.accounts.open(unit, signer=owner)).id.hex()
+        opened = await client.accounts.open(unit, signer=owner)
+        account = opened.id.hex()
         new = Customer(
             account,
             owner.principal.hex(),
@@ -137,6 +138,7 @@ class Customers(Teams):
         def store() -> tuple[Customer, str]:
             with self.database.change(is_bulk=True) as change:
                 customers.require_free(self.database, name)
+                customers.create(change, ledger.team, opened.receipt.sequence)
                 ((_, secret),) = self._issue(ledger.team, applicants)
                 customer = customers.get(self.database, account)
                 if customer.is_managed:
@@ -349,7 +351,9 @@ class Customers(Teams):
         if any(each.is_open_at(now_ns) for each in disputes):  # a closed account gets no refund
             raise Rejected("Its keys are revoked. Answer its open disputes, and close it again.")
         if row and row.credits_posted > row.debits_posted:
-            await self.withdraw(customer, RETURN, f"close-{row.credits_posted}-{row.debits_posted}")
+            debit_id = f"close-{row.credits_posted}-{row.debits_posted}"
+            while not (await self.withdraw(customer, RETURN, debit_id)).amount:
+                debit_id += "-again"  # a restore has left this debit as a shortfall
         if row and AccountFlags.CLOSED not in row.flags:
             await self.client.accounts.close(customer.id, signer=owner)
         return await to_thread(key_changes.set_customer_state, self.database, customer, CLOSED)

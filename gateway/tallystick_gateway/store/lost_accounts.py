@@ -9,8 +9,12 @@ from tallystick_gateway.store.payments import MISSING_ACCOUNT
 from tallystick_gateway.store.schema import BOUND, CREDITS, FLOAT_TRANSFERS
 
 
-def replace_account(database: Database, lost: Customer, account: str, principal: str) -> Customer:
-    """Gives all of a customer's rows the new IDs, so that its API keys and payments follow."""
+def replace_account(
+    database: Database, lost: Customer, account: str, principal: str, sequence: int | None
+) -> Customer:
+    """Gives all of a customer's rows the new IDs, so that its API keys and payments follow.
+    `sequence` identifies the record that opened the new account, if it is known.
+    """
     with database.change(is_bulk=True) as change:
         values = {"account": account, "principal": principal, "revision": change.revision}
         cipher = database.cipher(change)
@@ -25,7 +29,7 @@ def replace_account(database: Database, lost: Customer, account: str, principal:
             change.connection.execute(table.delete().where(table.c.account == lost.account))
             database.put(change, table, rows, **own)
         _reopen_payments(change, account)
-        details = {"account": account, "lost_account": lost.account}
+        details = {"account": account, "lost_account": lost.account, "sequence": sequence}
         audit_log.record(change, "customer.account_replaced", lost.name, **details)
         return customers.get(database, account)
 

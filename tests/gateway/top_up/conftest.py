@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
 import pytest_asyncio
@@ -99,7 +100,7 @@ class Shop:
     @asynccontextmanager
     async def losing_records(self) -> AsyncIterator[None]:
         """Backs up the ledger before the block, and restores that backup after it."""
-        home, folder = self.settings.profile, self.settings.directory.parent
+        home, folder = self.settings.profile, Path(mkdtemp(dir=self.settings.directory.parent))
         backup, key = folder / "ledger-backup", SigningKey(MACHINE.random_bytes(32))
 
         def restore() -> None:

@@ -20,12 +20,12 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_gateway import Gateway
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.customers import after_restore
+from tallystick_gateway.customers import after_restore, custody
 from tallystick_gateway.customers.after_restore import LOST_CHANGE, RestoreHandler
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.runtime.components import open_components
-from tallystick_gateway.store import audit_log, maintenance
+from tallystick_gateway.store import audit_log, debits, maintenance
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import RETURN
 
@@ -49,6 +49,14 @@ async def spends_exactly(shop: Shop, name: str, amount: int) -> None:
     await shop.client.payments.transfer(*accounts, amount, signer=payer.signer)
     with pytest.raises(LimitExceeded):
         await shop.client.payments.transfer(*accounts, 1, signer=payer.signer)
+
+
+async def start(shop: Shop) -> bool:
+    """Catches up as a starting gateway does. Returns whether there was a restore to handle."""
+    handler = RestoreHandler(shop.customers, shop.top_ups.retry_pending)
+    handler.on_restore = Mock()
+    await handler.catch_up()
+    return handler.on_restore.called
 
 
 def alerts(shop: Shop) -> list[tuple[str, str]]:
@@ -112,7 +120,7 @@ async def test_a_change_just_after_the_last_kept_record_is_repeated(shop: Shop, 
         with monkeypatch.context() as patch:
             patch.setattr(shop.database, "now_ns", lambda: last_ns)
             await shop.customers.set_limit(team, {"daily": 3})
-    await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+    await start(shop)
     await spends_exactly(shop, "team", 3)
 
 
@@ -142,13 +150,65 @@ async def test_a_lost_customer_comes_back_once_the_gateway_can_register_it(shop:
         team = await shop.team("new", 100)
         await shop.customers.withdraw(team, RETURN, "payout", 60)
         await shop.customers.pause(team)
-    await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+    await start(shop)
     ((_, problem),) = alerts(shop)
     assert "Restart the gateway with a valid register_key" in problem
     await allow_registering(shop)
-    await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+    await start(shop)
     team = await shop.customers.customer("new")
     assert (team.state, (await shop.customers.account(team)).available) == ("paused", 40)
+
+
+async def test_the_advice_after_a_lost_custody_rotation_works(shop: Shop, tmp_path, monkeypatch):
+    await allow_registering(shop)
+    teams = shop.customers
+    await start(shop)  # handles the restores of other tests
+    custody.export_seed(shop.database, tmp_path / "old")
+    with monkeypatch.context() as patch:  # by its time, the account could be lost
+        patch.setattr(shop.database, "now_ns", lambda: time.time_ns() + 5 * 10**9)
+        team = await shop.team("team")
+    await shop.top_ups.credit("bank", "team", team.id, 100)
+    leaving = await shop.team("leaving", 100)
+    await add(teams, team, "ann", 50)
+    stolen = [await teams.owner(team), teams.keys.payer_of("ann").signer]
+    limits = await shop.client.limits(signer=stolen[0])
+    async with shop.losing_records():
+        await custody.replace_seed(teams, MACHINE.random_bytes(32))
+        await teams.set_budget(team, "ann", {"monthly": 2})
+        await teams.withdraw(team, RETURN, "payout", 60)
+        await teams.close(leaving)
+    assert await start(shop)
+    assert not await start(shop)  # the seller may never find the old seed
+    assert (await teams.customer("team")).account == team.account
+    assert "with the old seed" in dict(alerts(shop))["team"]
+
+    await custody.recover(teams, custody.read_seed(tmp_path / "old"), gap=20)
+    assert await custody.replace_seed(teams, MACHINE.random_bytes(32)) == (2, [])
+    assert await start(shop)
+    assert not await start(shop)
+    assert (await teams.account(team)).available == 100
+    assert debits.get(shop.database, team.account, "payout").shortfall == 60
+    assert AccountFlags.CLOSED in (await teams.account(leaving)).flags
+    assert len(await shop.client.limits(signer=await teams.owner(team))) == len(limits)
+    await spends_exactly(shop, "ann", 2)
+    for signer in stolen:
+        with pytest.raises(AccessDenied):
+            await shop.client.accounts.get(team.id, signer=signer)
+
+
+async def test_a_lost_rotation_does_not_replace_a_reopened_account(shop: Shop, monkeypatch):
+    await allow_registering(shop)
+    async with shop.losing_records():
+        await shop.team("team")
+    with monkeypatch.context() as patch:  # by its time, the new account could be lost
+        patch.setattr(shop.database, "now_ns", lambda: time.time_ns() + 5 * 10**9)
+        await start(shop)
+    reopened = await shop.customers.customer("team")
+    async with shop.losing_records():
+        await custody.replace_seed(shop.customers, MACHINE.random_bytes(32))
+    await start(shop)
+    assert (await shop.customers.customer("team")).account == reopened.account
+    assert "with the old seed" in dict(alerts(shop))["team"]
 
 
 async def test_every_worker_learns_of_a_restore_without_an_outage(shop: Shop):
@@ -165,7 +225,7 @@ async def test_every_worker_learns_of_a_restore_without_an_outage(shop: Shop):
 
 async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
     teams = shop.customers
-    await RestoreHandler(teams, shop.top_ups.retry_pending).catch_up()  # those of other tests
+    await start(shop)  # handles the restores of other tests
     team, leaving = await shop.team("team", 100), await shop.team("leaving")
     for name in ("lowered", "leaked"):
         await add(teams, team, name, 50)
@@ -179,7 +239,7 @@ async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
     with closing(Database(tmp_path / "restored")) as database:
         maintenance.restore(database, tmp_path / "backup")
         shop.database = database
-        await RestoreHandler(shop.customers, shop.top_ups.retry_pending).catch_up()
+        await start(shop)
         active = {key.name for key in shop.customers.keys.select(revoked_at=0)}
         assert (active, alerts(shop)) == ({"team", "lowered"}, [])
         await spends_exactly(shop, "lowered", 2)
