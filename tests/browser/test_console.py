@@ -171,7 +171,7 @@ def test_rotating_a_key_revokes_its_child_unless_the_box_is_unticked(browser, de
     page = with_key(browser, dev, secret)
     page.on("dialog", lambda dialog: dialog.accept())
     click(page, "link", "API keys")
-    page.get_by_label("also revoke the keys made with it").uncheck()
+    page.get_by_label("also end the keys that were shown to it").uncheck()
     click(page, "button", "Rotate")
     assert keys.payer(secret) is None
     assert keys.payer(child)

@@ -30,7 +30,6 @@ from tallystick_gateway.customers.acting import HEADER_PREFIX
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
 from tallystick_gateway.customers.idle_people import paused_members
 from tallystick_gateway.customers.lookup import MAIN, Customer
-from tallystick_gateway.customers.matching import is_person
 from tallystick_gateway.customers.member_import import (
     StaffList,
     import_staff,
@@ -124,9 +123,10 @@ def import_members(console: ConsoleContext, visit: PageRequest) -> Response:
             raise Rejected("Cannot read this file. Save it as CSV in UTF-8.", "file") from None
         is_small = text.count("\n") + text.count("\t") <= limits.MAX_REDISPLAYED_CELLS
         visit.form = {**visit.form, "table": text if is_small else ""}  # to correct an error
-        staff, added = console.run(import_staff(console.customers, team, text, visit.who.actor))
-    if people.has_single_sign_on(console.customers, team):
-        added = [key for key in added if not is_person(key["member"])]
+        hides_people = people.has_single_sign_on(console.customers, team)
+        staff, added = console.run(
+            import_staff(console.customers, team, text, visit.who.actor, hides_people=hides_people)
+        )
     if len(added) == len(staff.members) == 1:
         return team_page(console, visit, added[0]["api_key"], staff)
     secrets = _csv((for_csv(key["member"]), key["api_key"]) for key in added)

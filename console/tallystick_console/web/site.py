@@ -51,7 +51,7 @@ class Viewer:
     @property
     def actor(self) -> Actor | None:
         """Who asks for a change to a team: a customer's login, or None for the seller."""
-        return Actor(self.key, self.is_lead) if self.key else None
+        return Actor(self.key, self.is_lead, bool(self.login.person_id)) if self.key else None
 
     @property
     def is_lead(self) -> bool:

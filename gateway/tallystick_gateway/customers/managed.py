@@ -322,7 +322,7 @@ class Customers(Teams):
             new = NewMember(MAIN, name="" if is_taken else customer.name, is_lead=True)
         (made,) = await self.add(customer, [new])
         if key and ends is Ends.MADE_KEYS:
-            await to_thread(self._end, await to_thread(self.keys.made_with, key), None)
+            await to_thread(self.keys.end_made_with, key)
         return made
 
     async def withdraw(

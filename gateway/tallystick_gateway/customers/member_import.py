@@ -15,6 +15,7 @@ from tallystick.texts.timestamps import parse_instant, parse_zone
 from tallystick_gateway import limits
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.customers.budgets import WINDOWS, read_budget
+from tallystick_gateway.customers.matching import is_person
 from tallystick_gateway.customers.rules import Actor, NewMember, clean, normalize
 from tallystick_gateway.customers.staff_table import REMARK, Column, StaffTable, read_table
 from tallystick_gateway.customers.teams import Teams
@@ -64,21 +65,24 @@ class StaffList:
 
 
 async def import_staff(
-    teams: Teams, team: Customer, text: str, by: Actor | None = None
+    teams: Teams, team: Customer, text: str, by: Actor | None = None, *, hides_people: bool = False
 ) -> tuple[StaffList, list[dict[str, str]]]:
     """Adds all members in a file, or none.
 
     Returns:
-        The file's content, and the `member`, `name` and `api_key` of each new key.
+        The file's content, and the `member`, `name` and `api_key` of each new key. With
+        `hides_people`, only the keys of programs are returned.
     """
     staff = await to_thread(read_members, text, teams.amounts, team.zone)
     offers = await to_thread(read_offers, teams.database)
     sold = {*teams.settings.routes, *(offer.model for offer in offers)}
     wanted = {model for member in staff.members for model in member.restrictions.models}
-    keys = await teams.add(team, staff.members, by)
+    new = [replace(x, is_shown=not (hides_people and is_person(x.identity))) for x in staff.members]
+    keys = await teams.add(team, new, by)
     added = [
         {"member": member.identity, "name": name, "api_key": secret}
-        for member, (name, secret) in zip(staff.members, keys, strict=True)
+        for member, (name, secret) in zip(new, keys, strict=True)
+        if member.is_shown
     ]
     return replace(staff, unknown_models=tuple(sorted(wanted - sold))), added
 

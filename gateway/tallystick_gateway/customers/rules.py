@@ -34,6 +34,7 @@ class Actor:
 
     key: ApiKey
     is_lead: bool
+    is_single_sign_on: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +49,7 @@ class NewMember:
         label: What pages call it; by default its identity.
         restrictions: They can only narrow those of the team.
         is_lead: Whether a login with its key may manage the team, and see all of its calls.
+        is_shown: Whether whoever adds it gets to see its secret.
     """
 
     identity: str
@@ -56,6 +58,7 @@ class NewMember:
     label: str = ""
     restrictions: Restrictions = field(default_factory=Restrictions)
     is_lead: bool = False
+    is_shown: bool = True
 
 
 def may_manage(by: Actor | None, member: Member | ApiKey) -> bool:
@@ -143,7 +146,7 @@ def admit(
         member.id,
         tag=previous.tag if previous else member.id,
         is_lead=new.is_lead,
-        made_by=lead.key.tag if lead else "",
+        made_by=lead.key.tag if lead and new.is_shown else "",
     )
     if previous and previous.acts_for:  # or its front end would escape all budgets
         require_no_budget(member.identity, new.budget)

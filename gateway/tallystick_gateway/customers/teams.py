@@ -293,7 +293,9 @@ class Teams:
             if actor and actor.key.family != key.family:
                 rules.require_no_wider(found[0], actor)
                 rules.require_not_made(actor.key, self.keys.made_with(found[0].key))
-            return self.keys.rotate(key.name, ends=ends, by=by.key if by else None)
+            if by is None or (by.is_single_sign_on and by.key.tag == key.tag):
+                return self.keys.rotate(key.name, ends=ends)  # no leaked key leads to this secret
+            return self.keys.rotate(key.name, ends=ends, by=by.key)
 
     async def revoke(self, name: str, by: Actor | None = None) -> ApiKey:
         """Revokes an API key with its children, and its SPEND key unless another API key has that

@@ -56,11 +56,11 @@ _DERIVED: Final = {*ApiKey.__dataclass_fields__} - {*API_KEYS.columns.keys()} | 
 
 
 class Ends(Enum):
-    """Which other keys are revoked when a key's secret is replaced."""
+    """Which other keys stop working when a key's secret is replaced."""
 
     NOTHING = auto()
     CHILDREN = auto()
-    MADE_KEYS = auto()  # see `ApiKeys.made_with`
+    MADE_KEYS = auto()  # see `ApiKeys.end_made_with`
 
 
 class ApiKeys:
@@ -192,6 +192,17 @@ class ApiKeys:
         families = {key.tag} | {each.tag for each in active}
         return [each for each in active if each.family in families]
 
+    def end_made_with(self, key: ApiKey) -> None:
+        """Ends the secrets that `made_with` finds. Child keys are revoked. The others get a secret
+        that nobody knows, so that their members stay in the team.
+        """
+        with self.database.change(is_bulk=True) as change:
+            made = self.made_with(key)
+            key_changes.revoke_all(change, [each for each in made if each.parent])
+            for each in made:
+                if not each.parent:
+                    self.rotate(each.name)
+
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.
 
@@ -221,7 +232,7 @@ class ApiKeys:
             if by is None or by.tag != key.tag:
                 self.update(change, key, made_by=by.tag if by else "")
             if ends is Ends.MADE_KEYS:
-                key_changes.revoke_all(change, self.made_with(key))
+                self.end_made_with(key)
             elif ends is Ends.CHILDREN:
                 key_changes.revoke_children(change, key)
             key_changes.record(

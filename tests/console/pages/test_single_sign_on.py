@@ -286,6 +286,25 @@ def test_an_import_shows_only_the_keys_of_programs_and_what_it_ignored(log_in):
     assert "a@x" not in page
 
 
+def test_a_leads_rotation_ends_only_the_secrets_that_it_saw_and_removes_nobody(shop, log_in):
+    def rotate_own_key(visitor) -> str:
+        tag = re.search(r'name="key" value="(\w+)"', visitor.page("/keys"))[1]
+        return re.search(r"sk-tally-\w+", visitor.post("/keys/rotate", key=tag).text)[0]
+
+    lead = log_in("lou", "leads")
+    page = lead.post("/team/import", table="email\npia@example.com\nquin@example.com\ncron").text
+    (seen,) = re.findall(r"sk-tally-\w+", page)
+    lead.post("/team/members", member="rex@example.com")
+    unseen = [rotate_own_key(log_in(name, "research")) for name in ("pia", "rex")]
+    before, hidden = members(shop).keys(), members(shop)["quin@example.com"].key.hash
+    rotate_own_key(lead)
+    assert members(shop).keys() == before
+    assert all(map(shop.keys.payer, unseen))
+    assert shop.keys.payer_by_hash(hidden)
+    assert not shop.keys.payer(seen)
+    log_in("quin", "research")
+
+
 def test_invalid_tokens_are_refused(log_in):
     for changes in (
         {"iss": "https://other.test"},

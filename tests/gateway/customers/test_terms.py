@@ -260,6 +260,12 @@ async def test_logins_reach_only_the_members_that_they_lead(seller):
                 await request
 
 
+async def surviving_a_new_main_key(service, team) -> list[str]:
+    before = await service.all_keys(team)
+    await service.replace_key(team, Ends.MADE_KEYS)
+    return [each.name for each in before if service.keys.payer_by_hash(each.hash)]
+
+
 async def test_replacing_a_leaked_key_ends_what_its_thief_can_know(seller):
     service, (team, _) = seller.service, await seller.team()
     keys = service.keys
@@ -270,8 +276,8 @@ async def test_replacing_a_leaked_key_ends_what_its_thief_can_know(seller):
     await service.add(team, [NewMember("hidden", name="hidden")], accomplice)
     service.rotate_key(keys.get("hidden"), Actor(keys.get("hidden"), is_lead=False))
     keys.make_child(keys.get("hidden"), "laptop")
-    await service.replace_key(team, Ends.MADE_KEYS)
-    assert [x.name for x in await service.all_keys(team) if x.is_valid] == ["acme", "honest"]
+    assert await surviving_a_new_main_key(service, team) == ["honest"]
+    assert len(await seller.members(team)) == 4
     with pytest.raises(NotFound):
         await service.add(team, [NewMember("late")], thief)
 
@@ -337,8 +343,7 @@ async def test_leads_cannot_hide_that_a_leaked_key_made_their_keys(seller):
         service.rotate_key(keys.get(name), Actor(keys.get(by), is_lead=True))
     with pytest.raises(Rejected, match="made with this key"):
         service.rotate_key(keys.get("one"), Actor(keys.get("two"), is_lead=True))
-    await service.replace_key(team, Ends.MADE_KEYS)
-    assert [x.name for x in await service.all_keys(team) if x.is_valid] == ["acme"]
+    assert await surviving_a_new_main_key(service, team) == []
 
 
 async def test_the_name_of_a_revoked_copy_does_not_change_its_members_budget(seller):

@@ -83,7 +83,7 @@ def test_first_key_of_an_unmanaged_customer_can_be_created_again(run, kind):
 
 
 @pytest.mark.parametrize("via", ["seller", "holder"])
-def test_replacing_a_leaked_main_key_ends_only_the_members_that_it_added(run, via):
+def test_replacing_a_leaked_main_key_ends_only_the_secrets_that_it_saw(run, via):
     main = add_customer(run, "managed", "seller")
     operations.add_child(run, operations.add_member(run, main, "lead"), "python")
     added_again = operations.add_member(run, main, "lead")
