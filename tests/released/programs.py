@@ -17,6 +17,7 @@ RELEASES = {
     "0.3.0": "84b1a3f7",
     "0.4.0": "8918299f",
     "0.5.0": "0825e9d0",
+    "0.6.0": "4fefe24e",
 }
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.

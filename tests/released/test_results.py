@@ -1,4 +1,4 @@
-"""Commands, requests and metrics give the results that the last two releases gave."""
+"""Commands, requests and metrics give the results that the recorded releases gave."""
 
 import re
 from collections import defaultdict
@@ -7,10 +7,14 @@ import pytest
 from tests.released import results
 from tests.released.programs import RELEASES
 
-VERSIONS = [*RELEASES][-2:]
+VERSIONS = sorted(each.stem for each in results.RECORDINGS.glob("*.json"))
 # 0.4.0 appended a random ID to a meter that two providers had registered. 0.5.0 adds them up, and
 # both spellings together would count each token twice.
 SUPERSEDED = re.compile(r"\.used\.\w+_ID:")
+
+
+def test_the_last_two_releases_are_recorded():
+    assert VERSIONS[-2:] == [*RELEASES][-2:]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
