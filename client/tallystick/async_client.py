@@ -152,7 +152,7 @@ class AsyncClient(AsyncOldNames):
         await self._connection.finisher.close(bounds.CLOSE_TIMEOUT_S)
         await self._connection.submitter.close()
         await self._connection.finisher.close(bounds.CLOSED_TIMEOUT_S)
-        self._connection.changes.close()
+        self._connection.close_readers()
         await self._connection.pool.close()
 
     async def send(

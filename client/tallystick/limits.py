@@ -147,6 +147,13 @@ LOCAL_LOG_NS: Final = 96 * 86_400 * 1_000_000_000
 MAX_PAGE_READS: Final = 500
 # Nodes report a watch's position every 5 s. After this much silence, the client switches nodes.
 WATCH_SILENCE_S: Final = 9.0
+# After this much history (about 1,000 records), a client looks for a follower to read it from, and
+# keeps that choice for a while. The follower may be slower than the leader by a factor and a
+# margin, which allow for its own request to the leader within a data center.
+LONG_READ_BYTES: Final = 256 * 1024
+FOLLOWER_CHOICE_S: Final = 60.0
+NEAR_FOLLOWER_FACTOR: Final = 1.25
+NEAR_FOLLOWER_MARGIN_S: Final = 0.005
 # The maximum number of accounts in one change stream (changes.proto).
 MAX_STREAM_ACCOUNTS: Final = 4_096
 # Followers' concurrent reads and streams. They leave room among a connection's 100 calls.

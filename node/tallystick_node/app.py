@@ -77,6 +77,7 @@ from tallystick_node.reading.proofs import Proofs, check_signed_tree
 from tallystick_node.reading.reads import Reads
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests, set_state
+from tallystick_node.reading.watch_dispatcher import WatchDispatcher
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.disk_monitor import DiskMonitor
@@ -329,8 +330,10 @@ class Node:
             kernel=self.kernel,
             store=self.store,
             history=self.history,
+            blocks=self.reads.blocks,
             monotonic_s=self._machine.monotonic_s,
         )
+        self.watches = WatchDispatcher(self.reads, self.history)
         self.metrics.register_gauge(
             "history_unwritten_records", lambda: self.history.unwritten_records
         )
@@ -397,9 +400,11 @@ class Node:
                 nodes=lambda: self.membership.table,
             ),
             RowService(*common),
-            HistoryService(*common, history=self.history_reads),
-            IdempotencyService(*common, store=self.store, lookups=self.lookups),
-            ChangesService(*common, history=self.history_reads, restorations=restorations),
+            HistoryService(*common, history=self.history_reads, watches=self.watches),
+            IdempotencyService(*common, lookups=self.lookups),
+            ChangesService(
+                *common, history=self.history_reads, watches=self.watches, restorations=restorations
+            ),
             MarketService(*common, store=self.store),
             ProofService(
                 *common,

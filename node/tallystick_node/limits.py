@@ -371,11 +371,16 @@ MAX_PAGE_COMPARED: Final = 1 << 18
 HISTORY_READERS: Final = 2
 # Concurrent envelope lookups. Further ones wait.
 ENVELOPE_READERS: Final = 2
-# Concurrent watches (one principal can use half), the batching delay after a response, and the
-# interval of progress responses when idle.
-MAX_WATCHES: Final = 512
+# Verified blocks that readers share, and what the objects of one block take besides its bytes.
+CACHED_BLOCK_BYTES: Final = 64 * _MIB
+CACHED_BLOCK_OVERHEAD_BYTES: Final = 1 * _KIB
+# Concurrent watches (one principal can use half), the delay that batches their responses, and the
+# interval of progress responses.
+MAX_WATCHES: Final = 1_024
 WATCH_INTERVAL_S: Final = 0.1
 WATCH_PROGRESS_S: Final = 5.0
+# Progress responses per event loop iteration, so that payments are served in between.
+WATCHES_AT_ONCE: Final = 16
 # Accounts per request of the change stream, and the product of accounts and searched records per
 # page, which takes a few tenths of a second.
 MAX_MERGED_ACCOUNTS: Final = 4_096

@@ -29,7 +29,7 @@ def rpc_error(code: grpc.StatusCode, details: str, trailing: Any = ()) -> grpc.a
     return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), metadata, details)
 
 
-class _AbortError(Exception):
+class _AbortError(grpc.aio.AbortError):
     """Unwinds a handler after it has set its call's status."""
 
 
@@ -249,6 +249,7 @@ class _Served:
         self._way.carry(lambda: self._answers.put(message), self._client)
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing: Any = ()) -> NoReturn:
+        self.code = lambda: code
         raise _AbortError((code, details, trailing))
 
 

@@ -126,6 +126,11 @@ class Connection:
         self.members.refresh_if_due(self.finisher)
         return self._queue
 
+    def close_readers(self) -> None:
+        """Ends the change streams and the background work of reads."""
+        self.changes.close()
+        self._questions.close()
+
     def stream(self) -> SubmitStream:
         self._bind_to_loop()
         return SubmitStream(

@@ -1,8 +1,9 @@
 """Sends signed read requests, with retries and failover, and decodes responses.
 
-Reads go to the presumed leader, and then to the other nodes in turn. Unless `stale` is set, reads
-are linearizable, so they reflect every receipt already returned. Failed reads are retried until the
-deadline, which is always safe.
+Reads go to the presumed leader, and then to the other nodes in turn. Long reads of history first
+try a nearby follower (follower_choice.py). Unless `stale` is set, reads are linearizable, so they
+reflect every receipt already returned. Failed reads are retried until the deadline, which is always
+safe.
 
 Nodes show balances and envelopes only to their owners, so each attempt carries a read token
 (`tallystick_ledger.signing.read_token`), which is a signature over the request.
@@ -33,6 +34,7 @@ from tallystick.errors import (
 )
 from tallystick.errors.batches import RowOutcome
 from tallystick.errors.refusals import refused
+from tallystick.reading.follower_choice import FollowerChoice
 from tallystick.reading.netting_state import NettingState, decode_netting
 from tallystick.reading.node_status import NodeStatus, decode_status
 from tallystick.reading.spending_limits import SpendingLimits
@@ -40,12 +42,14 @@ from tallystick.results import Receipt, outcome_of
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import (
     GET_ACCOUNTS,
+    GET_BLOCKS,
     GET_CHANNELS,
     GET_ENVELOPE,
     GET_HOLDS,
     GET_LIMITS,
     GET_NETTING,
     GET_STATUS,
+    LIST_CHANGES,
     LIST_RECORDS,
     Answer,
     Node,
@@ -82,6 +86,7 @@ from tallystick_ledger.state_rows import (
 )
 from tallystick_proto.v1 import ledger_pb2
 
+_LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
 _NS_PER_S = 1_000_000_000
 _SIGNED_BYTES: Final = 192  # the envelope's header, without the signature and records
 
@@ -152,6 +157,10 @@ class Reader:
         self._ledger_id = ledger_id
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
+        self._follower = FollowerChoice(pool, self._linearizable_status)
+
+    def close(self) -> None:
+        self._follower.close()
 
     async def accounts(
         self,
@@ -363,9 +372,44 @@ class Reader:
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
+        if method.path not in _LONG_READS:
+            return await self._ask_any(method, request, key, deadline_s)
+        answer = await self._ask_follower_first(method, request, key, deadline_s)
+        if isinstance(answer, Message):
+            self._follower.on_response(answer.ByteSize())
+        return answer
+
+    async def _ask_follower_first(
+        self,
+        method: ReadMethod[Answer],
+        request: Message,
+        key: SigningKey | None,
+        deadline_s: float,
+    ) -> Answer:
+        if address := self._follower.address:
+            loop = asyncio.get_running_loop()
+            started_s, timeout_s = loop.time(), min(self._attempt_timeout_s, deadline_s / 2)
+            try:
+                return await self.ask_once(address, method, request, key, timeout_s)
+            except TallystickError:
+                self._follower.on_failure()
+                deadline_s -= loop.time() - started_s
+        return await self._ask_any(method, request, key, deadline_s)
+
+    async def _ask_any(
+        self,
+        method: ReadMethod[Answer],
+        request: Message,
+        key: SigningKey | None,
+        deadline_s: float,
+    ) -> Answer:
         sent = request.SerializeToString()
         answer, _ = await self._request_with_retries(method, sent, key, deadline_s)
         return answer
+
+    async def _linearizable_status(self, address: str) -> ledger_pb2.GetStatusResponse:
+        request = ledger_pb2.GetStatusRequest(linearizable=True)
+        return await self.ask_once(address, GET_STATUS, request, None, self._attempt_timeout_s)
 
     async def ask_node(
         self,

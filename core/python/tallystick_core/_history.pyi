@@ -95,8 +95,27 @@ class KernelHistory:
     def search_chunk(self, chunk: HistoryChunk, search: HistorySearch) -> None:
         """Adds matches from `chunk` to `search`."""
 
+    def find_watchers(
+        self, index: WatchIndex, low: int, high: int
+    ) -> list[tuple[int, list[bytes]]] | None:
+        """Returns the watchers whose accounts have postings from `low` to `high` (exclusive).
+
+        Each watcher comes with those accounts. Returns None if `low` is below `first_sequence`.
+        """
+
     def accounts_of(self, principal: bytes, limit: int) -> bytes:
         """Returns the concatenated IDs of up to `limit` accounts of a principal."""
+
+@final
+class WatchIndex:
+    """The watchers of each watched account. Thread-safe."""
+
+    def __new__(cls) -> WatchIndex: ...
+    def add(self, watcher: int, accounts: bytes) -> None:
+        """Adds a watcher of the concatenated account IDs, which need not exist yet."""
+
+    def remove(self, watcher: int, accounts: bytes) -> None:
+        """Reverts `add`."""
 
 @final
 class HistorySearch:

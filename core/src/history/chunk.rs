@@ -148,12 +148,23 @@ fn each(postings: &[u64], first_sequence: u64, mut call: impl FnMut(u64, u8)) {
     }
 }
 
-pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search: &mut Search) {
+/// Returns the postings of the records from `low` to `high` (exclusive).
+fn between(postings: &[u64], first_sequence: u64, low: u64, high: u64) -> &[u64] {
     let before = |sequence: u64| {
         let place = sequence.saturating_sub(first_sequence);
         postings.partition_point(|&posting| u64::from(place_of(posting)) < place)
     };
-    let range = &postings[before(search.low())..before(search.high())];
+    &postings[before(low.min(high))..before(high)]
+}
+
+/// Returns the account slot of each posting of the records from `low` to `high` (exclusive).
+pub fn slots_between(postings: &[u64], first_sequence: u64, low: u64, high: u64) -> Vec<Slot> {
+    let range = between(postings, first_sequence, low, high);
+    range.iter().copied().map(slot_of).collect()
+}
+
+pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search: &mut Search) {
+    let range = between(postings, first_sequence, search.low(), search.high());
     let in_order = |piece: &[u64]| {
         let own = piece.iter().filter(|&&posting| slot_of(posting) == slot);
         let (own, mut found): (Vec<u64>, _) = (own.copied().collect(), Vec::new());

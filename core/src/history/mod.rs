@@ -14,6 +14,7 @@
 //! | `merge` | merging runs |
 //! | `search` | filtered range search of one account's postings |
 //! | `extract` | extracting records and their CONTs from a block |
+//! | `watchers` | the watchers of each watched account |
 
 mod chunk;
 mod extract;
@@ -26,12 +27,14 @@ mod python;
 mod search;
 #[cfg(test)]
 mod tests;
+mod watchers;
 
-pub use chunk::{posting, search_postings, Chunk, MAX_CHUNK_RECORDS};
+pub use chunk::{posting, search_postings, slots_between, Chunk, MAX_CHUNK_RECORDS};
 pub use extract::{cut_conts, cut_records, ExtractError, EXTRACTED_RECORD_BYTES};
 pub use merge::{Merge, MergeStep};
 pub use pack::{Packer, Page};
 pub use page::{PageError, PageView};
 #[cfg(feature = "python")]
-pub use python::{keyed_pages, register, KeyedPages, PyChunk, PySearch};
+pub use python::{keyed_pages, register, KeyedPages, PyChunk, PySearch, PyWatchIndex};
 pub use search::{Accept, Search};
+pub use watchers::{WatchIndex, Watcher};

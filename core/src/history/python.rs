@@ -7,8 +7,11 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use super::{cut_conts, cut_records, Accept, Chunk, Merge, MergeStep, Page, PageError, Search};
-use crate::format::u64_at;
+use super::{
+    cut_conts, cut_records, Accept, Chunk, Merge, MergeStep, Page, PageError, Search, WatchIndex,
+    Watcher,
+};
+use crate::format::{u64_at, Id16};
 
 create_exception!(tallystick_core, HistoryPageError, PyValueError);
 
@@ -254,11 +257,40 @@ fn history_tag_of_kind(kind: u16) -> u8 {
     super::posting_tag::of_kind(kind)
 }
 
+/// The watchers of each watched account.
+#[pyclass(name = "WatchIndex", module = "tallystick_core", frozen)]
+#[derive(Default)]
+pub struct PyWatchIndex {
+    pub inner: Mutex<WatchIndex>,
+}
+
+#[pymethods]
+impl PyWatchIndex {
+    #[new]
+    fn new() -> Self {
+        Self::default()
+    }
+
+    fn add(&self, watcher: Watcher, accounts: &[u8]) {
+        self.inner.lock().add(watcher, ids(accounts));
+    }
+
+    fn remove(&self, watcher: Watcher, accounts: &[u8]) {
+        self.inner.lock().remove(watcher, ids(accounts));
+    }
+}
+
+fn ids(bytes: &[u8]) -> impl Iterator<Item = Id16> + '_ {
+    let chunks = bytes.chunks(size_of::<Id16>());
+    chunks.filter_map(|id| id.try_into().ok())
+}
+
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add("HistoryPageError", m.py().get_type::<HistoryPageError>())?;
     m.add_class::<PyChunk>()?;
     m.add_class::<PySearch>()?;
     m.add_class::<PyMerge>()?;
+    m.add_class::<PyWatchIndex>()?;
     m.add_function(wrap_pyfunction!(py_extract_records, m)?)?;
     m.add_function(wrap_pyfunction!(py_extract_conts, m)?)?;
     m.add_function(wrap_pyfunction!(history_tag_of_kind, m)?)

@@ -16,6 +16,7 @@ from tallystick_ledger.limits import (
     EFFECT_BYTES,
     ENVELOPE_PREFIX_BYTES,
     RECORD_BYTES,
+    RESULT_BYTES,
 )
 from tallystick_node.errors import DamagedLogError
 
@@ -50,6 +51,8 @@ class AppliedBlock:
         """Decodes a block and its result row. An empty row means all records succeeded."""
         self.content = content
         self.header = header = block_header(content)
+        self.first_sequence = header.first_sequence
+        self._first_timestamp_ns = header.timestamp_ns
         self.next_sequence = header.first_sequence + header.record_count
         none = (0,) * header.envelope_count
         self.applied = AppliedRows.decode(row) if row else AppliedRows(none, none, b"", b"")
@@ -65,10 +68,12 @@ class AppliedBlock:
 
     def record_results(self, first_sequence: int, count: int = 1) -> bytes:
         """Returns the 16-byte results of `count` records starting at `first_sequence`."""
-        return self.applied.results_of(first_sequence - self.header.first_sequence, count)
+        if not self.applied.sparse_results:
+            return bytes(RESULT_BYTES * count)
+        return self.applied.results_of(first_sequence - self.first_sequence, count)
 
     def timestamp_ns(self, sequence: int) -> int:
-        return self.header.timestamp_ns + sequence - self.header.first_sequence
+        return self._first_timestamp_ns + sequence - self.first_sequence
 
 
 class AppliedLog(Protocol):

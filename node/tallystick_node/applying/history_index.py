@@ -35,6 +35,7 @@ from tallystick_core import (
     HistorySearch,
     Kernel,
     KernelHistory,
+    WatchIndex,
 )
 
 from tallystick_node.environment import THIS_MACHINE, Environment
@@ -255,6 +256,15 @@ class HistoryIndex:
     def unwritten_records(self) -> int:
         """The number of applied records that the on-disk index does not cover yet."""
         return max(0, self._kernel.status().next_sequence - self._catalogue.end(_FIRST_SEQUENCE))
+
+    def find_watchers(
+        self, index: WatchIndex, low: int, high: int
+    ) -> list[tuple[int, list[bytes]]] | None:
+        """Returns the watchers of the records in [low, high), each with its affected accounts.
+
+        Returns None if the postings of those records have already left the kernel.
+        """
+        return self._gathering.find_watchers(index, low, high)
 
     def search(
         self,

@@ -61,38 +61,49 @@ class ChangesService(HistoryService):
     async def list_changes(
         self, request: pb.ListChangesRequest, caller: Caller, context: RawContext
     ) -> pb.ListChangesResponse:
-        queries = await _parse_queries(request, context)
+        accounts, query = await _parse_request(request, context)
         await wait_for_state(self.reads, ReadOptions(), context)
         end = self.reads.next_sequence
-        page = await self._read_merged(request, caller, queries, (request.from_sequence, end))
+        within = request.from_sequence, end
+        page = await self._read_merged(request, caller, query, accounts, within)
         return self._response(page, end if page.position is None else page.position)
 
     async def watch_changes(
         self, request: pb.ListChangesRequest, caller: Caller, context: RawContext
     ) -> AsyncIterator[pb.ListChangesResponse]:
-        read = partial(self._read_merged, request, caller, await _parse_queries(request, context))
-        reached = 0
-        async with aclosing(self._follow(caller, context, request.from_sequence, read)) as pages:
+        accounts, query = await _parse_request(request, context)
+        unreadable = accounts
+
+        async def read(affected: Sequence[bytes], within: tuple[int, int]) -> Page:
+            """Also updates `unreadable`, because one of the records may open an account."""
+            nonlocal unreadable
+            page = await self._read_merged(request, caller, query, affected, within)
+            if unreadable:
+                readable = set(affected).difference(split_ids(page.unreadable))
+                unreadable = tuple(each for each in unreadable if each not in readable)
+            return page
+
+        followed = self._follow(caller, context, accounts, request.from_sequence, read)
+        async with aclosing(followed) as pages:
             async for page, position in pages:
-                if position == reached:  # either the ledger is idle, or this node is cut off
-                    await wait_for_state(self.reads, ReadOptions(), context)
-                reached = position
-                yield self._response(page, position)
+                yield self._response(replace(page, unreadable=b"".join(unreadable)), position)
 
     async def _read_merged(
         self,
         request: pb.ListChangesRequest,
         caller: Caller,
-        queries: Sequence[HistoryQuery],
+        query: HistoryQuery,
+        accounts: Sequence[bytes],
         within: tuple[int, int],
     ) -> Page:
         reader = caller.reader()
-        read = partial(access.ReaderView(self.kernel, reader).rows, Table.ACCOUNT, request.accounts)
-        is_quick = len(queries) <= limits.MAX_QUICK_ROWS
+        view = access.ReaderView(self.kernel, reader)
+        read = partial(view.rows, Table.ACCOUNT, b"".join(accounts))
+        is_quick = len(accounts) <= limits.MAX_QUICK_ROWS
         rows = read() if is_quick else await self.reads.run(reader.principal, read)
-        pairs = list(zip(queries, map(any, AccountRow.split(rows)), strict=True))
-        visible = [query for query, is_visible in pairs if is_visible]
-        unreadable = b"".join(query.account for query, is_visible in pairs if not is_visible)
+        pairs = list(zip(accounts, map(any, AccountRow.split(rows)), strict=True))
+        visible = [replace(query, account=account) for account, is_visible in pairs if is_visible]
+        unreadable = b"".join(account for account, is_visible in pairs if not is_visible)
         limit = request.page_size or limits.MAX_PAGE_RECORDS
         page = await self.history.merged_page(visible, *within, limit, reader.principal)
         return replace(page, unreadable=unreadable)
@@ -110,9 +121,11 @@ class ChangesService(HistoryService):
         )
 
 
-async def _parse_queries(request: pb.ListChangesRequest, context: RawContext) -> list[HistoryQuery]:
-    """Validates a request, and returns a query for each of its accounts."""
-    accounts, refusal = list(split_ids(request.accounts)), None
+async def _parse_request(
+    request: pb.ListChangesRequest, context: RawContext
+) -> tuple[tuple[bytes, ...], HistoryQuery]:
+    """Validates a request, and returns its accounts and the query for the first one."""
+    accounts, refusal = tuple(split_ids(request.accounts)), None
     if len(request.accounts) % ID_BYTES or not 1 <= len(accounts) <= limits.MAX_MERGED_ACCOUNTS:
         refusal = f"invalid accounts: expected 1 to {limits.MAX_MERGED_ACCOUNTS} ids of 16 bytes"
     elif len(set(accounts)) < len(accounts):
@@ -122,5 +135,4 @@ async def _parse_queries(request: pb.ListChangesRequest, context: RawContext) ->
     if refusal is not None:
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, refusal)
     first = WatchRequest(account=accounts[0], filter=request.filter, with_conts=request.with_conts)
-    query = await parse_query(first, False, context)
-    return [replace(query, account=account) for account in accounts]
+    return accounts, await parse_query(first, False, context)

@@ -4,41 +4,41 @@ Both require permission to read the account. Other callers see an empty history,
 nonexistent account. Status codes are as in `ledger_service`; a page token from a different listing
 is INVALID_ARGUMENT.
 
-A watch searches the newly applied records at most once per `WATCH_INTERVAL_S`, and rechecks the
-key's access each time. It runs until the client cancels, an error occurs or the node stops.
+A watch searches its accounts only when the dispatcher reports new records for them, and checks the
+key's access before every response. It runs until the client cancels, an error occurs, the node
+loses its quorum or the node stops.
 """
 
 import asyncio
-import math
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing, suppress
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Final
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import Final, TypeAlias
 
 import grpc
 
 from tallystick_ledger.limits import ID_BYTES, MAX_U16
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
-from tallystick_node.limits import (
-    DEFAULT_PAGE_RECORDS,
-    MAX_PAGE_RECORDS,
-    MAX_PAGE_S,
-    MAX_WATCHES,
-    WATCH_INTERVAL_S,
-    WATCH_PROGRESS_S,
+from tallystick_node.clients.read_service import (
+    ReadService,
+    Work,
+    abort_unconfirmed,
+    wait_for_state,
 )
+from tallystick_node.errors import NodeError
+from tallystick_node.limits import DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS, MAX_PAGE_S
 from tallystick_node.reading.history_pages import (
     BadPageTokenError,
     HistoryQuery,
     HistoryReads,
     Page,
 )
-from tallystick_node.reading.reads import ReadTimeoutError
-from tallystick_node.reading.shared_threads import SlotPool
+from tallystick_node.reading.watch_dispatcher import Change, TooManyWatchesError, WatchDispatcher
 from tallystick_proto.v1 import ledger_pb2 as pb
+
+ReadPage: TypeAlias = Callable[[Sequence[bytes], tuple[int, int]], Awaitable[Page]]
+"""Reads the first page of some accounts' records within a range of sequence numbers."""
 
 _MAX_KINDS: Final = 64
 _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
@@ -47,7 +47,7 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 @dataclass(frozen=True, kw_only=True)
 class HistoryService(ReadService):
     history: HistoryReads
-    _watches: SlotPool = field(default_factory=SlotPool, init=False)
+    watches: WatchDispatcher
 
     def methods(self) -> dict[str, Work]:
         return {"ListRecords": self.list_records, "Watch": self.watch}
@@ -91,9 +91,12 @@ class HistoryService(ReadService):
     ) -> AsyncIterator[pb.WatchResponse]:
         """Streams an account's records from a sequence number on, as they are applied."""
         listing = await parse_query(request, False, context)
-        read = partial(self._read_page, caller, listing, limit=MAX_PAGE_RECORDS)
-        first = request.from_sequence or self.reads.next_sequence
-        async with aclosing(self._follow(caller, context, first, read)) as pages:
+
+        async def read(_: Sequence[bytes], within: tuple[int, int]) -> Page:
+            return await self._read_page(caller, listing, within, MAX_PAGE_RECORDS)
+
+        first, accounts = request.from_sequence or self.reads.next_sequence, (listing.account,)
+        async with aclosing(self._follow(caller, context, accounts, first, read)) as pages:
             async for page, position in pages:
                 yield pb.WatchResponse(
                     records=page.records,
@@ -106,40 +109,34 @@ class HistoryService(ReadService):
         self,
         caller: Caller,
         context: RawContext,
+        accounts: tuple[bytes, ...],
         position: int,
-        read: Callable[[tuple[int, int]], Awaitable[Page]],
+        read: ReadPage,
     ) -> AsyncGenerator[tuple[Page, int], None]:
         """Yields the pages from `position` on as they are applied, each with its end."""
         reader = caller.reader()
         access.require_account_reader(reader)
-        if not self._watches.try_acquire(reader.principal, MAX_WATCHES):
-            await abort(
-                context,
-                grpc.StatusCode.RESOURCE_EXHAUSTED,
-                "too many open watches for this principal on this node: try another node",
-            )
+        loop = asyncio.get_running_loop()
         try:
-            told_s = -math.inf
-            loop = asyncio.get_running_loop()
-            while True:
-                end, started_s = self.reads.next_sequence, loop.time()
-                page = await read((position, end))
-                pause_s = min(max(WATCH_INTERVAL_S, loop.time() - started_s), MAX_PAGE_S)
-                is_all = page.position is None
-                position = max(position, end) if page.position is None else page.position
-                if page.records or loop.time() - told_s >= WATCH_PROGRESS_S:
-                    told_s = loop.time()
-                    yield page, position
-                if is_all:
-                    await asyncio.sleep(pause_s)
-                    await self._wait_for_record(end, told_s + WATCH_PROGRESS_S - loop.time())
-        finally:
-            self._watches.release(reader.principal)
-
-    async def _wait_for_record(self, end: int, timeout_s: float) -> None:
-        """Waits up to `timeout_s` for the record `end` to be applied."""
-        with suppress(ReadTimeoutError):
-            await self.reads.wait_for_sequence(end, timeout_s)
+            with self.watches.subscribe(reader.principal, accounts) as subscription:
+                change = Change(accounts, position, self.reads.next_sequence, is_progress_due=True)
+                while True:
+                    position, is_all = max(position, change.low), False
+                    while not is_all:
+                        started_s = loop.time()
+                        page = await _read_change(change, position, caller, read)
+                        read_s, is_all = loop.time() - started_s, page.position is None
+                        position = page.position or max(position, change.end)
+                        if page.records or change.is_progress_due or subscription.is_progress_due:
+                            yield page, position
+                    if change.accounts:  # a watch searches for at most half of the time
+                        await asyncio.sleep(min(read_s, MAX_PAGE_S))
+                    try:
+                        change = await self.watches.next_change(subscription)
+                    except NodeError as error:
+                        await abort_unconfirmed(error, context)
+        except TooManyWatchesError as error:
+            await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
 
     async def _read_page(
         self, caller: Caller, listing: HistoryQuery, within: tuple[int, int], limit: int
@@ -153,6 +150,13 @@ class HistoryService(ReadService):
         if not access.ReaderView(self.kernel, reader).has_account(listing.account):
             return Page()
         return await self.history.page(listing, *within, limit, reader.principal)
+
+
+async def _read_change(change: Change, position: int, caller: Caller, read: ReadPage) -> Page:
+    if change.accounts:
+        return await read(change.accounts, (position, change.end))
+    caller.reader()  # raises if the key was revoked
+    return Page()
 
 
 async def parse_query(

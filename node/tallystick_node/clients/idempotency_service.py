@@ -18,14 +18,12 @@ from tallystick_core import cut_conts, cut_records
 
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Group
-from tallystick_node.applying.applied_rows import find_block_index, read_block
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, check_ids, wait_for_state
 from tallystick_node.errors import ArchiveUnavailableError
 from tallystick_node.limits import MAX_PAGE_BLOCK_BYTES, MAX_PAGE_BYTES, MAX_PAGE_RECORDS
 from tallystick_node.reading.shared_threads import FairThreadPool
-from tallystick_node.storage import Store
 from tallystick_proto.v1 import idempotency_pb2 as pb
 from tallystick_proto.v1.ledger_pb2 import ReadOptions
 
@@ -38,7 +36,6 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 class IdempotencyService(ReadService):
     SERVICE: ClassVar[ServiceDescriptor] = pb.DESCRIPTOR.services_by_name["Idempotency"]
 
-    store: Store
     lookups: FairThreadPool
 
     def methods(self) -> dict[str, Work]:
@@ -74,7 +71,7 @@ class IdempotencyService(ReadService):
     ) -> list[pb.KeyedRecord]:
         """Reads the record of each sequence number and timestamp, up to the limits of a page."""
         records: list[pb.KeyedRecord] = []
-        blocks: dict[int, bytes] = {}
+        counted: set[int] = set()
         log_bytes = response_bytes = 0
         for sequence, timestamp_ns in uses:
             if log_bytes >= MAX_PAGE_BLOCK_BYTES or response_bytes >= MAX_PAGE_BYTES:
@@ -84,16 +81,16 @@ class IdempotencyService(ReadService):
             if not sequence:
                 continue
             try:
-                index = find_block_index(self.store, sequence)
-                if index not in blocks:
-                    blocks[index] = read_block(self.store, index).content
-                    log_bytes += len(blocks[index])
+                block = self.reads.blocks.block_of(sequence)
             except ArchiveUnavailableError:
                 if skip_archive:
                     continue
                 raise
+            if block.first_sequence not in counted:
+                counted.add(block.first_sequence)
+                log_bytes += len(block.content)
             wanted = struct.pack("<Q", sequence)
-            found.index, found.envelope_id, head = _CUT.unpack(cut_records(blocks[index], wanted))
-            found.record = head + cut_conts(blocks[index], wanted)
+            found.index, found.envelope_id, head = _CUT.unpack(cut_records(block.content, wanted))
+            found.record = head + cut_conts(block.content, wanted)
             response_bytes += len(found.record)
         return records

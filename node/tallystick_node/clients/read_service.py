@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, ClassVar, TypeAlias, TypeVar
+from typing import Any, ClassVar, NoReturn, TypeAlias, TypeVar
 
 import grpc
 from google.protobuf.descriptor import ServiceDescriptor
@@ -82,12 +82,18 @@ async def wait_for_state(reads: Reads, options: pb.ReadOptions, context: RawCont
             at_least_sequence=options.at_least_sequence,
             timeout_s=READ_TIMEOUT_S,
         )
-    except NotLeaderError as error:
-        await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
-    except (NoQuorumError, ReadTimeoutError) as error:
-        await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
     except NodeError as error:
-        await abort(context, grpc.StatusCode.INTERNAL, str(error))
+        await abort_unconfirmed(error, context)
+
+
+async def abort_unconfirmed(error: NodeError, context: RawContext) -> NoReturn:
+    """Aborts a call because this node could not confirm that its state is current."""
+    code = grpc.StatusCode.INTERNAL
+    if isinstance(error, NotLeaderError):
+        code = grpc.StatusCode.FAILED_PRECONDITION
+    elif isinstance(error, NoQuorumError | ReadTimeoutError):
+        code = grpc.StatusCode.UNAVAILABLE
+    await abort(context, code, str(error))
 
 
 async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:

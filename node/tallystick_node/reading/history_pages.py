@@ -16,8 +16,7 @@ import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache, partial
-from itertools import groupby
+from functools import lru_cache
 from typing import Final, TypeAlias
 
 from tallystick_core import (
@@ -32,7 +31,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, object_id
 from tallystick_ledger.limits import EFFECT_BYTES, MAX_U64, RECORD_BYTES
 from tallystick_ledger.records import Account, AccountOperation, Kind, decode
-from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
+from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
@@ -47,10 +46,12 @@ from tallystick_node.limits import (
     MAX_PAGE_S,
     MAX_SEARCHED_HOLDS,
 )
+from tallystick_node.reading.block_cache import BlockCache
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 from tallystick_node.storage.old_log import SearchPausedError
 
+_SEQUENCE: Final = struct.Struct("<Q")
 _CUT: Final = struct.Struct("<IIQ16s32s128s")
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
 # Kinds that create an object between two accounts, whose id the other party needs too.
@@ -175,12 +176,14 @@ class HistoryReads:
         kernel: Kernel,
         store: Store,
         history: HistoryIndex,
+        blocks: BlockCache,
         monotonic_s: Callable[[], float],
     ) -> None:
         self._monotonic_s = monotonic_s
         self._ledger_id = LedgerId(kernel.ledger_id)
         self._store = store
         self._history = history
+        self._blocks = blocks
         self._turns = FairThreadPool(HISTORY_READERS, "history-reads")
         self._opened_at = lru_cache(ACCOUNT_STARTS_KEPT)(self._find_opening)
 
@@ -267,7 +270,7 @@ class HistoryReads:
             )
             for sequence, tag in zip(_unpack_integers(search.sequences), search.tags, strict=True):
                 if tag & ~_SWEPT == history_tag_of_kind(Kind.ACCOUNT):
-                    block = read_block(self._store, find_block_index(self._store, sequence))
+                    block = self._blocks.block_of(sequence)
                     record = decode(cut_records(block.content, search.sequences)[-RECORD_BYTES:])
                     if isinstance(record, Account) and record.operation is AccountOperation.OPEN:
                         return sequence
@@ -445,22 +448,27 @@ class HistoryReads:
 
         The row is empty for a candidate that does not match the filter.
         """
-        size = 0
-        for index, group in groupby(wanted, lambda each: find_block_index(self._store, each[0])):
-            if size >= MAX_PAGE_BLOCK_BYTES:
-                return
-            postings = list(group)
-            block = read_block(self._store, index)
+        size = start = 0
+        while start < len(wanted) and size < MAX_PAGE_BLOCK_BYTES:
+            block, stop = self._blocks.block_of(wanted[start][0]), start + 1
+            while (
+                stop < len(wanted) and block.first_sequence <= wanted[stop][0] < block.next_sequence
+            ):
+                stop += 1
+            postings, start = wanted[start:stop], stop
             size += len(block.content)
-            sequences = struct.pack(f"<{len(postings)}Q", *(each for each, *_ in postings))
+            sequences = b"".join([_SEQUENCE.pack(each[0]) for each in postings])
             cuts = _CUT.iter_unpack(cut_records(block.content, sequences))
             conts, at = cut_conts(block.content, sequences) if listings[0].with_conts else b"", 0
-            effects_at = lru_cache(1)(partial(_effects_by_account, block))
+            by_account: dict[bytes, list[bytes]] = {}
+            grouped_sequence = 0
             for (sequence, number, tag), cut in zip(postings, cuts, strict=True):
-                own = effects_at(*cut[:2]).get(listings[number].account, [])
+                if block.applied.effects and sequence != grouped_sequence:
+                    by_account, grouped_sequence = _effects_by_account(block, *cut[:2]), sequence
+                own = by_account.get(listings[number].account, [])
                 row, effects = self._build_row(listings[number], block, sequence, tag, cut, own)
                 end = at + RECORD_BYTES * int.from_bytes(cut[-1][_CONT_COUNT], "little")
-                yield row, effects, b"" if _is_hidden(row) else conts[at:end]
+                yield row, effects, conts[at:end] if conts and not _is_hidden(row) else b""
                 at = end
 
     def _build_row(

@@ -29,7 +29,7 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
 )
 from tallystick_ledger.state_rows import KeyRow, Table
-from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
+from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
     APPLY_TIMES_KEPT,
@@ -37,6 +37,7 @@ from tallystick_node.limits import (
     READS_OF_ONE_STATE,
     STATE_READERS,
 )
+from tallystick_node.reading.block_cache import BlockCache
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 
@@ -76,7 +77,7 @@ class FoundEnvelope:
 class Reads:
     """Tracks apply progress, lets reads wait for it, and looks up envelopes.
 
-    Calls `on_wait` whenever a read starts waiting for a block.
+    Calls `on_wait` whenever a read starts waiting for a block. All readers share `blocks`.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class Reads:
         monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self.on_wait = on_wait
+        self.blocks = BlockCache(store)
         self._kernel = kernel
         self._store = store
         self._source = source
@@ -250,9 +252,7 @@ class Reads:
         """
         if not 0 < sequence < self._next_sequence:
             return None
-        return _extract_envelope(
-            read_block(self._store, find_block_index(self._store, sequence)), sequence
-        )
+        return _extract_envelope(self.blocks.block_of(sequence), sequence)
 
     def find_principal(self, envelope: bytes, first_sequence: int, code: int) -> bytes | None:
         """Returns the principal that signed an envelope in the log, or None if it is unknown."""

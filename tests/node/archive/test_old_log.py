@@ -40,6 +40,7 @@ from tallystick_node.errors import (
 )
 from tallystick_node.object_store.storage import DirectoryStorage
 from tallystick_node.reading import shared_threads
+from tallystick_node.reading.block_cache import BlockCache
 from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import LogEntry
@@ -83,7 +84,11 @@ class World:
 
     def pages_with(self, clock):
         return HistoryReads(
-            kernel=self.kernel, store=self.store, history=self.history, monotonic_s=clock
+            kernel=self.kernel,
+            store=self.store,
+            history=self.history,
+            blocks=BlockCache(self.store),
+            monotonic_s=clock,
         )
 
     def seal(self, until):

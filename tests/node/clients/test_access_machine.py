@@ -238,6 +238,7 @@ class AccessMachine(RuleBasedStateMachine):
         history = HistoryService(
             reads=cast("Reads", past),
             history=cast("HistoryReads", past),
+            watches=cast("Any", None),
             authenticator=authenticator,
             kernel=engine.kernel,
         )

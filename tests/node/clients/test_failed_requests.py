@@ -68,6 +68,7 @@ async def assert_unavailable(world, method):
 
 @pytest.mark.parametrize("failure", FAILURES)
 async def test_failed_read_is_unavailable_and_the_next_one_works(world, monkeypatch, failure):
+    world.node.reads.blocks.clear()
     monkeypatch.setattr(world.node.store, *FAILURES[failure])
     for method in ("ListRecords", "Watch", "GetReceipt", "GetEnvelope", "ListOperatorActs"):
         await assert_unavailable(world, method)

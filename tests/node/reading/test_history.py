@@ -36,9 +36,9 @@ from tallystick_ledger.records import (
 )
 from tallystick_ledger.results import Cause
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
-from tallystick_node.clients import history_service as service
 from tallystick_node.clients.access import Reader
 from tallystick_node.reading import history_pages as history_reads
+from tallystick_node.reading import watch_dispatcher
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
@@ -429,7 +429,7 @@ async def test_watch_starts_at_given_sequence_and_streams_new_records(world: Wor
 async def test_watch_on_unauthorized_account_stays_empty(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "WATCH_PROGRESS_S", 0.0)
+    monkeypatch.setattr(watch_dispatcher, "WATCH_PROGRESS_S", 0.0)
     request = pb.WatchRequest(account=world.alice, from_sequence=1).SerializeToString()
     expiry = TimestampNs(time.time_ns() + 30_000_000_000)
     key = world.market.stranger.key
@@ -445,7 +445,10 @@ async def test_watch_on_unauthorized_account_stays_empty(
         call.cancel()
 
 
-async def test_watch_ends_when_key_is_revoked(world: World) -> None:
+async def test_watch_ends_when_key_is_revoked(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch_dispatcher, "WATCH_PROGRESS_S", 0.2)
     key, signer = SigningKey(b"\xcc" * 32), world.market.alice
     await world.client.add_key(key, Scope.METER, signer=signer)
     watch = world.client.watch(world.alice, from_sequence=1, signer=key)
@@ -460,7 +463,7 @@ async def test_watch_ends_when_key_is_revoked(world: World) -> None:
 async def test_number_of_open_watches_is_capped(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "MAX_WATCHES", 0)
+    monkeypatch.setattr(watch_dispatcher, "MAX_WATCHES", 0)
     method, request = ReadMethod(PATH + "Watch", bytes), pb.WatchRequest(account=world.alice)
     watch = world.client._connection.reader.stream(method, request, world.market.alice.key)
     with pytest.raises(errors.ConnectionFailed, match="too many open watches"):

@@ -1,9 +1,12 @@
 """Scenes that check that a read sees everything acknowledged before it."""
 
+from unittest.mock import patch
+
 from tallystick_core import RaftCore, RaftMessageType
-from tests.simulator.node import SimNode
+from tests.simulator.node import SimNode, address_of
 from tests.simulator.simulation import Simulation
 
+from tallystick import limits
 from tallystick_node.consensus.replica import Role
 
 
@@ -111,3 +114,26 @@ async def a_read_index_arrives_late(simulation: Simulation) -> None:
     await simulation.sleep(0.1)
     network.repair()
     await second
+
+
+async def long_reads_move_to_a_follower(simulation: Simulation) -> None:
+    """A follower serves a long history, and the leader takes over once that follower is cut off."""
+    party = simulation.customers.parties[1]
+    client = simulation.client(
+        party.signer, await simulation.leader(), *await simulation.followers()
+    )
+    choice = client._connection.reader._follower
+    with patch.multiple(
+        limits, LONG_READ_BYTES=1, NEAR_FOLLOWER_FACTOR=10.0, NEAR_FOLLOWER_MARGIN_S=1
+    ):
+        first = await client.history.page(party.account)
+        await simulation.until(lambda: choice._address, "a follower")
+    (follower,) = (x for x in simulation.nodes.values() if address_of(x.raft_id) == choice.address)
+    pages = follower.running.history_reads
+    with patch.object(pages, "page", wraps=pages.page) as page:
+        if (await client.history.page(party.account)).records != first.records or not page.called:
+            simulation.checks.fail("the chosen follower did not serve the history")
+    simulation.network.isolate(follower.raft_id, list(simulation.nodes))
+    await client.history.page(party.account)
+    if choice.address is not None:
+        simulation.checks.fail("a follower that is cut off is still chosen")

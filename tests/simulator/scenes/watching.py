@@ -7,6 +7,10 @@ from tests.simulator.restoring import back_up
 from tests.simulator.simulation import Simulation
 from tests.simulator.watchers import Watchers
 
+from tallystick.errors import ConnectionFailed
+from tallystick.transport.nodes import ReadMethod
+from tallystick_proto.v1.ledger_pb2 import WatchRequest, WatchResponse
+
 
 async def _watchers(simulation: Simulation, account_count: int = 3) -> Watchers:
     watchers = Watchers(simulation)
@@ -56,6 +60,24 @@ async def a_watched_node_is_cut_off(simulation: Simulation) -> None:
     await simulation.sleep(3.0)
     simulation.network.isolate(nodes[0].raft_id, list(simulation.nodes))
     await watchers.check()
+
+
+async def a_raw_watch_is_cut_off(simulation: Simulation) -> None:
+    """`Ledger.Watch` ends with an error, instead of reporting progress without the payments."""
+    party, follower = simulation.customers.parties[1], (await simulation.followers())[0]
+    reader = simulation.client(party.signer, follower)._connection.reader
+    method = ReadMethod("/tallystick.v1.Ledger/Watch", WatchResponse.FromString)
+    responses = reader.stream(method, WatchRequest(account=party.account), party.signer.key)
+    await anext(responses)
+    simulation.network.isolate(follower.raft_id, list(simulation.nodes))
+    try:
+        for _ in range(3):
+            await anext(responses)
+    except ConnectionFailed as error:
+        if "quorum" not in str(error):
+            raise
+    else:
+        simulation.checks.fail("a node that is cut off keeps reporting progress")
 
 
 async def many_watches_find_no_node(simulation: Simulation) -> None:

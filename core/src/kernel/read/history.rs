@@ -58,6 +58,12 @@ impl Kernel {
         self.state.gather.take(self.state.next_sequence)
     }
 
+    /// Returns the slots of the accounts in whose histories the records from `low` to `high`
+    /// (exclusive) appear, with repeats. Returns `None` if their postings were already taken.
+    pub fn affected_slots(&self, low: u64, high: u64) -> Option<Vec<Slot>> {
+        self.state.gather.slots_between(low, high)
+    }
+
     pub fn account_ids(&self, slots: &[Slot]) -> Vec<Id16> {
         let id_of = |&slot: &Slot| self.state.accounts.get(slot).id;
         slots.iter().map(id_of).collect()

@@ -4,7 +4,9 @@
 //! posting, so new rules need no extra code. `rules/affected_accounts.rs` covers records that
 //! change no account. When collection is off, it costs one branch. See `crate::history`.
 
-use crate::history::{posting, posting_tag, search_postings, Chunk, Search, MAX_CHUNK_RECORDS};
+use crate::history::{
+    posting, posting_tag, search_postings, slots_between, Chunk, Search, MAX_CHUNK_RECORDS,
+};
 use crate::kernel::rows::Slot;
 
 /// Collects a history index entry ("posting") for each account that a record affects.
@@ -78,6 +80,13 @@ impl Gather {
     /// Adds the matching postings of the account in `slot` to `search`.
     pub fn search(&self, slot: Slot, search: &mut Search) {
         search_postings(&self.postings, self.first_sequence, slot, search);
+    }
+
+    /// Returns the account slot of each posting from `low` to `high` (exclusive), or `None` if
+    /// some of those postings are not here.
+    pub fn slots_between(&self, low: u64, high: u64) -> Option<Vec<Slot>> {
+        let first = self.first_sequence().filter(|&first| first <= low)?;
+        Some(slots_between(&self.postings, first, low, high))
     }
 
     pub fn begin_block(&mut self, first_sequence: u64) {

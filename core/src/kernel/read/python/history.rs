@@ -8,11 +8,14 @@ use pyo3::types::PyBytes;
 
 use super::kernel::{array, PyKernel};
 use crate::format::Id16;
-use crate::history::{keyed_pages, KeyedPages, PyChunk, PySearch};
+use crate::history::{keyed_pages, KeyedPages, PyChunk, PySearch, PyWatchIndex, Watcher};
 use crate::kernel::read::shared_kernel::{Broken, Cell};
 use crate::kernel::rules::kernel::Kernel;
 
 create_exception!(tallystick_core, HistoryGapError, PyValueError);
+
+/// Watchers, each with the IDs of its affected accounts.
+type FoundWatchers = Vec<(Watcher, Vec<Id16>)>;
 
 /// Collects entries for the account history index as a kernel applies blocks.
 #[pyclass(name = "KernelHistory", module = "tallystick_core", frozen)]
@@ -91,6 +94,27 @@ impl PyKernelHistory {
             Ok::<_, Broken>(())
         })?;
         Ok(())
+    }
+
+    /// Locks the kernel only to copy the slots and to look up their IDs.
+    fn find_watchers(
+        &self,
+        py: Python<'_>,
+        index: &PyWatchIndex,
+        low: u64,
+        high: u64,
+    ) -> PyResult<Option<FoundWatchers>> {
+        py.detach(|| {
+            let cell = self.cell();
+            let Some(mut slots) = cell.read(|kernel| kernel.affected_slots(low, high))? else {
+                return Ok(None);
+            };
+            slots.sort_unstable();
+            slots.dedup();
+            let accounts = cell.read(|kernel| kernel.account_ids(&slots))?;
+            let found = index.inner.lock().find(&accounts);
+            Ok(Some(found.into_iter().collect()))
+        })
     }
 
     fn accounts_of<'py>(
