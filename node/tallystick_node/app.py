@@ -26,6 +26,7 @@ from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.admin.certificate_updates import CertificateUpdates
 from tallystick_node.applying.apply import Applier
 from tallystick_node.applying.replay import rebuild_state
+from tallystick_node.applying.signatories import read_signatories
 from tallystick_node.archive.node_archive import NodeArchive
 from tallystick_node.archive.old_log import attach
 from tallystick_node.archive_jobs import ArchiveJob
@@ -162,7 +163,8 @@ class Node:
         self._warn_of_unknown_nodes()
         self.lost_nodes.membership = self.membership
         recovered, operators = self.kernel.status(), _operator_view(self.kernel)
-        check_restoration_signatures(identity, self.membership, operators, recovered.next_sequence)
+        present = read_signatories(self.kernel, identity.genesis)
+        check_restoration_signatures(identity, present, recovered.next_sequence)
         log.info("recovered", applied_index=applied, next_sequence=recovered.next_sequence)
         self.verifier = self._make_verifier()
         self.replica = Replica(

@@ -22,10 +22,10 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
-from tallystick.texts.text_files import read_text
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
+from tallystick_admin.commands.audit_decisions import read_decisions, require_in_office
 from tallystick_admin.commands.audit_start import (
     describe_trust,
     resumed_start,
@@ -44,7 +44,7 @@ from tallystick_ledger.encoding.envelope import Header
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, file_name
-from tallystick_ledger.governance.restore import Restoration, check_all, parse_all
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
@@ -332,15 +332,13 @@ def _audit(
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
 ) -> AuditedSource:
     source, start = opened.path, Trusted()
-    decisions = files_for_ledger(trusted, among, given.restored, origin_in_restored)
-    restorations = max(
-        (_read_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]),
-        key=len,
-    )
-    if opened.storage is not None and not decisions:
-        with suppress(NodeError):  # the audit reports a damaged backup
-            restorations = restorations[: len(Backup(opened.storage).restorations)]
     history = longest_history(trusted, among, given.members, source)
+    paths = files_for_ledger(trusted, among, given.restored, origin_in_restored)
+    notes = max((read_decisions(x, history) for x in paths or [source / RESTORED_FILE]), key=len)
+    if opened.storage is not None and not paths:
+        with suppress(NodeError):  # the audit reports a damaged backup
+            notes = notes[: len(Backup(opened.storage).restorations)]
+    restorations = [Restoration.parse(each.text) for each in notes]
     kept = read_signed(files_for_ledger(trusted, among, given.signed, _origin_in_signed), history)
     shown, given_up = split_discarded(kept, restorations)
     roots = {each.size: each.root for each in restorations} | signed_roots(shown)
@@ -353,7 +351,6 @@ def _audit(
             )
         if backup is not None:
             with backup.pinned():
-                notes = [Note(each.encode(), ()) for each in restorations]
                 if given.from_epoch:
                     start = start_of_audit(backup, notes, history, "Omit --from-epoch")
                 elif given.resume:
@@ -361,13 +358,16 @@ def _audit(
                 if backup.lost.epochs:  # the snapshot's signers vouch for earlier restore points
                     size = backup.epochs.summary(start.epoch).tree_size
                     roots = {x: y for x, y in roots.items() if x >= size} | signed_roots(shown)
-                found = _audit_backup(backup, trusted, start, roots, given, on_applied)
+                found = _audit_backup(
+                    backup, trusted, start, roots, restorations, given, on_applied
+                )
         else:
             with _open_blocks(source) as (blocks, total), progress("checking the log") as advance:
                 found = audit(
                     trusted,
                     blocks,
                     signed=roots,
+                    decisions=restorations,
                     by_specification=given.by_specification,
                     threads=processor_count(),
                     on_block=lambda number: advance(number, total),
@@ -379,6 +379,7 @@ def _audit(
         raise CommandFailed(
             f"{opened.name}: {error}.", advice="Preserve the files unchanged as evidence."
         ) from error
+    require_in_office(notes, trusted, found.offices, is_doubted=bool(paths or given_up))
     began = start if backup and backup.contents.epoch else None
     return AuditedSource(opened.name, trusted, found, restorations, given_up, began)
 
@@ -388,6 +389,7 @@ def _audit_backup(
     trusted: Genesis,
     start: Trusted,
     roots: dict[int, bytes],
+    decisions: Sequence[Restoration],
     given: AuditInputs,
     on_applied: Callable[[bytes, Applied], None],
 ) -> AuditResult:
@@ -405,6 +407,7 @@ def _audit_backup(
             trusted,
             start.epoch,
             signed=roots,
+            decisions=decisions,
             by_specification=given.by_specification,
             threads=processor_count(),
             on_applied=show,
@@ -484,20 +487,6 @@ def read_signed(paths: Iterable[Path], history: History) -> list[SignedTreeHead]
 
 def _parse(text: str) -> SignedReceipt | Note:
     return SignedReceipt.parse(text) if text.startswith(FIRST_LINE) else Note.parse(text)
-
-
-def _read_restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
-    """Reads and verifies restore decisions. Returns () if the file does not exist.
-
-    Raises:
-        CommandFailed: The file is not a valid decision of the operators.
-    """
-    if not path.is_file():
-        return ()
-    try:
-        return check_all(parse_all(read_text(path)), genesis)
-    except ProofError as error:
-        raise CommandFailed(f"{path} is not a valid restore decision: {error}.") from error
 
 
 def _build_report(audited: AuditedSource) -> Report:

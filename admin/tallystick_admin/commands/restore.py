@@ -8,10 +8,9 @@ starts, because verifying a large backup can take longer than a decision is vali
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -38,19 +37,35 @@ from tallystick_admin.commands.restore_damage import (
     require_intact,
     require_intact_tail,
 )
-from tallystick_admin.commands.restore_signer import operator_signer
+from tallystick_admin.commands.restore_signatures import (
+    UPGRADE_FIRST,
+    describe_missing,
+    describe_signatories,
+    next_command,
+    request_for_signatures,
+)
+from tallystick_admin.commands.restore_signer import read_operator_key
 from tallystick_admin.local_cluster import find_local_cluster
+from tallystick_admin.restore_decisions import (
+    Decisions,
+    Missing,
+    is_here,
+    is_open,
+    stored_decisions,
+)
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance import restore as restoration
 from tallystick_ledger.governance.members_file import History, MembersFile
-from tallystick_ledger.governance.node_recovery import VALID_NS
-from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.governance.restore import (
+    ProvedDecision,
+    Restoration,
+    check_all_signatures,
+    sign,
+)
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditResult
-from tallystick_node.admin.key_backup import key_backup_path, restore_missing_files
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY, key_backup_path, restore_missing_files
 from tallystick_node.backups.check import audit_backup
 from tallystick_node.backups.files import Backup, DamagedBackupError
 from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
@@ -65,7 +80,6 @@ from tallystick_node.peers.identity import DATABASE_DIRECTORY, IDENTITY_DIRECTOR
 from tallystick_node.process_setup import processor_count
 from tallystick_node.salvage.survey import Scope, Start, Survey, survey
 
-_SECOND_NS: Final = 1_000_000_000
 _USED_DECISION: Final = (
     "This decision has restored the same node before. If that ledger has run, clients will not "
     "notice this restore: move the new directories aside, and restore all nodes with --decide."
@@ -118,7 +132,9 @@ _Kept = Annotated[
     list[Path] | None,
     typer.Option(
         "--keep",
-        help="Key backup, or a directory of key backups, to check against the backup. Repeatable.",
+        help="Key backup, or a directory of key backups, to check against the backup. If the "
+        "restore needs it, these nodes attest who the operators are, by default those in ./keep. "
+        "Repeatable.",
     ),
 ]
 
@@ -260,32 +276,33 @@ class _Restore:
 
     def _verify_and_restore(self, surveyed: Survey, ends: Mapping[int, LogEnd]) -> None:
         found, now_ns, options = surveyed.backup, self.now_ns, self.options
-        notes = _valid_decisions(found, now_ns)
+        notes = stored_decisions(found, now_ns)
         if self.nodes and not (self.ended or self.decides):
             _require_current(found, notes, now_ns)
-        before = [each for each in _parse_decisions(notes) if each.size < found.contents.tree.size]
+        decided = [Restoration.parse(note.text) for note in notes]
+        before = [each for each in decided if each.size < found.contents.tree.size]
         members = self._given_members(found.genesis) or read_members(found, found.genesis)[0]
-        shown, _ = split_discarded(read_signed(self.signed, History.kept(members)), before)
-        audited = _check(found, shown, surveyed.start.epoch)
+        history = History.kept(members)
+        shown, _ = split_discarded(read_signed(self.signed, history), before)
+        audited = _check(found, shown, decided, surveyed.start.epoch)
+        decisions = Decisions(found, notes, audited.offices, history, now_ns)
         lost = find_missing(found.contents.tree.size, shown)
         data, facts = _describe_data_loss(found, lost)
         describe_damage(surveyed, data, facts)
         if found.contents.epoch is not None:
             describe_trust(surveyed.start, data, facts)
         facts.append(("saved keys", _check_keys(found, self.kept)))
-        if self.ended:
-            retire = partial(retire_nodes_and_sign, backup=found, directories=self.ended, ends=ends)
-            notes = _sign_decision(found, retire, lost, now_ns)
-        elif self.decides:
-            sign = operator_signer(found, audited.operators, options)
-            _confirm_data_loss(found, lost, facts, is_sure=self.is_sure, as_json=options.as_json)
-            notes = _sign_decision(found, sign, lost, now_ns, self.nodes)
+        describe_signatories(decisions, data, facts)
         if self.ended or self.decides:
-            self._commit(surveyed)
-        summary = _describe_state(found, notes, audited)
+            self._decide(found, decisions, lost, ends, facts)
+        if not self._is_check:
+            self._save_decision(surveyed, decisions, data, facts)
+        summary = _describe_state(found, decisions.missing)
         if self.nodes:
-            _require_signed(found, notes[-1], audited)
-            facts += _rebuild_nodes(found, notes, self.nodes, surveyed.start.epoch)
+            if missing := decisions.missing:
+                raise request_for_signatures(found, missing)
+            check_all_signatures(decisions.notes, found.genesis)
+            facts += _rebuild_nodes(found, decisions.notes, self.nodes, surveyed.start.epoch)
             with suppress(OSError, StorageError):  # creating nodes needs only read access
                 self._commit(surveyed)
             count = counted(len(self.nodes), "node")
@@ -295,6 +312,55 @@ class _Restore:
         if self.is_rehearsal:
             facts.append(("rehearsal", "nothing was written to the backup"))
         options.report(data, summary, facts)
+
+    def _decide(
+        self,
+        found: Backup,
+        decisions: Decisions,
+        lost: Sequence[SignedTreeHead],
+        ends: Mapping[int, LogEnd],
+        facts: Sequence[tuple[str, str]],
+    ) -> None:
+        """Signs the open restore decision, or a new one, as an operator or with all nodes."""
+        not_before_s = max((each.at_s + 1 for each in lost), default=0)
+        if self.ended:
+            decisions.begin(not_before_s, is_another=False)
+            decisions.add(retire_nodes_and_sign(decisions.notes[-1].text, found, self.ended, ends))
+            return
+        operators = decisions.present.operators
+        key = read_operator_key(found, operators, self.options)
+        is_another = _is_used(found, decisions.notes, self.nodes, self.now_ns)
+        if decisions.would_need_proof(key.public_key, is_another=is_another):
+            typer.echo(UPGRADE_FIRST, err=True)
+        _confirm_data_loss(found, lost, facts, is_sure=self.is_sure, as_json=self.options.as_json)
+        decisions.begin(not_before_s, is_another=is_another)
+        decisions.add(sign(decisions.notes[-1].text, found.genesis, key, operators))
+
+    def _save_decision(
+        self,
+        surveyed: Survey,
+        decisions: Decisions,
+        data: dict[str, object],
+        facts: list[tuple[str, str]],
+    ) -> None:
+        """Signs the decision's proof with the node keys at hand, and stores any change."""
+        missing, has_signed = decisions.missing, bool(self.ended or self.decides)
+        if not has_signed and (missing is None or missing.operators):
+            return
+        before, needs_proof = decisions.notes, decisions.needs_proof
+        if needs_proof and not has_signed:
+            typer.echo(UPGRADE_FIRST, err=True)
+        data["needs_upgrade"] = needs_proof or any(
+            isinstance(x, ProvedDecision) for x in before[:-1]
+        )
+        own = [*self.nodes, *map(key_backup_path, self.nodes)]
+        for path in self.kept or [Path(KEEP_DIRECTORY)]:
+            own += [path, *_key_backups_in(path)]
+        facts += [("attested", f"by node {each}") for each in decisions.complete_proof(own)]
+        if has_signed or decisions.notes != before:
+            surveyed.backup.write_restorations(decisions.notes)
+            if has_signed or decisions.missing:  # or else it is stored after the nodes
+                self._commit(surveyed)
 
     def _commit(self, surveyed: Survey) -> None:
         if not self.is_rehearsal:
@@ -309,11 +375,9 @@ def _failures_of(directory: str) -> Iterator[None]:
         raise CommandFailed(f"{directory}: {error_text(error)}.") from error
 
 
-def _parse_decisions(notes: Sequence[Note]) -> list[Restoration]:
-    return [Restoration.parse(note.text) for note in notes]
-
-
-def _check(found: Backup, shown: Sequence[SignedTreeHead], start: int) -> AuditResult:
+def _check(
+    found: Backup, shown: Sequence[SignedTreeHead], decisions: Sequence[Restoration], start: int
+) -> AuditResult:
     """Audits the backup after epoch `start`, against its own checkpoint and the given signed files.
 
     Raises:
@@ -331,6 +395,7 @@ def _check(found: Backup, shown: Sequence[SignedTreeHead], start: int) -> AuditR
             found.genesis,
             start,
             signed=roots,
+            decisions=decisions,
             threads=processor_count(),
             on_applied=lambda _, applied: advance(applied.first_sequence - first, end - first),
         )
@@ -349,6 +414,10 @@ def _need_lost_history(found: Backup, copies: Sequence[Path]) -> list[str]:
     ]
 
 
+def _key_backups_in(path: Path) -> list[Path]:
+    return [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
+
+
 def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
     """Checks key backups and describes the result. Those of former nodes are skipped.
 
@@ -359,10 +428,9 @@ def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
         return "not checked: pass them with --keep"
     gone, copies = found.contents.membership(found.genesis).gone, list[Path]()
     for path in paths:
-        within = [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
         current = [
             each
-            for each in within
+            for each in _key_backups_in(path)
             if not (each / CONFIG_FILE).exists() or NodeConfig.load(each).raft_id not in gone
         ]
         copies += current or [path]
@@ -397,48 +465,14 @@ def _describe_data_loss(
     return data, facts
 
 
-def _describe_state(found: Backup, notes: Sequence[Note], audited: AuditResult) -> str:
-    last = found.contents.next_sequence - 1
-    if not notes or not _is_here(found, notes[-1]):
+def _describe_state(found: Backup, missing: Missing | None) -> str:
+    if missing is None:
         return f"{describe_extent(found)}. Nothing was restored."
-    if awaited := _describe_missing_signatures(found, notes[-1], audited):
-        return f"{awaited}: `tallystick restore {found.storage} --decide`."
-    return f"Restore approved: the ledger continues after record {last:,}."
-
-
-def _describe_missing_signatures(found: Backup, note: Note, audited: AuditResult) -> str:
-    """Describes the signatures that a restore decision still needs, or returns ""."""
-    decision, membership = (
-        restoration.check(note, found.genesis),
-        found.contents.membership(found.genesis),
+    if missing:
+        return f"{describe_missing(missing)}: `{next_command(found, missing)}`."
+    return (
+        f"Restore approved: the ledger continues after record {found.contents.next_sequence - 1:,}."
     )
-    lacking = decision.lacking(audited.operators.__contains__, audited.operator_quorum, membership)
-    return (f"The restore decision needs {counted(lacking, 'more operator')}") if lacking else ""
-
-
-def _is_here(found: Backup, note: Note) -> bool:
-    """Returns whether a restore decision refers to the current end of the backup."""
-    decided, tree = Restoration.parse(note.text), found.contents.tree
-    return (decided.size, decided.root) == (tree.size, tree.root())
-
-
-def _is_open(found: Backup, note: Note, now_ns: int) -> bool:
-    """Returns whether a restore decision matches the backup and has not expired."""
-    decided_ns = Restoration.parse(note.text).time_ns
-    return _is_here(found, note) and now_ns - decided_ns <= VALID_NS
-
-
-def _valid_decisions(found: Backup, now_ns: int) -> tuple[Note, ...]:
-    """Returns the backup's restore decisions, omitting the last one if it is both outdated and not
-    fully signed.
-    """
-    notes = found.restorations
-    is_dead = (
-        notes
-        and not _is_open(found, notes[-1], now_ns)
-        and restoration.check(notes[-1], found.genesis).missing
-    )
-    return notes[:-1] if is_dead else notes
 
 
 def _confirm_data_loss(
@@ -471,40 +505,14 @@ def _confirm_data_loss(
     typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
 
-def _sign_decision(
-    found: Backup,
-    sign: Callable[[str], Note],
-    lost: Sequence[SignedTreeHead],
-    now_ns: int,
-    directories: Sequence[Path] | None = None,
-) -> tuple[Note, ...]:
-    """Signs the pending restore decision, or a new one, and saves it in the backup.
-
-    `directories` are the nodes that an operator's command goes on to create.
-    """
-    notes = _valid_decisions(found, now_ns)
-    if notes and _is_open(found, notes[-1], now_ns) and not _is_used(found, notes, directories):
-        *before, pending = notes
-    else:
-        genesis, contents, before = found.genesis, found.contents, [*notes]
-        text = Restoration(
-            origin_of(genesis),
-            contents.tree.size,
-            contents.tree.root(),
-            contents.next_sequence - 1,
-            max([time.time_ns(), *((each.at_s + 1) * _SECOND_NS for each in lost)]),
-            restoration.hash_of(notes[-1]) if notes else b"",
-        ).encode()
-        pending = Note(text, ())
-    decided = (*before, pending.with_signatures(sign(pending.text).signatures))
-    found.write_restorations(decided)
-    return decided
-
-
-def _is_used(found: Backup, notes: Sequence[Note], directories: Sequence[Path] | None) -> bool:
-    """Returns whether an operator starts another restore, instead of continuing the last one."""
+def _is_used(
+    found: Backup, notes: Sequence[Note], directories: Sequence[Path], now_ns: int
+) -> bool:
+    """Returns whether an operator starts another restore, instead of continuing the open one."""
+    if not notes or not is_open(found, notes[-1], now_ns):
+        return False
     restored = restored_nodes(found, notes[-1])
-    if directories is None or not restored:
+    if not restored:
         return False
     return not directories or not restored.isdisjoint(_check_directories(found, notes, directories))
 
@@ -527,26 +535,17 @@ def _check_directories(
 
 def _require_current(found: Backup, notes: Sequence[Note], now_ns: int) -> None:
     """Raises `InvalidArgument` unless the backup's end has an unexpired restore decision."""
-    if not notes or not _is_here(found, notes[-1]):
+    if not notes or not is_here(found, notes[-1]):
         raise InvalidArgument(
             "The operators have not signed a decision to restore the ledger from this backup.",
             advice="An operator must run the command with --decide.",
         )
-    if not _is_open(found, notes[-1], now_ns):
+    if not is_open(found, notes[-1], now_ns):
         raise InvalidArgument(
             "The restore decision is more than three days old. If the ledger has advanced since, "
             "these nodes would lose the newer records.",
             advice="To recover individual nodes, use `tallystick node recover`. If a majority "
             "was lost again, sign a new decision with --decide.",
-        )
-
-
-def _require_signed(found: Backup, note: Note, audited: AuditResult) -> None:
-    """Raises `InvalidArgument` unless enough current operators have signed a restore decision."""
-    if awaited := _describe_missing_signatures(found, note, audited):
-        raise InvalidArgument(
-            f"{awaited}. Signatures by revoked keys do not count.",
-            advice="Send the backup's RESTORED file to the next operator.",
         )
 
 

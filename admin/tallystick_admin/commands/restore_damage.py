@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick_ledger.governance.restore import check
+from tallystick_ledger.governance.restore import check_signatures
 from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
@@ -96,7 +96,7 @@ def _is_signed(backup: Backup) -> bool:
     tree = backup.contents.tree
     if backup.contents.checkpoint or not tree.size:
         return True
-    decisions = (check(each, backup.genesis) for each in backup.restorations)
+    decisions = (check_signatures(each, backup.genesis) for each in backup.restorations)
     return any(each.operators and each.restoration.root == tree.root() for each in decisions)
 
 

@@ -1,6 +1,6 @@
 """Lets an operator sign a restore decision, unless the ledger is still running."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -13,19 +13,17 @@ from tallystick.errors import ConfigurationError, InvalidArgument, TallystickErr
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key, load_profile
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance import restore as restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
-from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.backups.files import Backup
 
 _ANSWER_WITHIN_S: Final = 2.0
 
 
-def operator_signer(
-    found: Backup, operators: frozenset[PublicKey], options: Options
-) -> Callable[[str], Note]:
-    """Checks the operator's key and returns a function that signs restore decisions.
+def read_operator_key(
+    found: Backup, operators: Collection[PublicKey], options: Options
+) -> SigningKey:
+    """Returns the key with which an operator decides.
 
     Raises:
         ConfigurationError: No key was given.
@@ -38,9 +36,13 @@ def operator_signer(
         )
     operator = read_key_file(path).key
     if operator.public_key not in operators:
-        raise InvalidArgument(f"{path} is not an operator key of this ledger, or it was revoked.")
+        raise InvalidArgument(
+            f"{path} is not an operator key of this ledger at the end of the backup, or it was "
+            "revoked.",
+            advice=f"`tallystick restore {found.storage}` lists the keys that can sign.",
+        )
     _require_ledger_down(found, operator, options.profile)
-    return lambda text: restoration.sign(text, found.genesis, operator)
+    return operator
 
 
 def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:

@@ -23,6 +23,7 @@ from tallystick.reading.changes import ChangeReader
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.reading.membership import MembershipTracker
 from tallystick.reading.read_requests import Reader
+from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Created, Receipt
@@ -91,6 +92,7 @@ class Connection:
         self.has_other_drafts = False
         self.finisher = BackgroundTasks()
         self.members = MembershipTracker(genesis, pool, environment, members)
+        self.decisions = DecisionVerifier(self.members)
         pool.on_unknown_ca = partial(self.members.start_ca_search, self.finisher)
         self._questions = Reader(pool, ledger_id, environment, attempt_timeout_s)
         self._witnesses = Confirmer(
@@ -165,8 +167,9 @@ class Connection:
         self._loop, self._process_id = loop, os.getpid()
 
     def _new_change_reader(self) -> ChangeReader:
+        decisions = None if self.genesis is None else self.decisions
         return ChangeReader(
-            lambda: self.reader, self.pool, self.ledger_id, self.genesis, self.environment.now_ns
+            lambda: self.reader, self.pool, self.ledger_id, decisions, self.environment.now_ns
         )
 
     def _new_submitter(self) -> Submitter:

@@ -20,6 +20,7 @@ from tallystick.reading.change_pages import ChangeQuery, EntryPage
 from tallystick.reading.cursors import Cursor, RestoreHistory
 from tallystick.reading.legacy_changes import Ask
 from tallystick.reading.read_requests import Reader
+from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.reading.shared_streams import SharedStream, Subscription
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import (
@@ -29,7 +30,6 @@ from tallystick.transport.nodes import (
     Answer,
     ReadMethod,
 )
-from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import AccountId, LedgerId
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
@@ -43,12 +43,13 @@ class ChangeReader:
         reader: Callable[[], Reader],
         pool: NodePool,
         ledger_id: LedgerId,
-        genesis: Genesis | None,
+        decisions: DecisionVerifier | None,
         now_ns: Callable[[], int],
     ) -> None:
+        """`decisions` is None if the client has no genesis, and so cannot verify restores."""
         self._reader, self._pool, self._now_ns = reader, pool, now_ns
-        self._ledger = ledger_id, genesis
-        self._restores = RestoreHistory(b"", ledger_id, genesis)
+        self._ledger_id, self._decisions = ledger_id, decisions
+        self._restores = RestoreHistory(b"", ledger_id)
         self._read_slots = asyncio.Semaphore(limits.MAX_CHANGE_READS)
         self._last_failure: ConnectionFailed | None = None  # unless a later read succeeded
         self._streams: list[SharedStream] = []
@@ -66,14 +67,15 @@ class ChangeReader:
         """Returns one node's restore decisions. Needs no key."""
         request = ledger_pb2.GetCheckpointRequest()
         response = await self._asker(None, deadline_s)(GET_CHECKPOINT, request)
-        return self._restores_of(response.restorations)
+        return await self._restores_of(response.restorations)
 
     async def end(self, key: SigningKey, deadline_s: float) -> Cursor:
         """Returns the cursor after the ledger's last record."""
         ask = self._asker(key, deadline_s)
         if not self._is_legacy:
             with self._detecting_legacy():
-                return self._cursor_of(await ask(GET_POSITION, changes_pb2.GetPositionRequest()))
+                response = await ask(GET_POSITION, changes_pb2.GetPositionRequest())
+                return await self._cursor_of(response)
         restores = await self.restores(deadline_s)  # first, so that a later restore is noticed
         return restores.start.moved_to(await legacy_changes.read_end(ask))
 
@@ -104,7 +106,7 @@ class ChangeReader:
             if abs(offset_ns - low_ns) > width_ns:
                 offset_ns = low_ns  # which errs towards an earlier start
             elif request.at_ns:
-                return self._cursor_of(response)
+                return await self._cursor_of(response)
             request.at_ns = max(1, local_ns + offset_ns)
         raise ConnectionFailed(
             "Failed to find the start of the watch, because the nodes' responses kept disagreeing "
@@ -133,7 +135,7 @@ class ChangeReader:
         if not self._is_legacy:
             with self._detecting_legacy():
                 response = await ask(LIST_CHANGES, query.request(cursor))
-                restores = self._restores_of(response.restorations)
+                restores = await self._restores_of(response.restorations)
                 return query.decode(response, self._in_epoch(cursor, restores))
         while True:  # a page counts only if the epoch was the same before and after it
             page = await legacy_changes.read_page(ask, query, cursor)
@@ -214,12 +216,15 @@ class ChangeReader:
             raise
         return restores.start.moved_to(cursor.next_sequence)
 
-    def _cursor_of(self, response: changes_pb2.GetPositionResponse) -> Cursor:
-        return self._restores_of(response.restorations).start.moved_to(response.next_sequence)
+    async def _cursor_of(self, response: changes_pb2.GetPositionResponse) -> Cursor:
+        restores = await self._restores_of(response.restorations)
+        return restores.start.moved_to(response.next_sequence)
 
-    def _restores_of(self, encoded: bytes) -> RestoreHistory:
+    async def _restores_of(self, encoded: bytes) -> RestoreHistory:
         if encoded != self._restores.encoded:
-            self._restores = RestoreHistory(encoded, *self._ledger)
+            if self._decisions is not None:
+                await self._decisions.verify(encoded)
+            self._restores = RestoreHistory(encoded, self._ledger_id)
         return self._restores
 
     def _open_reader(self) -> Reader:

@@ -12,8 +12,7 @@ from typing import Final, Self
 
 from tallystick.errors import ConnectionFailed, InvalidArgument, LedgerRestored, ProtocolError
 from tallystick_ledger.errors import ProofError
-from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.restore import Restoration, check_all, parse_all
+from tallystick_ledger.governance.restore import Restoration, parse_all
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import MAX_U64
 
@@ -121,17 +120,15 @@ class RestoreHistory:
         start: The cursor before the first record, in the node's restore epoch.
     """
 
-    def __init__(self, encoded: bytes, ledger_id: LedgerId, genesis: Genesis | None) -> None:
-        """Parses the decisions, and verifies their signatures if the genesis is known.
+    def __init__(self, encoded: bytes, ledger_id: LedgerId) -> None:
+        """Parses the decisions, without verifying their signatures.
 
         Raises:
-            ProtocolError: A decision is invalid.
+            ProtocolError: A decision is malformed.
         """
         try:
             notes = parse_all(encoded.decode())
             self.decisions = [Restoration.parse(note.text) for note in notes]
-            if genesis is not None:
-                check_all(notes, genesis)
         except (ProofError, UnicodeDecodeError) as error:
             raise ProtocolError(f"A node returned an invalid restore decision: {error}.") from error
         self.encoded = encoded

@@ -8,7 +8,7 @@ delay or fail another.
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from dataclasses import replace
 
@@ -68,7 +68,7 @@ class SharedStream:
         reader: Reader,
         query: ChangeQuery,
         epoch: int,
-        restores_of: Callable[[bytes], RestoreHistory],
+        restores_of: Callable[[bytes], Awaitable[RestoreHistory]],
     ) -> None:
         self._reader, self._query, self._epoch = reader, query, epoch
         self._restores_of = restores_of
@@ -138,7 +138,8 @@ class SharedStream:
         responses = self._reader.stream(WATCH_CHANGES, query.request(cursor), query.key)
         async with aclosing(responses):
             async for response in responses:
-                if self._restores_of(response.restorations).start.epoch != self._epoch:
+                restores = await self._restores_of(response.restorations)
+                if restores.start.epoch != self._epoch:
                     return
                 page = query.decode(response, cursor)
                 entries = defaultdict[Subscription, list[Entry]](list)

@@ -231,11 +231,12 @@ class Proofs(Resource):
             ConnectionFailed: Fewer than `quorum` nodes agree.
             ConfigurationError: The client was not given the genesis.
         """
-        genesis, shown = self._known_genesis(), Counter[tuple[str, ...]]()
+        self._known_genesis()
+        shown = Counter[tuple[str, ...]]()
         async with aclosing(self._query_all_nodes(0, deadline_s)) as answers:
             async for answer in answers:
-                with suppress(ProtocolError):
-                    notes, _ = _restore_decisions(answer, genesis)
+                with suppress(ProtocolError, ConnectionFailed):
+                    notes = await self._connection.decisions.verify(answer.restorations)
                     texts = tuple(note.text for note in notes)
                     shown[texts] += 1
                     if shown[texts] >= quorum:
@@ -405,7 +406,8 @@ class Proofs(Resource):
         """
         genesis, history = self._known_genesis(), self._connection.members.history
         note, new = _read(answer, history)
-        notes, restorations = _restore_decisions(answer, genesis)
+        notes = await self._connection.decisions.verify(answer.restorations)
+        restorations = [Restoration.parse(each.text) for each in notes]
         at_s = checkpoints.signed_at_s(since, genesis, history.at(old.size))
         found = restore.explains(restorations, old.size, at_s)
         if found is None:
@@ -516,21 +518,6 @@ def _read(answer: ledger_pb2.GetCheckpointResponse, history: History) -> tuple[N
         return history.without_strangers(note), tree
     except (ProofError, UnicodeDecodeError) as error:
         raise ProtocolError(f"A node's checkpoint failed verification: {error}.") from error
-
-
-def _restore_decisions(
-    answer: ledger_pb2.GetCheckpointResponse, genesis: Genesis
-) -> tuple[tuple[Note, ...], tuple[Restoration, ...]]:
-    """Parses and verifies the restore decisions in a node's response.
-
-    Raises:
-        ProtocolError: Verification failed.
-    """
-    try:
-        notes = restore.parse_all(answer.restorations.decode())
-        return notes, restore.check_all(notes, genesis)
-    except (ProofError, UnicodeDecodeError) as error:
-        raise ProtocolError(f"A node returned an invalid restore decision: {error}.") from error
 
 
 def _verify_note(note: Note, history: History) -> Checkpoint:

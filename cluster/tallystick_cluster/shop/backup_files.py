@@ -29,10 +29,12 @@ from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.directory import Progress, ShopState
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, file_name
 from tallystick_ledger.governance.restore import check_all
 from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.used_decisions import restored_nodes
+from tallystick_node.epochs.notes import parse_members
 from tallystick_node.object_store.storage import Storage
 from tallystick_node.peers.identity import GENESIS_FILE
 
@@ -158,7 +160,8 @@ class BackupFiles:
         with suppress(BackupError, LedgerError):
             archive = Backup(self.storage)
             if (notes := archive.restorations) and restored_nodes(archive, notes[-1]):
-                return check_all(notes, genesis)[-1].time_ns
+                members = parse_members(self.storage.read(file_name(genesis.ledger_id)), genesis)
+                return check_all(notes, genesis, History.kept(members))[-1].time_ns
         return 0
 
     def mac(self, name: str, content: bytes) -> bytes:

@@ -10,12 +10,16 @@ A restoration is a signed note:
     1766390400000000000                 time of the decision, in Unix ns
     -                                   SHA-256 of the previous restoration's text, or -
 
-    — example.org/ledger/4559…aa42/operator …     signed by a genesis operator
+    — example.org/ledger/4559…aa42/operator …     signed by an operator
     — example.org/ledger/4559…aa42 …              or by a node's ledger key
 
 A quorum of operators signs it to discard everything after these envelopes. Alternatively, all nodes
 can sign, each attesting that its own log ends there, so nothing is lost. No single operator or node
 can decide.
+
+Verifiers know the operators of the genesis. If their keys do not suffice, the note is a
+`ProvedDecision`, with a proof of who was in office (operator_proof.py). ADR 0031 says what each
+kind of verifier checks, and what can be forged.
 
 The restorations determine the ledger's restore epoch (`lineage`). Nodes talk only to peers in the
 same epoch, so a node from before a restore can neither vote nor replicate its log into the restored
@@ -24,17 +28,20 @@ ledger. Source: format.md section 18.
 
 import base64
 import hashlib
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from typing import Final, Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.errors import ProofError
+from tallystick_ledger.errors import ProofError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import operator_proof
+from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.ids import PublicKey, require_length, require_uint
 from tallystick_ledger.proofs.checkpoints import log_key, origin_of
-from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, to_base64
+from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, NoteSignature, to_base64
 from tallystick_ledger.signing.keys import SigningKey
 
 FIRST_LINE: Final = "tallystick/restored/v1"
@@ -91,17 +98,37 @@ class Restoration:
 
 
 @dataclass(frozen=True, slots=True)
+class ProvedDecision(Note):
+    """A signed restore statement with its operator proof. Neither is necessarily verified."""
+
+    proof: Note
+
+    def encode(self) -> str:
+        """Returns the statement and the proof, as in the `RESTORED` file."""
+        return Note.encode(self) + _BETWEEN + self.proof.encode()
+
+    def with_signatures(self, others: Collection[NoteSignature]) -> Self:
+        """Returns a copy with more signatures on the statement, omitting duplicates."""
+        return replace(self, signatures=without_proof(self).with_signatures(others).signatures)
+
+
+@dataclass(frozen=True, slots=True)
 class Decision:
     """A restore statement, with the operators and nodes whose signatures on it were verified.
 
-    `nodes` holds the Raft ids of those that attested that their logs end there. `missing` is the
-    number of further operator signatures that the genesis requires.
+    Attributes:
+        restoration: The statement.
+        operators: The signers among the keys of the operator proof, or else of the genesis.
+        nodes: The Raft ids of the nodes that attested that their logs end there.
+        missing: The number of further signatures that the statement and its proof require.
+        proved: What the operator proof lists, if there is one.
     """
 
     restoration: Restoration
     operators: frozenset[PublicKey]
     nodes: frozenset[int]
     missing: int
+    proved: Signatories | None = None
 
     def lacking(
         self, is_in_office: Callable[[PublicKey], object], quorum: int, roster: Membership
@@ -109,24 +136,34 @@ class Decision:
         """Returns how many more signatures are needed, counting only current operators.
 
         Args:
-            is_in_office: Returns whether a key belongs to an operator that has not been revoked.
+            is_in_office: Returns a true value for a key that has not been revoked. If that value is
+                the principal's id, an operator with several keys counts once.
             quorum: The current operator quorum.
             roster: The current membership. After any membership change only operators can authorize
                 a restore, since the genesis nodes' keys may no longer be secret.
         """
-        in_office = sum(1 for key in self.operators if is_in_office(key))
+        in_office = {
+            office if isinstance(office, bytes) else key
+            for key in self.operators
+            if (office := is_in_office(key))
+        }
         is_by_all = self.nodes == roster.voters and not roster.number
-        return max(self.missing, 0 if is_by_all else quorum - in_office)
+        return max(self.missing, 0 if is_by_all else quorum - len(in_office))
 
 
-def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
-    """Signs a restore statement with the key of an operator listed in the genesis.
+def sign(
+    text: str, genesis: Genesis, operator: SigningKey, in_office: Collection[PublicKey] = ()
+) -> Note:
+    """Signs a restore statement as an operator.
+
+    `in_office` has the operators' keys at the restore point, and defaults to those of the genesis.
 
     Raises:
-        ProofError: The key does not belong to a genesis operator.
+        ProofError: The key is not one of those.
     """
-    if operator.public_key not in genesis.operators:
-        raise ProofError("only operators listed in the genesis can restore a ledger")
+    if operator.public_key not in (in_office or genesis.operators):
+        who = "in office" if in_office else "listed in the genesis"
+        raise ProofError(f"only operators {who} can restore a ledger")
     return Note(text, (_operator_key(genesis, operator.public_key).sign(text, operator),))
 
 
@@ -138,11 +175,51 @@ def sign_end(text: str, genesis: Genesis, raft_id: int, ledger_key: SigningKey) 
     return Note(text, (log_key(genesis, member).sign(text, ledger_key),))
 
 
-def check(note: Note, genesis: Genesis) -> Decision:
-    """Verifies a restore statement's signatures and reports how many are still missing.
+def signers_among(note: Note, genesis: Genesis, keys: Iterable[PublicKey]) -> frozenset[PublicKey]:
+    """Returns those of the operator keys that signed a restore statement.
 
     Raises:
-        ProofError: The note is not a restoration of this ledger, or a signature is invalid.
+        ProofError: A signature of one of the keys is invalid.
+    """
+    signers = note.signers([_operator_key(genesis, key) for key in keys])
+    return frozenset(each.public_key for each in signers)
+
+
+def without_proof(note: Note) -> Note:
+    return Note(note.text, note.signatures)
+
+
+def check(note: Note, genesis: Genesis, history: History | None = None) -> Decision:
+    """Verifies a restore statement's signatures and reports how many are still missing.
+
+    `history` is the ledger's verified membership history, and defaults to the genesis nodes.
+
+    Raises:
+        UnknownNodesError: The operator proof is from a membership that `history` lacks.
+        ProofError: The note is not a restoration of this ledger, a signature is invalid, or the
+            operator proof lists other voters than the ledger had.
+    """
+    decision = check_signatures(note, genesis)
+    history = history or History.from_genesis(genesis)
+    membership, proved = history.at(decision.restoration.size), decision.proved
+    if proved is None:
+        missing = max(0, genesis.operator_quorum - len(decision.operators))
+        return replace(decision, missing=missing) if membership.number else decision
+    if proved.membership_number > history.newest.number:
+        raise UnknownNodesError(
+            f"the operator proof is signed by membership {proved.membership_number}, but only "
+            f"{history.newest.number} membership changes are known"
+        )
+    if proved != Signatories.of(proved.operators, proved.quorum, membership):
+        raise ProofError("the operator proof is not from the voters at the restore point")
+    return decision
+
+
+def check_signatures(note: Note, genesis: Genesis) -> Decision:
+    """Like `check`, but believes an operator proof about who the voters were.
+
+    Anybody can make a note that passes. Use this only for a file from a trusted source, or before
+    comparing the decision with the ledger's state.
     """
     restoration = Restoration.parse(note.text)
     if restoration.origin != origin_of(genesis):
@@ -150,35 +227,101 @@ def check(note: Note, genesis: Genesis) -> Decision:
             f"the restore statement is for ledger {restoration.origin}, expected "
             f"{origin_of(genesis)}"
         )
-    operators = {_operator_key(genesis, key): key for key in genesis.operators}
+    if isinstance(note, ProvedDecision):
+        proved = Signatories.parse(note.proof.text, hash_of(note))
+        signed = signers_among(note, genesis, proved.operators)
+        missing_nodes = max(0, proved.majority - len(proved.cosigners(note.proof, genesis)))
+        missing = proved.missing_operators(signed) + missing_nodes
+        return Decision(restoration, signed, frozenset(), missing, proved)
     roster = Membership.from_genesis(genesis)
     nodes = {log_key(genesis, member): member.raft_id for member in roster.members.values()}
-    signers = note.signers([*operators, *nodes])
-    signed = frozenset(operators[key] for key in signers if key in operators)
-    ended = frozenset(nodes[key] for key in signers if key in nodes)
+    signed = signers_among(note, genesis, genesis.operators)
+    ended = frozenset(nodes[key] for key in note.signers(nodes))
     missing = 0 if ended == roster.voters else max(0, genesis.operator_quorum - len(signed))
     return Decision(restoration, signed, ended, missing)
 
 
-def check_all(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...]:
-    """Verifies a ledger's chain of restore statements and returns them, oldest first.
+def missing_in_office(note: Note, genesis: Genesis, present: Signatories) -> int:
+    """Returns how many more of the `present` operators must sign a restore statement.
 
     Raises:
+        ProofError: See `check_signatures`.
+    """
+    decision = check_signatures(without_proof(note), genesis)
+    if not present.membership_number and decision.nodes == present.voters.keys():
+        return 0
+    return present.missing_operators(signers_among(note, genesis, present.operators))
+
+
+def check_in_office(note: Note, genesis: Genesis, present: Signatories) -> None:
+    """Compares a decision with the operators and voters in the state at its restore point.
+
+    Raises:
+        ProofError: Too few of those operators have signed, or the operator proof lists others.
+    """
+    if missing := missing_in_office(note, genesis, present):
+        raise ProofError(
+            f"the restore decision is missing signatures from active operators: {missing} more "
+            "needed"
+        )
+    if check_signatures(note, genesis).proved not in (None, present):
+        raise ProofError("the operator proof differs from the ledger's state at the restore point")
+
+
+def check_all(
+    notes: Sequence[Note], genesis: Genesis, history: History | None = None
+) -> tuple[Restoration, ...]:
+    """Verifies a ledger's chain of restore statements and returns them, oldest first.
+
+    `history` is as for `check`.
+
+    Raises:
+        UnknownNodesError: See `check`.
         ProofError: A restoration lacks signatures or does not follow the previous one.
     """
+    return _check_chain(notes, genesis, lambda note: check(note, genesis, history))
+
+
+def check_all_signatures(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...]:
+    """Like `check_all`, but with the limit of `check_signatures`."""
+    return _check_chain(notes, genesis, lambda note: check_signatures(note, genesis))
+
+
+def _check_chain(
+    notes: Sequence[Note], genesis: Genesis, check_one: Callable[[Note], Decision]
+) -> tuple[Restoration, ...]:
     found: list[Restoration] = []
-    before = b""
+    before, last_proved = b"", None
     for note in notes:
-        decision = check(note, genesis)
+        decision = check_one(note)
         if decision.missing:
+            whose = "operator" if decision.proved is None else "operator or node"
             raise ProofError(
-                f"the restore statement needs more operator signatures: {decision.missing} missing"
+                f"the restore statement needs more {whose} signatures: {decision.missing} missing"
             )
         if decision.restoration.before != before:
             raise ProofError("a restore statement does not reference the previous one")
-        before = hash_of(note)
+        if last_proved is not None:
+            check_not_superseded(note, genesis, last_proved)
+        before, last_proved = hash_of(note), last_proved if decision.proved is None else note
         found.append(decision.restoration)
     return tuple(found)
+
+
+def check_not_superseded(note: Note, genesis: Genesis, earlier: Note) -> None:
+    """Checks a decision against the operators that a verified earlier decision proves, if any.
+
+    Only a proof for the same or a later restore point can replace those operators.
+
+    Raises:
+        ProofError: Too few of those operators have signed.
+    """
+    decision, known = check_signatures(note, genesis), check_signatures(earlier, genesis)
+    is_newer = decision.proved and decision.restoration.size >= known.restoration.size
+    if known.proved and not is_newer and missing_in_office(note, genesis, known.proved):
+        raise ProofError(
+            "a restore statement lacks a quorum of the operators that an earlier one proves"
+        )
 
 
 def explains(restorations: Iterable[Restoration], size: int, at_s: int) -> Restoration | None:
@@ -220,7 +363,15 @@ def parse_all(text: str) -> tuple[Note, ...]:
     Raises:
         ProofError: The text is malformed.
     """
-    return tuple(Note.parse(part) for part in text.split(_BETWEEN)) if text else ()
+    notes: list[Note] = []
+    for note in map(Note.parse, text.split(_BETWEEN) if text else ()):
+        if not note.text.startswith(f"{operator_proof.FIRST_LINE}\n"):
+            notes.append(note)
+        elif notes and not isinstance(notes[-1], ProvedDecision):
+            notes[-1] = ProvedDecision(notes[-1].text, notes[-1].signatures, note)
+        else:
+            raise ProofError("an operator proof does not follow a restore statement")
+    return tuple(notes)
 
 
 def _operator_key(genesis: Genesis, key: PublicKey) -> NoteKey:

@@ -18,24 +18,25 @@ import os
 import tempfile
 from array import array
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Final, Protocol, cast
 
-from tallystick_core import Applied, BlockError, Kernel, check_block
+from tallystick_core import Applied, BlockCheck, BlockError, Kernel, block_header, check_block
 
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
+from tallystick_ledger.governance.operator_proof import Signatories
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES, MAX_U64
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.state import State
-from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import load_citations
+from tallystick_node.applying.signatories import read_signatories
 from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
@@ -82,6 +83,43 @@ class Replay(Protocol):
         """Returns the tree root at a size before the start, or None if no block ends there."""
 
 
+class Offices:
+    """Notes during a replay who was in office for each restore decision.
+
+    Attributes:
+        latest: The operators and voters when they were last read, and finally at the end.
+        at_point: Those at each decision's restore point, unless the replay starts after it.
+        at_time: Those at each decision's time, or at the end of a log that ends earlier. They
+            differ from `at_point` only if the ledger went on as if it had not been restored.
+    """
+
+    def __init__(self, kernel: Kernel, genesis: Genesis, decisions: Sequence[Restoration]) -> None:
+        self._kernel, self._genesis, self._decisions = kernel, genesis, decisions
+        self.latest = read_signatories(kernel, genesis)
+        self.at_point: dict[Restoration, Signatories] = {}
+        self.at_time: dict[Restoration, Signatories] = {}
+
+    def before_block(self, tree_size: int, block: bytes) -> None:
+        if len(self.at_time) < len(self._decisions):
+            self._note(tree_size, block_header(block).timestamp_ns)
+
+    def finish(self, tree_size: int) -> None:
+        self._note(tree_size, MAX_U64)
+        self._read()
+
+    def _note(self, tree_size: int, next_block_ns: int) -> None:
+        for each in self._decisions:
+            if each.size == tree_size:
+                self.at_point[each] = self._read()
+            is_past = each.size <= tree_size and each.time_ns <= next_block_ns
+            if is_past and each not in self.at_time:
+                self.at_time[each] = self._read()
+
+    def _read(self) -> Signatories:
+        self.latest = read_signatories(self._kernel, self._genesis)
+        return self.latest
+
+
 @dataclass(slots=True)
 class AuditResult:
     """Totals and final hashes (32 bytes each) of a successful audit.
@@ -89,9 +127,11 @@ class AuditResult:
     `records` includes CONT records. `signatures` counts those of envelopes, proofs of possession
     and vouchers. `first_ns` is the first audited record's time and `last_ns` the last block's.
     `compared` has the tree sizes, in envelopes, at which the log matched a signed root.
-    `operators` are the unrevoked genesis keys, and `operator_quorum` is the final one.
+
+    `offices` says who was in office at the end, and at each restore decision.
     """
 
+    offices: Offices
     blocks: int = 0
     envelopes: int = 0
     records: int = 0
@@ -102,8 +142,15 @@ class AuditResult:
     tree_root: bytes = b""
     state_digest: bytes = b""
     compared: list[int] = field(default_factory=list)
-    operators: frozenset[PublicKey] = frozenset()
-    operator_quorum: int = 1
+
+    def count(self, check: BlockCheck, applied: Applied) -> None:
+        """Adds the next block to the totals."""
+        self.blocks += 1
+        self.envelopes += check.envelope_count
+        self.records += check.record_count
+        self.signatures += check.signatures + applied.vouchers_verified
+        self.first_ns = self.first_ns or applied.timestamp_ns
+        self.last_ns = applied.timestamp_ns
 
 
 def audit(
@@ -111,6 +158,7 @@ def audit(
     blocks: Iterable[bytes],
     *,
     signed: Mapping[int, bytes],
+    decisions: Sequence[Restoration] = (),
     replay: Replay | None = None,
     by_specification: bool = False,
     threads: int = 1,
@@ -124,7 +172,7 @@ def audit(
     cross-checks every block with the executable specification. `random_bytes` is for batch
     signature verification and must be unpredictable. For each valid block, `on_block` gets its
     number, and `on_applied` the block and its results. Without `replay`, `blocks` must be a
-    `BlockSource` that starts at the genesis.
+    `BlockSource` that starts at the genesis. `decisions` are for `AuditResult.offices`.
 
     Raises:
         AuditError: A check failed. The audit stops at the first failure.
@@ -132,7 +180,8 @@ def audit(
     second = _SpecCrossCheck(genesis) if by_specification else None
     with tempfile.TemporaryFile("w+b") as rows:
         replay = replay or _AuditedBlocks(genesis, cast("BlockSource", blocks), rows)
-        kernel, found, start = replay.kernel, _begin(replay, signed), replay.kernel.status()
+        kernel, start = replay.kernel, replay.kernel.status()
+        found = _begin(replay, signed, Offices(kernel, genesis, decisions))
         next_sequence, min_timestamp_ns = start.next_sequence, start.min_next_timestamp_ns
         rules_version = start.log_version if found.blocks else start.rules_version
         for number, block in enumerate(blocks, found.blocks + 1):
@@ -150,6 +199,7 @@ def audit(
             )
             if check.code:
                 raise AuditError(number, f"{Code(check.code).name}: {check.detail}")
+            found.offices.before_block(found.envelopes, block)
             try:
                 applied = replay.apply(block, threads)
             except BlockError as error:
@@ -158,20 +208,13 @@ def audit(
             rules_version = int.from_bytes(block[_RULES_BYTES], "little")
             if second is not None:
                 second.compare(number, block, applied)
-            found.blocks = number
-            found.envelopes += check.envelope_count
-            found.records += check.record_count
-            found.signatures += check.signatures + applied.vouchers_verified
-            found.first_ns = found.first_ns or applied.timestamp_ns
-            found.last_ns = applied.timestamp_ns
+            found.count(check, applied)
             if found.envelopes in signed:
                 _check_signed_root(number, found.envelopes, signed, kernel.status().tree_root)
                 found.compared.append(found.envelopes)
             on_block(number)
             on_applied(block, applied)
     _finish(kernel, found, signed)
-    found.operators = frozenset(key for key in genesis.operators if _is_active(kernel, key))
-    found.operator_quorum = kernel.status().operator_quorum
     if second is not None and second.digest() != found.state_digest:
         raise AuditError(
             0, "the Rust kernel and the Python specification computed different final states"
@@ -179,10 +222,10 @@ def audit(
     return found
 
 
-def _begin(replay: Replay, signed: Mapping[int, bytes]) -> AuditResult:
+def _begin(replay: Replay, signed: Mapping[int, bytes], offices: Offices) -> AuditResult:
     """Returns the totals at the start, after comparing the signed roots up to there."""
     start = replay.kernel.status()
-    found = AuditResult(replay.blocks, start.tree_size, start.next_sequence - 1)
+    found = AuditResult(offices, replay.blocks, start.tree_size, start.next_sequence - 1)
     for size in sorted(each for each in signed if 0 < each <= start.tree_size):
         if (root := replay.earlier_root(size)) is not None:
             _check_signed_root(0, size, signed, root)
@@ -210,14 +253,10 @@ def _finish(kernel: Kernel, found: AuditResult, signed: Mapping[int, bytes]) -> 
                 ("is shorter") if size > found.envelopes else ("has no block boundary at that size")
             )
             raise AuditError(0, f"nodes signed a log of {size:,} envelopes, but this log {why}")
+    found.offices.finish(found.envelopes)
     status = kernel.status()
     found.tree_size, found.tree_root = status.tree_size, status.tree_root
     found.state_digest = kernel.state_digest()
-
-
-def _is_active(kernel: Kernel, key: PublicKey) -> bool:
-    row = kernel.row(Table.KEY, key)
-    return row is not None and KeyRow.decode(row).status is KeyStatus.ACTIVE
 
 
 class _SpecCrossCheck:

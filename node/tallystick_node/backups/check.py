@@ -14,6 +14,7 @@ from tallystick_core import Applied
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditError, AuditResult, FileBlocks, audit
 from tallystick_node.backups.files import Backup, BackupError
@@ -69,6 +70,7 @@ def audit_backup(
     start: int = 0,
     *,
     signed: Mapping[int, bytes],
+    decisions: Sequence[Restoration] = (),
     by_specification: bool = False,
     threads: int = 1,
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
@@ -92,6 +94,7 @@ def audit_backup(
         audit,
         genesis,
         signed=signed,
+        decisions=decisions,
         by_specification=by_specification,
         threads=threads,
         on_applied=on_applied,

@@ -43,7 +43,12 @@ from tallystick_ledger import rules
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.governance.restore import Restoration, check_all, encode_all, parse_all
+from tallystick_ledger.governance.restore import (
+    Restoration,
+    check_all_signatures,
+    encode_all,
+    parse_all,
+)
 from tallystick_ledger.ids import require_length, require_uint
 from tallystick_ledger.limits import HASH_BYTES, MAX_U64
 from tallystick_ledger.proofs import checkpoints
@@ -516,11 +521,14 @@ def is_backup(directory: Path) -> bool:
 
 
 def parse_decisions(content: bytes | None, genesis: Genesis) -> tuple[Note, ...]:
-    """Parses `RESTORED`, and verifies all decisions but the last. Raises `BackupError`."""
+    """Parses `RESTORED`, and verifies the signatures of all decisions but the last.
+
+    Whether the signers were in office is known only after a replay. Raises `BackupError`.
+    """
     try:
         # Operators send the file to each other, which may change its line endings.
         notes = parse_all((content or b"").decode().replace("\r\n", "\n"))
-        check_all(notes[:-1], genesis)
+        check_all_signatures(notes[:-1], genesis)
         for last in notes[-1:]:
             Restoration.parse(last.text)
     except ValueError as error:

@@ -35,7 +35,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
-from tallystick_ledger.governance.restore import check_all, lineage, parse_all
+from tallystick_ledger.governance.restore import check_all_signatures, lineage, parse_all
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.directory_sync import sync_directory
@@ -257,7 +257,7 @@ def _read_restorations(directory: Path, genesis: Genesis) -> tuple[Note, ...]:
         return ()
     try:
         notes = parse_all(path.read_text(encoding="utf-8"))
-        check_all(notes, genesis)
+        check_all_signatures(notes, genesis)
     except ValueError as error:
         raise WrongStoreError(f"invalid restore decisions in {path}: {error}") from error
     return notes

@@ -8,7 +8,7 @@ Every hello therefore carries the sender's restore epoch, and a node talks only 
 same restorations. It rejects all others and sends them the signed restorations. A node that
 receives those writes `REPLACED` and exits, provided that:
 
-1. The latest restoration has the required signatures, according to both the genesis and this node's
+1. The latest restoration has the required signatures, according to both itself and this node's
    own state. Neither a single peer nor a revoked key can shut a node down.
 2. This node started after the restoration, with a log that ends before it. A live cluster ignores a
    restoration, since someone may be testing a backup with copies of the nodes' keys.
@@ -20,15 +20,17 @@ ignores a restoration therefore advances log time past it (`given_up_ns`, writin
 from pathlib import Path
 from typing import Final
 
+from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import (
     Restoration,
-    check,
-    check_all,
+    check_all_signatures,
+    check_in_office,
+    check_signatures,
     encode_all,
     parse_all,
 )
-from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import ReplacedError, WrongStoreError
 from tallystick_node.peers.health_probes import HealthProbe
@@ -78,13 +80,14 @@ class RestoreEpoch:
         identity, start = self._identity, self._start
         try:
             notes = parse_all(shown)
-            latest = check_all(notes, identity.genesis)[-1]
+            latest = check_all_signatures(notes, identity.genesis)[-1]
         except (ValueError, IndexError):
             return False
         own = [note.text for note in identity.restorations]
         is_later = len(notes) > len(own) and [note.text for note in notes[: len(own)]] == own
-        if not is_later or _missing_signatures(
-            notes[-1], identity, self._membership, self._operators
+        decision, operators = check_signatures(notes[-1], identity.genesis), self._operators
+        if not is_later or decision.lacking(
+            operators.office_of, operators.quorum(), self._membership
         ):
             return False
         if not start.log_time_ns <= latest.time_ns < start.clock_ns:
@@ -113,25 +116,16 @@ def check_replaced(directory: Path) -> None:
 
 
 def check_restoration_signatures(
-    identity: NodeIdentity, membership: Membership, operators: Operators, next_sequence: int
+    identity: NodeIdentity, present: Signatories, next_sequence: int
 ) -> None:
-    """Raises WrongStoreError if a new restore decision lacks the required signatures.
+    """Raises WrongStoreError if a new restore decision is not that of the `present` operators.
 
     Applies only until the first record after the restoration, as the operators may change after
     that.
     """
-    if not identity.restorations:
-        return
-    latest = identity.restorations[-1]
-    is_new = next_sequence == Restoration.parse(latest.text).last_sequence + 1
-    if is_new and (count := _missing_signatures(latest, identity, membership, operators)):
-        raise WrongStoreError(
-            f"{RESTORED_FILE} is missing signatures from active operators: {count} more needed"
-        )
-
-
-def _missing_signatures(
-    note: Note, identity: NodeIdentity, membership: Membership, operators: Operators
-) -> int:
-    found = check(note, identity.genesis)
-    return found.lacking(operators.office_of, operators.quorum(), membership)
+    for latest in identity.restorations[-1:]:
+        if next_sequence == Restoration.parse(latest.text).last_sequence + 1:
+            try:
+                check_in_office(latest, identity.genesis, present)
+            except ProofError as error:
+                raise WrongStoreError(f"cannot use {RESTORED_FILE}: {error}") from error

@@ -9,7 +9,14 @@ from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
-from tallystick_ledger.governance.restore import check, check_all, encode_all, hash_of, parse_all
+from tallystick_ledger.governance.restore import (
+    check_all,
+    check_all_signatures,
+    check_signatures,
+    encode_all,
+    hash_of,
+    parse_all,
+)
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import BackupError, Manifest, parse_decisions
 from tallystick_node.epochs.evidence import Evidence, FileKind, files_of_kind, read_evidence
@@ -68,7 +75,7 @@ def recover_members(files: SurvivingFiles, given: MembersFile) -> MembersFile:
 
 def recover_decisions(
     files: SurvivingFiles,
-    genesis: Genesis,
+    history: History,
     manifest: Manifest | None,
     given: Sequence[Note] | None,
     signed_after: Collection[bytes],
@@ -81,11 +88,11 @@ def recover_decisions(
     Raises:
         BackupError: A decision is lost, or the node does not know a completed restore.
     """
-    completed = tuple(given or ())
+    genesis, completed = history.genesis, tuple(given or ())
     for evidence in read_evidence(files, files.names(), FileKind.RESTORED):
         with suppress(ValueError):
             notes = parse_all(evidence.content.decode())
-            check_all(notes, genesis)
+            check_all(notes, genesis, history)
             completed = max(completed, notes, key=len)
     if given is not None and len(given) < len(completed):
         raise BackupError(
@@ -95,9 +102,9 @@ def recover_decisions(
     advice = "Copy the file from a node's directory, or from the operator who signed it"
     try:
         stored = parse_decisions(files.read(RESTORED_FILE), genesis)
-        check_all(stored[: len(completed)], genesis)
+        check_all_signatures(stored[: len(completed)], genesis)
         for pending in stored[-1:]:
-            check(pending, genesis)
+            check_signatures(pending, genesis)
     except (BackupError, ProofError) as error:
         if given is None and not _has_evidence(files):
             raise BackupError(f"cannot use {RESTORED_FILE}: {error}. {advice}") from error

@@ -175,7 +175,11 @@ class _Surveyor:
         self._stored = self._open_manifest()
         manifest = self._stored.contents if self._stored else None
         self._completed = small_files.recover_decisions(
-            files, genesis, manifest, scope.restores, {each.restoration for each in self._notes}
+            files,
+            self._history,
+            manifest,
+            scope.restores,
+            {each.restoration for each in self._notes},
         )
         if manifest is not None and self._is_superseded(manifest):
             files.damage[CONTENTS_FILE] = f"{CONTENTS_FILE} is from before the last restore"

@@ -18,7 +18,7 @@ class FakeStream:
         signer = NoteKey("operator", KeyType.ED25519, _KEY.public_key)
         notes = [Note(text, (signer.sign(text, _KEY),)) for text in texts]
         self.proofs = SimpleNamespace(restorations=lambda: notes)
-        self._restores = RestoreHistory(encode_all(notes).encode(), bytes(32), None)
+        self._restores = RestoreHistory(encode_all(notes).encode(), bytes(32))
         self.entries, self.lengths, self.history, self.count = entries, lengths, self, 0
 
     def cursor(self, **_):

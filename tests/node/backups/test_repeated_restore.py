@@ -91,7 +91,9 @@ async def test_final_backup_fails_if_membership_changed(
 
 def after_an_order(*args: Any, **more: Any) -> AuditResult:
     """Runs an audit that reports a quorum raised since the genesis."""
-    return replace(audit_backup(*args, **more), operator_quorum=2)
+    found = audit_backup(*args, **more)
+    found.offices.latest = replace(found.offices.latest, quorum=2)
+    return found
 
 
 async def test_restore_decision_is_single_use(

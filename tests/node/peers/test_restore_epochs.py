@@ -10,6 +10,7 @@ import pytest
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
@@ -96,16 +97,14 @@ def test_restore_decision_by_former_operators_is_rejected(
     lineage = lineage_of(identity, operators=operators)
     assert not lineage.is_replaced(note.encode())
     assert not lineage.given_up_ns
-    membership, restored = (
-        Membership.from_genesis(identity.genesis),
-        replace(identity, restorations=(note,)),
-    )
-    check_restoration_signatures(restored, membership, EVERYBODY, 9)
-    check_restoration_signatures(
-        restored, membership, operators, 10
-    )  # once started, operators may change
+    restored, key = replace(identity, restorations=(note,)), layout.operator_key.public_key
+    everybody = Signatories.of({key: key[:16]}, 1, Membership.from_genesis(identity.genesis))
+    in_office = everybody.operators if operators.office_of(key) else {}
+    present = replace(everybody, operators=in_office, quorum=operators.quorum())
+    check_restoration_signatures(restored, everybody, 9)
+    check_restoration_signatures(restored, present, 10)  # once started, operators may change
     with pytest.raises(WrongStoreError, match="active operators: 1 more needed"):
-        check_restoration_signatures(restored, membership, operators, 9)
+        check_restoration_signatures(restored, present, 9)
 
 
 def test_restore_signed_by_retired_node_keys_is_ignored(

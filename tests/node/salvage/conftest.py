@@ -64,3 +64,13 @@ def backup(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write_key_file(tmp_path / "operator.key", KeyFile(OPERATORS[0], NO_ID))
     return Backup.create(tmp_path / "archive", FakeLedger(0).genesis)
+
+
+@pytest.fixture
+def empty_site(tmp_path, monkeypatch):
+    """An empty working directory, for a test that prepares a ledger of its own."""
+    _set_environment(monkeypatch)
+    (tmp_path / "site").mkdir()
+    monkeypatch.chdir(tmp_path / "site")
+    with capture_logs():
+        yield

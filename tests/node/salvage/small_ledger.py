@@ -76,8 +76,8 @@ def running():
         yield node
         # Work that is abandoned halfway would keep the store locked in this process.
         rounds = partial(node.metrics.registry.get_sample_value, "tallystick_archive_rounds_total")
-        before = rounds()
-        until(lambda: rounds() >= before + 2, "the node is idle")
+        if (before := rounds()) is not None:  # None without an archive
+            until(lambda: rounds() >= before + 2, "the node is idle")
 
 
 def publish(node):

@@ -37,7 +37,6 @@ from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
-from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.limits import MAX_U64
@@ -155,11 +154,10 @@ def verify(
     )
     among, checked = [*ledgers, *trusted.given], []
     for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
-        endorsement, proved = _verify_signatures(
-            path, found, trusted.history(ledger, among, members), quorum
-        )
+        history = trusted.history(ledger, among, members)
+        endorsement, proved = _verify_signatures(path, found, history, quorum)
         for decisions in files_for_ledger(ledger, among, restored, origin_in_restored):
-            _require_not_discarded(found, decisions, ledger)
+            _require_not_discarded(found, decisions, history)
         names, usage = trusted.names(ledger), cached_usage(trusted.directory, found, origin)
         if proved is not None:
             names, usage = names.with_labels(proved.labels), proved_usage(proved.labels, found)
@@ -293,14 +291,18 @@ def _verify_receipt_pair(one: _VerifiedReceipt, other: _VerifiedReceipt) -> Repo
     return Report(data, "Verified: paid once, end to end.", facts)
 
 
-def _require_not_discarded(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
+def _require_not_discarded(receipt: SignedReceipt, file: Path, history: History) -> None:
     """Raises `CommandFailed` if a restore from backup discarded the receipt's record.
 
     Raises `InvalidArgument` if `file` contains no valid restore decision.
     """
     try:
         notes = restore.parse_all(read_text(file, error_type=InvalidArgument))
-        restorations = restore.check_all(notes, genesis)
+        if bundle := Bundle.of(receipt):
+            history = bundle.history(history)
+        restorations = restore.check_all(notes, history.genesis, history)
+    except UnknownNodesError as error:
+        raise CommandFailed(f"Cannot verify {file}: {error}.", advice=GET_ONE) from error
     except ProofError as error:
         raise InvalidArgument(f"{file} is not a valid restore decision: {error}.") from error
     at_s = receipt.timestamp_ns // 1_000_000_000
