@@ -93,8 +93,11 @@ async def test_close_during_message_building_resolves_all_callers(
         await client.close()
         async with asyncio.timeout(30):
             ends = await asyncio.gather(*calls, return_exceptions=True)
-        end = OutcomeUnknown if turns == 3 else ConnectionFailed
-        assert [type(each) for each in ends] == [end] * 48
+        # After a slow commit, the ledger counts as distant, and the calls leave in parts of 16.
+        sent = sum(isinstance(each, OutcomeUnknown) for each in ends)
+        assert sent in ({16, 32, 48} if turns == 3 else {0})
+        expected = [OutcomeUnknown] * sent + [ConnectionFailed] * (48 - sent)
+        assert [type(each) for each in ends] == expected
 
 
 async def test_batched_callers_get_own_results_when_one_cancels(
