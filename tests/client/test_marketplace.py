@@ -13,6 +13,8 @@ from tallystick.errors import ConfigurationError, ConnectionFailed
 from tallystick.marketplace import PLAN_FILE, TEMPLATE, Journal, read_plan
 from tallystick_ledger.records import NameKind
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "run"]  # fixtures
 
 SMALL = """

@@ -22,6 +22,8 @@ from tallystick_loadtests.hardware_probes import Machine
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.report import Report
 
+pytestmark = pytest.mark.thorough
+
 ETCD_OUTPUT = """
 Summary:
   Total:\t2.01 secs.

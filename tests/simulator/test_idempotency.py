@@ -22,8 +22,6 @@ from tallystick_ledger.time_zones import DAY_NS
 from tallystick_node.clients import idempotency_service
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsResponse, KeyedRecord
 
-pytestmark = pytest.mark.thorough
-
 PAID, NOT_PAID = ts.RowStatus.PAID, ts.RowStatus.NOT_PAID
 
 
@@ -74,6 +72,7 @@ async def test_each_method_tells_a_repeat_from_another_request(payers):
 
 @pytest.mark.filterwarnings("ignore::tallystick.AmbiguousKeyWarning")
 @simulated
+@pytest.mark.thorough
 async def test_spellings_that_collide_are_invalid_arguments(payers):
     pay = payers.keyed["transfer"]
     await pay(5, idempotency_key="1_23")
@@ -87,6 +86,7 @@ async def test_spellings_that_collide_are_invalid_arguments(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_a_hold_is_replayed_as_it_is_now_until_it_ends(payers):
     simulation = payers.simulation
     reserve = partial(
@@ -112,6 +112,7 @@ async def test_a_hold_is_replayed_as_it_is_now_until_it_ends(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_a_channel_is_replayed_only_with_its_voucher_key(payers):
     options = {"add_key": True, "idempotency_key": "a", "replay": True}
     start = partial(payers.client.channels.open, *payers.accounts, 100, **options)
@@ -124,6 +125,7 @@ async def test_a_channel_is_replayed_only_with_its_voucher_key(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_only_the_principal_and_auditors_find_a_record(payers):
     find, key = payers.client.payments.find, UUID(int=5)
     await raised(ts.InsufficientFunds, payers.keyed["transfer"](FUNDS, idempotency_key=key))
@@ -141,6 +143,7 @@ async def test_only_the_principal_and_auditors_find_a_record(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_one_node_cannot_decide_a_lookup(payers):
     pay, ask = partial(payers.keyed["transfer"], 5, idempotency_key="a"), KeyFinder._ask
     receipt, nodes = await pay(), payers.client.endpoints
@@ -182,6 +185,7 @@ async def test_one_node_cannot_decide_a_lookup(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_not_found_never_covers_a_forgotten_key(payers):
     simulation = payers.simulation
     receipt = await payers.keyed["transfer"](5, idempotency_key="a")
@@ -195,6 +199,7 @@ async def test_not_found_never_covers_a_forgotten_key(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_a_key_is_used_even_if_the_archive_is_unreachable(payers):
     simulation = payers.simulation
     await payers.operator.send(ReferenceWindow(400 * DAY_NS, 1_000))
@@ -238,6 +243,7 @@ async def test_a_batch_with_keys_can_run_again(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_a_list_is_checked_first_and_an_iterator_stays_lazy(payers):
     client, stored = payers.client, payers.seal(1, FUNDS)
     await raised(ts.InvalidArgument, client.submit_many([stored, b"invalid"]))
@@ -274,6 +280,7 @@ async def test_resolve_decides_on_an_idle_ledger_and_never_pays(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_an_auditor_resolves_an_envelope_without_knowing_its_principal(payers):
     simulation = payers.simulation
     stored, lost = payers.seal(1), payers.seal(2)
@@ -304,6 +311,7 @@ async def test_an_unknown_outcome_is_retryable_only_if_a_repeat_pays_nothing(pay
 
 
 @simulated
+@pytest.mark.thorough
 async def test_an_error_that_leaves_a_holds_block_is_not_retryable(payers):
     async def serve():
         async with payers.client.holds.reserve(*payers.accounts, 9, payee=payers.payee) as hold:
@@ -314,6 +322,7 @@ async def test_an_error_that_leaves_a_holds_block_is_not_retryable(payers):
 
 
 @simulated
+@pytest.mark.thorough
 async def test_one_node_cannot_report_another_envelope_under_the_id(payers):
     ask, liar = Node.ask, ""
 

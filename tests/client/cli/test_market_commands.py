@@ -16,6 +16,8 @@ from tallystick import Client
 from tallystick.cli.command_table import entries
 from tallystick.prices import bundled_book
 
+pytestmark = pytest.mark.thorough
+
 __all__ = ["cluster", "market", "run"]  # fixtures
 
 BODY = {

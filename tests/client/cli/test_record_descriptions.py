@@ -34,6 +34,8 @@ from tallystick_ledger.records import RECORD_TYPES, Transfer
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import State
 
+pytestmark = pytest.mark.thorough
+
 SIGNED = re.compile(r"([+-])([0-9]+)(?:\.([0-9]+))? [A-Z]")
 
 

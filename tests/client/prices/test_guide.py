@@ -15,6 +15,8 @@ from tallystick.prices.genai_prices_import import meter_of
 from tallystick.prices.litellm_fields import Field, classify
 from tallystick.prices.meters import BY_LABEL
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def document() -> str:

@@ -25,6 +25,8 @@ from tallystick.statements.sqlite_projection import DAY_NS, Projection
 from tallystick.texts.timestamps import parse_zone, start_of
 from tallystick_ledger.results import Cause, Effect
 
+pytestmark = pytest.mark.thorough
+
 ZONE = "America/New_York"
 KEPT = Retention(100, ZONE, 3_600 * 10**9)
 START_NS = start_of(date(2026, 9, 20), parse_zone(ZONE))

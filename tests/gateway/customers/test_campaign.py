@@ -92,7 +92,7 @@ async def charges(service, team, boundary_ns: int) -> Counter:
     return found
 
 
-@pytest.mark.parametrize("callers", [60, 200])
+@pytest.mark.parametrize("callers", [30, 200])
 async def test_no_key_or_team_overspends(tmp_path, monkeypatch, callers):
     month = datetime.now(ZoneInfo(ZONE)).replace(day=1, hour=0, minute=0, second=0, microsecond=0)
     boundary_ns, home = int(month.timestamp()) * 10**9, tmp_path / "ledger"

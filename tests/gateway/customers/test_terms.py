@@ -29,7 +29,7 @@ from tallystick_gateway.store.api_keys import Ends
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_ledger.spec import limits as limit_rules
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
+pytestmark = pytest.mark.asyncio
 LATER = 2**32
 
 

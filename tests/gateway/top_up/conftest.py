@@ -58,7 +58,9 @@ def kind() -> str:
     return "sqlite"
 
 
-on_both = pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
+on_both = pytest.mark.parametrize(
+    "kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.thorough)]
+)
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from tallystick_gateway.store.schema import CREDITS, WITHDRAWALS
 from tallystick_gateway.top_up import debits as debit_service
 from tallystick_gateway.top_up.debits import Debits
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+pytestmark = pytest.mark.cluster
 
 
 def logged(shop: Shop, action: str = "customer.debited") -> list[tuple[str, int]]:
@@ -86,6 +86,7 @@ async def test_a_gateway_completes_interrupted_debits(shop: Shop, monkeypatch, h
 
 
 @pytest.mark.parametrize("case", ["old nodes", "long ago"])
+@pytest.mark.thorough
 async def test_a_restored_database_reports_what_was_moved(shop: Shop, tmp_path, monkeypatch, case):
     async def unknown_rpc(*_, **__):
         raise ProtocolError("UNIMPLEMENTED")
@@ -112,6 +113,7 @@ async def test_a_restored_database_reports_what_was_moved(shop: Shop, tmp_path, 
 
 
 @on_both
+@pytest.mark.thorough
 async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     top_ups, withdraw = shop.top_ups, shop.customers.withdraw
     kept, disputed, old = [await shop.team(x, 50) for x in ("kept", "disputed", "old")]
@@ -166,6 +168,7 @@ async def test_a_lost_credit_reveals_its_debit_without_a_new_epoch(shop: Shop):
     assert (await shop.top_ups.retry_pending(), await available(shop, team)) == (1, [0])
 
 
+@pytest.mark.thorough
 async def test_a_lost_debit_waits_for_its_credit_and_delays_later_debits(shop: Shop):
     team, old = await shop.team("acme", 1), await shop.team("old", 50)
     withdraw = shop.customers.withdraw
