@@ -16,6 +16,10 @@ from tallystick_core import block_header
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
 from tallystick_admin.backup import fetch_page
+from tallystick_ledger.errors import ProofError
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_node.backups.check import audit_backup
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.log_files import LogFileAppender, LogFileEntry
 from tallystick_node.errors import NodeError
@@ -32,12 +36,14 @@ def repair(
     copies: Sequence[Storage] = (),
     *,
     accept_loss: bool = False,
+    quorum: int | None = None,
     on_epoch: Callable[[int, int], None] = lambda _, __: None,
 ) -> list[str]:
     """Verifies all files, replaces the damaged ones, and returns their names.
 
     Epoch files come from `copies`, or else are built again. `on_epoch` gets the number of each
-    verified epoch and of the last one.
+    verified epoch and of the last one. `quorum` nodes, by default a majority, must agree on the
+    ledger's restores.
 
     Raises:
         BackupError: Log is lost, and `accept_loss` is not set.
@@ -54,7 +60,7 @@ def repair(
         read_days=None,
         genesis=members.genesis,
         read_members=lambda _: members,
-        restores=client.proofs.restorations(),
+        restores=client.proofs.restorations(quorum=quorum or client.node_history.newest.majority),
         copies=copies,
         nodes=[partial(_blocks_of_node, client, pace, each) for each in client.endpoints],
         on_epoch=on_epoch,
@@ -68,6 +74,7 @@ def repair_from(storage: Storage, scope: Scope, *, accept_loss: bool) -> list[st
     Raises:
         BackupError: Log is lost, and `accept_loss` is not set. Nothing was written.
     """
+    _check_new_restores(storage, scope.restores or ())
     with survey(storage, scope) as found:
         if found.losses and not accept_loss:
             raise BackupError(
@@ -77,6 +84,31 @@ def repair_from(storage: Storage, scope: Scope, *, accept_loss: bool) -> list[st
             )
         found.declare_losses()
         return found.files.commit()
+
+
+def _check_new_restores(storage: Storage, reported: Sequence[Note]) -> None:
+    """Raises `BackupError` if a restore would discard log that shows its signers out of office.
+
+    A backup that is too damaged for a replay cannot show that.
+    """
+    try:
+        backup = Backup(storage)
+        known = {each.text for each in backup.restorations}
+        new = [each for each in reported if each.text not in known]
+        decided = [Restoration.parse(each.text) for each in new]
+        size = min((each.size for each in decided), default=backup.contents.tree.size)
+        if size >= backup.contents.tree.size:
+            return
+        earlier = sum(each.tree_size <= size for each in backup.epochs.summaries)
+        start = backup.epochs.newest_intact_snapshot(earlier) if earlier else 0
+        offices = audit_backup(backup, backup.genesis, start, signed={}, decisions=decided).offices
+    except NodeError:
+        return
+    try:
+        offices.check_at_points(new)
+        offices.check_at_times(new)
+    except ProofError as error:
+        raise BackupError(f"the backup contradicts the node's restore decision: {error}") from error
 
 
 def _replace_log_files(client: Client, backup: Backup, pace: Throttle) -> Iterator[str]:

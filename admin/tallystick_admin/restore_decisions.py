@@ -21,17 +21,20 @@ from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.audit import Offices
+from tallystick_node.admin.offices import Offices
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.peers.identity import COSIGNER_SEED_FILE, IDENTITY_DIRECTORY, RESTORED_FILE
 
 _SECOND_NS: Final = 1_000_000_000
+# A decision excuses every fork up to its time, so nobody joins one that is dated further ahead.
+_MAX_CLOCK_SKEW_NS: Final = 300 * _SECOND_NS
 
 
 def is_here(backup: Backup, note: Note) -> bool:
     """Returns whether a restore decision refers to the current end of the backup."""
-    decided, tree = Restoration.parse(note.text), backup.contents.tree
-    return (decided.size, decided.root) == (tree.size, tree.root())
+    decided, contents = Restoration.parse(note.text), backup.contents
+    end = (contents.tree.size, contents.tree.root(), contents.next_sequence - 1)
+    return (decided.size, decided.root, decided.last_sequence) == end
 
 
 def is_open(backup: Backup, note: Note, now_ns: int) -> bool:
@@ -71,24 +74,58 @@ class Decisions:
     """
 
     def __init__(
-        self, backup: Backup, notes: Sequence[Note], offices: Offices, history: History, now_ns: int
+        self,
+        backup: Backup,
+        notes: Sequence[Note],
+        offices: Offices,
+        now_ns: int,
+        not_before_s: int,
     ) -> None:
-        """Checks the `stored_decisions` against the `offices` that the audit has found for them.
+        """Takes the `stored_decisions`, without the unfinished ones that nobody should sign.
+
+        `offices` is from the audit. A new decision is not dated before `not_before_s`.
+        """
+        self._backup, self._genesis, self._offices = backup, backup.genesis, offices
+        self._now_ns, self._not_before_ns = now_ns, not_before_s * _SECOND_NS
+        self.notes, self.present = tuple(notes), offices.latest
+        while self._is_last_here and self._missing_operators and not self._can_join_last:
+            self.notes = self.notes[:-1]
+
+    def check(self, history: History, *, is_doubted: bool) -> list[str]:
+        """Checks the decisions that a new one would vouch for, and returns warnings.
+
+        They are doubted if they excuse a missing record.
 
         Raises:
-            BackupError: A decision that is no longer open was not made by the operators in office.
+            BackupError: A decision was not made by the operators in office.
         """
-        self._backup, self._genesis, self._now_ns = backup, backup.genesis, now_ns
-        self.notes, self.present = tuple(notes), offices.latest
-        while self._is_last_here and not self._is_last_open and self._missing_operators:
-            self.notes = self.notes[:-1]
+        notes = [*self._completed]
+        if self._is_last_open and not self._missing_operators:  # a false proof is replaced
+            notes.append(restore.without_proof(self.notes[-1]))
+        advice = (
+            "Copy the file from a node's directory, or move it aside if the ledger was never "
+            "restored"
+        )
         try:
-            self._check_completed(offices, history)
+            for note in (x for x in notes if not self._offices.has_passed(x)):
+                if restore.check(note, self._genesis, history).missing:
+                    raise ProofError("an earlier restore decision lacks signatures")
+            self._offices.check_at_points(notes)
+            if is_doubted:
+                self._offices.check_at_times(notes)
         except ProofError as error:
-            raise BackupError(
-                f"cannot use {RESTORED_FILE}: {error}. Copy the file from a node's directory, or "
-                "move it aside if the ledger was never restored"
-            ) from error
+            raise BackupError(f"cannot use {RESTORED_FILE}: {error}. {advice}") from error
+        try:
+            self._offices.check_at_times(self._completed)
+        except ProofError as error:
+            return [f"{RESTORED_FILE} is forged, or has a wrong time: {error}. {advice}."]
+        return []
+
+    @property
+    def has_signed_end(self) -> bool:
+        """Whether an operator in office has ever signed the backup's end."""
+        notes = (each for each in self._backup.restorations if is_here(self._backup, each))
+        return any(restore.signers_among(x, self._genesis, self.present.operators) for x in notes)
 
     @property
     def missing(self) -> Missing | None:
@@ -120,7 +157,7 @@ class Decisions:
             return self._needs_proof({signer, *self._signers}, self.notes[:-1])
         return self._needs_proof({signer}, self.notes)
 
-    def begin(self, not_before_s: int, *, is_another: bool) -> None:
+    def begin(self, *, is_another: bool) -> None:
         """Adds a decision without signatures, unless one is open and not `is_another` restore."""
         if self._is_last_open and not is_another:
             return
@@ -130,7 +167,7 @@ class Decisions:
             contents.tree.size,
             contents.tree.root(),
             contents.next_sequence - 1,
-            max(time.time_ns(), not_before_s * _SECOND_NS),
+            max(time.time_ns(), self._not_before_ns),
             restore.hash_of(self.notes[-1]) if self.notes else b"",
         )
         self.notes = (*self.notes, Note(decided.encode(), ()))
@@ -177,6 +214,14 @@ class Decisions:
         return bool(self.notes) and is_open(self._backup, self.notes[-1], self._now_ns)
 
     @property
+    def _can_join_last(self) -> bool:
+        """Whether the last decision is open, and its first signer has chosen honest values."""
+        decided, earlier = Restoration.parse(self.notes[-1].text), self.notes[:-1]
+        latest_ns = max(time.time_ns(), self._not_before_ns) + _MAX_CLOCK_SKEW_NS
+        is_next = decided.before == (restore.hash_of(earlier[-1]) if earlier else b"")
+        return self._is_last_open and is_next and decided.time_ns <= latest_ns
+
+    @property
     def _missing_operators(self) -> int:
         return restore.missing_in_office(self.notes[-1], self._genesis, self.present)
 
@@ -219,18 +264,6 @@ class Decisions:
         return len(founders) >= self._genesis.operator_quorum and not (
             self.present.missing_operators(founders) or known.missing_operators(founders)
         )
-
-    def _check_completed(self, offices: Offices, history: History) -> None:
-        """Checks the decisions that a new one would vouch for, raising `ProofError`."""
-        completed = self._completed
-        is_vouched_for = self._is_last_open and not self._missing_operators
-        for note in completed:
-            present = offices.at_point.get(Restoration.parse(note.text))
-            if present is None:  # the audit has started at a later snapshot
-                if restore.check(note, self._genesis, history).missing:
-                    raise ProofError("an earlier restore decision lacks signatures")
-            elif isinstance(note, ProvedDecision) or (note is completed[-1] and not is_vouched_for):
-                restore.check_in_office(note, self._genesis, present)
 
 
 def _cosigner_keys(directories: Iterable[Path]) -> list[SigningKey]:

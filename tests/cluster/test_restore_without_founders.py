@@ -106,6 +106,9 @@ def test_later_providers_restore_twice(changeable, tmp_path, monkeypatch):
         run(f"receipt alice.usd {lost} -o lost.receipt -p payer -k alice")
         run("checkpoint log.note -p payer")
 
+    shutil.copytree("backup", "early", ignore=shutil.ignore_patterns("members-*"))
+    assert "lacks membership change" in run("restore early")
+
     lose_all_nodes()
     decide = "restore ../backup --decide --yes -k operator.key"
     assert "1 more operator and 1 more node (of 5, 6)" in run(decide, within="provider-4")

@@ -379,7 +379,7 @@ def _audit(
         raise CommandFailed(
             f"{opened.name}: {error}.", advice="Preserve the files unchanged as evidence."
         ) from error
-    require_in_office(notes, trusted, found.offices, is_doubted=bool(paths or given_up))
+    require_in_office(notes, found.offices, is_doubted=bool(paths or given_up))
     began = start if backup and backup.contents.epoch else None
     return AuditedSource(opened.name, trusted, found, restorations, given_up, began)
 

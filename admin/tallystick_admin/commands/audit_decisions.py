@@ -7,11 +7,10 @@ from tallystick.cli.support.output import CommandFailed
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.text_files import read_text
 from tallystick_ledger.errors import ProofError, UnknownNodesError
-from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import Offices
+from tallystick_node.admin.offices import Offices
 
 
 def read_decisions(path: Path, history: History) -> tuple[Note, ...]:
@@ -32,26 +31,17 @@ def read_decisions(path: Path, history: History) -> tuple[Note, ...]:
     return notes
 
 
-def require_in_office(
-    notes: Sequence[Note], genesis: Genesis, offices: Offices, *, is_doubted: bool
-) -> None:
-    """Raises `CommandFailed` unless the log shows the latest decision's signers in office.
+def require_in_office(notes: Sequence[Note], offices: Offices, *, is_doubted: bool) -> None:
+    """Raises `CommandFailed` unless the log shows the signers of the decisions in office.
 
-    They must be in office at the restore point. If the decision `is_doubted`, because it comes from
-    elsewhere or excuses a missing record, they must also be in office at the decision's time. That
-    time is from an operator's clock, so a wrong clock must not fail every audit.
+    The decisions are doubted if they come from elsewhere, or excuse a missing record.
     """
-    for note in notes[-1:]:
-        decided = restore.Restoration.parse(note.text)
-        try:
-            if present := offices.at_point.get(decided):
-                restore.check_in_office(note, genesis, present)
-            later = offices.at_time[decided]
-            if is_doubted and present and restore.missing_in_office(note, genesis, later):
-                raise ProofError("its signers had left office when they made it")
-        except ProofError as error:
-            raise CommandFailed(
-                f"The decision to restore the ledger after record {decided.last_sequence:,} is "
-                f"not valid: {error}.",
-                advice="Preserve the files unchanged as evidence.",
-            ) from error
+    try:
+        offices.check_at_points(notes)
+        if is_doubted:
+            offices.check_at_times(notes)
+    except ProofError as error:
+        raise CommandFailed(
+            f"A restore decision is not valid: {error}.",
+            advice="Preserve the files unchanged as evidence.",
+        ) from error

@@ -152,7 +152,7 @@ def backup(
             )
         if repairs or copies or accept_loss:
             _create_if_new(storage, opened.client.genesis)
-            _repair(opened.client, storage, rate, copies, accept_loss=accept_loss)
+            _repair(opened.client, storage, rate, copies, quorum, accept_loss=accept_loss)
         found = _open(storage, opened.client.genesis)
         before = found.contents
         if not follow:
@@ -274,7 +274,13 @@ def _open(storage: Storage, genesis: Genesis) -> Backup:
 
 
 def _repair(
-    client: Client, storage: Storage, rate: float, copies: Sequence[Storage], *, accept_loss: bool
+    client: Client,
+    storage: Storage,
+    rate: float,
+    copies: Sequence[Storage],
+    quorum: int | None,
+    *,
+    accept_loss: bool,
 ) -> None:
     try:
         with progress("verifying the epochs") as advance:
@@ -284,6 +290,7 @@ def _repair(
                 Throttle(rate * MIB),
                 copies,
                 accept_loss=accept_loss,
+                quorum=quorum,
                 on_epoch=advance,
             )
     except (NodeError, OSError) as error:

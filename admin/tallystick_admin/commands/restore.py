@@ -36,6 +36,7 @@ from tallystick_admin.commands.restore_damage import (
     request_for_consent,
     require_intact,
     require_intact_tail,
+    require_signed_end,
 )
 from tallystick_admin.commands.restore_signatures import (
     UPGRADE_FIRST,
@@ -283,16 +284,23 @@ class _Restore:
         before = [each for each in decided if each.size < found.contents.tree.size]
         members = self._given_members(found.genesis) or read_members(found, found.genesis)[0]
         history = History.kept(members)
-        shown, _ = split_discarded(read_signed(self.signed, history), before)
+        shown, excused = split_discarded(read_signed(self.signed, history), before)
         audited = _check(found, shown, decided, surveyed.start.epoch)
-        decisions = Decisions(found, notes, audited.offices, history, now_ns)
         lost = find_missing(found.contents.tree.size, shown)
+        not_before_s = max((each.at_s + 1 for each in lost), default=0)
+        decisions = Decisions(found, notes, audited.offices, now_ns, not_before_s)
+        doubts = decisions.check(history, is_doubted=bool(excused))
+        if self._is_check:
+            require_signed_end(surveyed, decisions)
+        elif not (self.ended or self.decides):
+            _require_current(found, decisions.notes, now_ns)
         data, facts = _describe_data_loss(found, lost)
+        facts += [("warning", each) for each in doubts]
         describe_damage(surveyed, data, facts)
         if found.contents.epoch is not None:
             describe_trust(surveyed.start, data, facts)
         facts.append(("saved keys", _check_keys(found, self.kept)))
-        describe_signatories(decisions, data, facts)
+        describe_signatories(decisions, history, data, facts)
         if self.ended or self.decides:
             self._decide(found, decisions, lost, ends, facts)
         if not self._is_check:
@@ -322,9 +330,8 @@ class _Restore:
         facts: Sequence[tuple[str, str]],
     ) -> None:
         """Signs the open restore decision, or a new one, as an operator or with all nodes."""
-        not_before_s = max((each.at_s + 1 for each in lost), default=0)
         if self.ended:
-            decisions.begin(not_before_s, is_another=False)
+            decisions.begin(is_another=False)
             decisions.add(retire_nodes_and_sign(decisions.notes[-1].text, found, self.ended, ends))
             return
         operators = decisions.present.operators
@@ -333,7 +340,7 @@ class _Restore:
         if decisions.would_need_proof(key.public_key, is_another=is_another):
             typer.echo(UPGRADE_FIRST, err=True)
         _confirm_data_loss(found, lost, facts, is_sure=self.is_sure, as_json=self.options.as_json)
-        decisions.begin(not_before_s, is_another=is_another)
+        decisions.begin(is_another=is_another)
         decisions.add(sign(decisions.notes[-1].text, found.genesis, key, operators))
 
     def _save_decision(

@@ -6,9 +6,8 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick_ledger.governance.restore import check_signatures
+from tallystick_admin.restore_decisions import Decisions
 from tallystick_node.admin.key_backup import key_backup_path
-from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
 from tallystick_node.object_store.storage import CONTENTS_FILE
@@ -37,15 +36,25 @@ def needed_days(paths: Sequence[Path]) -> int | None:
 
 def require_intact(surveyed: Survey) -> None:
     """Raises `CommandFailed` if any file is damaged, even if a restore could do without it."""
-    damage, backup = _shortened(surveyed.damage), surveyed.backup
-    if not damage and not _is_signed(backup):
-        damage = ["neither nodes nor operators have signed the end of its log"]
-    if not damage and not surveyed.losses:
-        return
+    damage = _shortened(surveyed.damage)
+    if damage or surveyed.losses:
+        raise _damage_error(surveyed, damage)
+
+
+def require_signed_end(surveyed: Survey, decisions: Decisions) -> None:
+    """Raises `CommandFailed` unless nodes, or an operator in office, have signed the log's end."""
+    if not surveyed.backup.contents.checkpoint and not decisions.has_signed_end:
+        raise _damage_error(
+            surveyed, ["neither nodes nor operators have signed the end of its log"]
+        )
+
+
+def _damage_error(surveyed: Survey, damage: Sequence[str]) -> CommandFailed:
+    backup = surveyed.backup
     outcome = f"reach record {backup.contents.next_sequence - 1:,}"
     if surveyed.losses:
         outcome = f"lose {', and '.join(surveyed.losses)}"
-    raise CommandFailed(
+    return CommandFailed(
         f"{backup.storage} is damaged: {'; '.join(damage)}. A restore would {outcome}.",
         advice=f"While the ledger is running, run `tallystick backup {backup.storage} --repair`.",
     )
@@ -90,14 +99,6 @@ def describe_damage(
     if surveyed.unknown_end:
         data["possible_loss"] = surveyed.unknown_end
         facts.append(("lost", surveyed.unknown_end))
-
-
-def _is_signed(backup: Backup) -> bool:
-    tree = backup.contents.tree
-    if backup.contents.checkpoint or not tree.size:
-        return True
-    decisions = (check_signatures(each, backup.genesis) for each in backup.restorations)
-    return any(each.operators and each.restoration.root == tree.root() for each in decisions)
 
 
 def _shortened(damage: list[str]) -> list[str]:

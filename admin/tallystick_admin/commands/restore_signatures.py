@@ -5,6 +5,7 @@ from typing import Final
 from tallystick.cli.support.formatting import counted
 from tallystick.errors import InvalidArgument
 from tallystick_admin.restore_decisions import Decisions, Missing
+from tallystick_ledger.governance.members_file import History
 from tallystick_node.backups.files import Backup
 
 UPGRADE_FIRST: Final = (
@@ -12,10 +13,14 @@ UPGRADE_FIRST: Final = (
     "it. Upgrade all nodes, gateways, relayers and backup jobs, and every program that follows "
     "payments or checks checkpoints. Older SDKs can still pay."
 )
+_LACKS_CHANGE: Final = (
+    "The backup's members file lacks membership change {}, which clients need to verify the nodes. "
+    "Back up again, or pass a newer file with --members."
+)
 
 
 def describe_signatories(
-    decisions: Decisions, data: dict[str, object], facts: list[tuple[str, str]]
+    decisions: Decisions, history: History, data: dict[str, object], facts: list[tuple[str, str]]
 ) -> None:
     """Adds to a report who can restore the backup."""
     present, needs_upgrade = decisions.present, not decisions.can_do_without_proof
@@ -30,8 +35,13 @@ def describe_signatories(
     }
     who = f"{present.quorum} of {counted(len(operators), 'operator')}"
     if needs_upgrade:
-        who += ", with a release after 0.6.0"
+        data |= {"voters": sorted(present.voters), "voter_quorum": present.majority}
+        voters = ", ".join(map(str, sorted(present.voters)))
+        who += f", with the key backups of {present.majority} of the nodes {voters}"
+        who += ", and a release after 0.6.0"
     facts.append(("can restore", who))
+    if history.newest.number < present.membership_number:
+        facts.append(("warning", _LACKS_CHANGE.format(present.membership_number)))
     for principal, keys in operators.items():
         facts.append(("operator", f"{principal}, with the key {' or '.join(keys)}"))
 

@@ -4,7 +4,7 @@ from tallystick.errors import ConnectionFailed, ProtocolError
 from tallystick.reading.membership import MembershipTracker
 from tallystick_ledger.errors import ProofError, UnknownNodesError
 from tallystick_ledger.governance import restore
-from tallystick_ledger.governance.restore import ProvedDecision, Restoration
+from tallystick_ledger.governance.restore import ProvedDecision
 from tallystick_ledger.proofs.signed_notes import Note
 
 
@@ -14,7 +14,7 @@ class DecisionVerifier:
     def __init__(self, members: MembershipTracker) -> None:
         self._members = members
         self._verified: tuple[Note, ...] = ()
-        self._newest_proved: Note | None = None
+        self._proved: tuple[Note, ...] = ()  # the chain that ends with the newest proof
 
     async def verify(self, encoded: bytes) -> tuple[Note, ...]:
         """Returns the decisions in a node's response, oldest first.
@@ -39,17 +39,16 @@ class DecisionVerifier:
         return notes
 
     async def _check(self, notes: tuple[Note, ...]) -> None:
-        proved = [each for each in notes if isinstance(each, ProvedDecision)]
-        # With an outdated membership, former nodes could attest the operators.
-        history = await self._members.refresh() if proved else self._members.history
+        history = self._members.history
+        signed = [restore.check_signatures(each, history.genesis) for each in notes]
+        if any(each.proved or each.nodes for each in signed):
+            history = await self._members.refresh()  # or former nodes would count
         restore.check_all(notes, history.genesis, history)
-        if (known := self._newest_proved) is not None:
-            if _time_ns(notes[-1]) < _time_ns(known):
-                return  # from a stale replica, which the reader notices by the restore epoch
-            restore.check_not_superseded(notes[-1], history.genesis, known)
-        candidates = [*filter(None, [known]), *proved]
-        self._newest_proved = max(candidates, key=_time_ns, default=None)
-
-
-def _time_ns(note: Note) -> int:
-    return Restoration.parse(note.text).time_ns
+        known = {each.text for each in self._proved}
+        new = [each for each in notes if each.text not in known]
+        for note in new if self._proved else ():
+            restore.check_not_superseded(note, history.genesis, self._proved[-1])
+            if isinstance(note, ProvedDecision):
+                break  # `check_all` has compared the later decisions with this one
+        if proved := [each for each in new if isinstance(each, ProvedDecision)]:
+            self._proved = notes[: notes.index(proved[-1]) + 1]

@@ -23,20 +23,20 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Final, Protocol, cast
 
-from tallystick_core import Applied, BlockCheck, BlockError, Kernel, block_header, check_block
+from tallystick_core import Applied, BlockCheck, BlockError, Kernel, check_block
 
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES, MAX_U64
+from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.state import State
+from tallystick_node.admin.offices import Offices
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import load_citations
-from tallystick_node.applying.signatories import read_signatories
 from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
@@ -83,43 +83,6 @@ class Replay(Protocol):
         """Returns the tree root at a size before the start, or None if no block ends there."""
 
 
-class Offices:
-    """Notes during a replay who was in office for each restore decision.
-
-    Attributes:
-        latest: The operators and voters when they were last read, and finally at the end.
-        at_point: Those at each decision's restore point, unless the replay starts after it.
-        at_time: Those at each decision's time, or at the end of a log that ends earlier. They
-            differ from `at_point` only if the ledger went on as if it had not been restored.
-    """
-
-    def __init__(self, kernel: Kernel, genesis: Genesis, decisions: Sequence[Restoration]) -> None:
-        self._kernel, self._genesis, self._decisions = kernel, genesis, decisions
-        self.latest = read_signatories(kernel, genesis)
-        self.at_point: dict[Restoration, Signatories] = {}
-        self.at_time: dict[Restoration, Signatories] = {}
-
-    def before_block(self, tree_size: int, block: bytes) -> None:
-        if len(self.at_time) < len(self._decisions):
-            self._note(tree_size, block_header(block).timestamp_ns)
-
-    def finish(self, tree_size: int) -> None:
-        self._note(tree_size, MAX_U64)
-        self._read()
-
-    def _note(self, tree_size: int, next_block_ns: int) -> None:
-        for each in self._decisions:
-            if each.size == tree_size:
-                self.at_point[each] = self._read()
-            is_past = each.size <= tree_size and each.time_ns <= next_block_ns
-            if is_past and each not in self.at_time:
-                self.at_time[each] = self._read()
-
-    def _read(self) -> Signatories:
-        self.latest = read_signatories(self._kernel, self._genesis)
-        return self.latest
-
-
 @dataclass(slots=True)
 class AuditResult:
     """Totals and final hashes (32 bytes each) of a successful audit.
@@ -142,6 +105,15 @@ class AuditResult:
     tree_root: bytes = b""
     state_digest: bytes = b""
     compared: list[int] = field(default_factory=list)
+
+    @property
+    def operators(self) -> frozenset[PublicKey]:
+        """The unrevoked keys of the genesis."""
+        return frozenset(self.offices.genesis.operators).intersection(self.offices.latest.operators)
+
+    @property
+    def operator_quorum(self) -> int:
+        return self.offices.latest.quorum
 
     def count(self, check: BlockCheck, applied: Applied) -> None:
         """Adds the next block to the totals."""

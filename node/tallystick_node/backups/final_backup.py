@@ -17,9 +17,10 @@ A copied or restored directory may lack entries that its node acknowledged, so i
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Final
 
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.governance.restore import encode_all, sign_end
+from tallystick_ledger.governance.restore import check_all, encode_all, sign_end
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.archive.old_log import attach
 from tallystick_node.backups.files import Backup, BackupError
@@ -30,6 +31,10 @@ from tallystick_node.consensus.stale_replica import LogEnd, is_copy
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.restore_epochs import mark_replaced
 from tallystick_node.storage import Store
+
+_CHANGED: Final = (
+    "the membership has changed since the genesis, so the operators must sign the restoration"
+)
 
 
 def append_newest_log(
@@ -54,14 +59,14 @@ def append_newest_log(
     with _open_stores(directories) as stores, ExitStack() as stack:
         raft_id = most_up_to_date_node(stores)
         identity = NodeIdentity.load(directories[raft_id], raft_id)
+        if backup.contents.members:
+            raise BackupError(_CHANGED)
+        check_all(identity.restorations, backup.genesis)  # before the archive stores them
         writer = BackupWriter(backup, threads=threads)
         stack.callback(writer.close)
         append_node_log(stores[raft_id], identity, backup, writer, threads=threads)
         if backup.contents.members:
-            raise BackupError(
-                "the membership has changed since the genesis, so the operators must sign the "
-                "restoration"
-            )
+            raise BackupError(_CHANGED)
         for raft_id, store in stores.items():
             _require_complete_backup(backup, raft_id, store)
         return {raft_id: _log_end(store) for raft_id, store in stores.items()}

@@ -29,8 +29,10 @@ from tallystick_ledger.governance.restore import (
     check_in_office,
     check_signatures,
     encode_all,
+    missing_in_office,
     parse_all,
 )
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import ReplacedError, WrongStoreError
 from tallystick_node.peers.health_probes import HealthProbe
@@ -81,20 +83,35 @@ class RestoreEpoch:
         try:
             notes = parse_all(shown)
             latest = check_all_signatures(notes, identity.genesis)[-1]
+            is_authorized = self._is_authorized(notes[-1])
         except (ValueError, IndexError):
             return False
         own = [note.text for note in identity.restorations]
         is_later = len(notes) > len(own) and [note.text for note in notes[: len(own)]] == own
-        decision, operators = check_signatures(notes[-1], identity.genesis), self._operators
-        if not is_later or decision.lacking(
-            operators.office_of, operators.quorum(), self._membership
-        ):
+        if not is_later or not is_authorized:
             return False
         if not start.log_time_ns <= latest.time_ns < start.clock_ns:
             self.given_up_ns = max(latest.time_ns, self.given_up_ns)
             return False
         mark_replaced(identity, shown)
         return True
+
+    def _is_authorized(self, note: Note) -> bool:
+        """Returns whether the newest operators that this node knows of have signed a decision.
+
+        The decision's own proof counts for nothing, since it may list invented voters.
+        """
+        identity, operators = self._identity, self._operators
+        if identity.raft_id not in self._membership.members:
+            return False  # a joining node's state may still have the founders in office
+        for own in reversed(identity.restorations):
+            known = check_signatures(own, identity.genesis)
+            if known.proved and self._start.log_time_ns < known.restoration.time_ns:
+                if missing_in_office(note, identity.genesis, known.proved):
+                    return False
+                break
+        decision = check_signatures(note, identity.genesis)
+        return not decision.lacking(operators.office_of, operators.quorum(), self._membership)
 
 
 def mark_replaced(identity: NodeIdentity, shown: str) -> None:

@@ -89,6 +89,10 @@ def recover_decisions(
         BackupError: A decision is lost, or the node does not know a completed restore.
     """
     genesis, completed = history.genesis, tuple(given or ())
+    try:
+        check_all(completed, genesis, history)
+    except ProofError as error:
+        raise BackupError(f"cannot use the node's {RESTORED_FILE}: {error}") from error
     for evidence in read_evidence(files, files.names(), FileKind.RESTORED):
         with suppress(ValueError):
             notes = parse_all(evidence.content.decode())

@@ -45,3 +45,10 @@ def proved(note, listed=PRESENT, by=(4, 5)):
     text = listed.encode(restore.hash_of(note))
     signatures = tuple(listed.cosign(text, GENESIS, x, COSIGNERS[x], 1) for x in by)
     return ProvedDecision(note.text, note.signatures, Note(text, signatures))
+
+
+def ended(size):
+    """Returns a decision that all genesis nodes have signed."""
+    text = decided(size=size).text
+    signed = (restore.sign_end(text, GENESIS, x, keys[0]) for x, keys in NODE_KEYS.items())
+    return Note(text, tuple(note.signatures[0] for note in signed))

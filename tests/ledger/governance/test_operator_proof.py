@@ -18,18 +18,20 @@ from tests.ledger.governance.changed_ledger import (
     E,
     F,
     decided,
+    ended,
     office,
     proved,
 )
-from tests.ledger.receipt_samples import NODE_KEYS
 
 from tallystick_ledger.errors import ProofError, UnknownNodesError
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.operator_proof import Signatories
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.signed_notes import Note
+from tallystick_ledger.records import NodeRole
 
 GOOD = proved(decided(D, E))
+_OPERATOR_LINE = GOOD.proof.text.splitlines(keepends=True)[-1]
 
 
 def verify(*notes, history=HISTORY):
@@ -91,6 +93,12 @@ def test_a_key_that_two_voters_share_counts_once():
     assert len(shared.cosigners(proof, GENESIS)) == 1
 
 
+def test_a_learner_does_not_attest():
+    learner = replace(LATER_NODES.members[6], role=NodeRole.LEARNER)
+    listed = office(D, E, nodes=replace(LATER_NODES, members={**LATER_NODES.members, 6: learner}))
+    assert (sorted(listed.voters), listed.majority) == ([4, 5], 2)
+
+
 def test_the_state_exposes_a_majority_of_nodes_that_lies():
     for note, why in (
         (proved(decided(A, B), office(A, B)), "2 more needed"),
@@ -138,11 +146,6 @@ def test_founders_who_stayed_need_no_proof_after_one():
 
 
 def test_the_first_nodes_cannot_decide_after_a_known_membership_change():
-    def ended(size):
-        text = decided(size=size).text
-        signed = (restore.sign_end(text, GENESIS, x, keys[0]) for x, keys in NODE_KEYS.items())
-        return Note(text, tuple(note.signatures[0] for note in signed))
-
     verify(ended(9))
     with pytest.raises(ProofError, match="2 missing"):
         verify(ended(10))
@@ -161,6 +164,8 @@ def test_the_first_nodes_cannot_decide_after_a_known_membership_change():
         ("node 4 ", "node 4 AAAA"),
         ("node 5 ", "node 4 "),
         ("operator ", "operator 00"),
+        (_OPERATOR_LINE, 2 * _OPERATOR_LINE),
+        (_OPERATOR_LINE, f"{_OPERATOR_LINE}operator {'ff' * 16} {_OPERATOR_LINE.split()[2]}\n"),
         ("operator ", "operator\noperator "),
     ],
 )

@@ -39,6 +39,7 @@ from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note, to_base64
 from tallystick_ledger.records import Quorum
 from tallystick_node.admin.key_backup import back_up_keys
+from tallystick_node.backups.check import audit_backup
 from tallystick_node.backups.files import Backup
 from tallystick_node.errors import WrongStoreError
 from tallystick_node.peers.identity import NodeIdentity
@@ -138,12 +139,12 @@ def printed(line):
     return CliRunner().invoke(app, line.split()).output
 
 
-def forged(backup, *names, time_ns=None, after=None):
+def forged(backup, *names, time_ns=None, after=None, **fields):
     """Returns a decision for a backup's end, signed without any of the command's checks."""
     found, before = Backup(Path(backup)), restore.hash_of(after) if after else b""
     tree, last = found.contents.tree, found.contents.next_sequence - 1
     point = (origin_of(found.genesis), tree.size, tree.root(), last)
-    text = Restoration(*point, time_ns or time.time_ns(), before).encode()
+    text = replace(Restoration(*point, time_ns or time.time_ns(), before), **fields).encode()
     signed = (restore.sign(text, found.genesis, KEYS[x], [KEYS[x].public_key]) for x in names)
     return Note(text, tuple(note.signatures[0] for note in signed))
 
@@ -169,7 +170,10 @@ def test_the_nightly_check_says_who_can_restore():
     keys = sorted(sorted(KEYS[x].public_key.hex() for x in each) for each in (("d", "d2"), "e"))
     assert sorted(checked["operators"].values()) == keys
     assert (checked["operator_quorum"], checked["needs_upgrade"]) == (2, True)
-    assert "2 of 2 operators, with a release after 0.6.0" in printed("restore left")
+    assert "2 of 2 operators, with the key backups of 1 of the nodes 1, and a" in printed(
+        "restore left"
+    )
+    assert (checked["voters"], checked["voter_quorum"]) == ([1], 1)
     assert not run("restore joined")["needs_upgrade"]
 
 
@@ -256,7 +260,7 @@ def test_a_false_proof_is_replaced_and_never_signed():
 def test_former_operators_cannot_excuse_a_rollback_to_their_time():
     Path("rollback").write_text(forged("joined", *"ab").encode())
     run("audit joined --restored rollback")
-    assert "had left office when they made it" in attempt("audit left --restored rollback")
+    assert "had left office by then" in attempt("audit left --restored rollback")
 
 
 def test_a_new_decision_does_not_vouch_for_a_forged_one():
@@ -267,6 +271,83 @@ def test_a_new_decision_does_not_vouch_for_a_forged_one():
     backup.write_restorations([forged("left", *"ab", time_ns=time.time_ns() - 2 * VALID_NS)])
     decide("left", "d")
     assert len(backup.restorations) == 1
+
+
+def save_checkpoint():
+    """Saves a checkpoint from after the founders' removal as `log.note`."""
+    Path("log.note").write_text(Backup(Path("left")).contents.checkpoint)
+
+
+@pytest.mark.parametrize("first_point", ["left", "joined", None])
+def test_a_backdated_decision_does_not_vouch_for_a_forged_one(first_point):
+    save_checkpoint()
+    notes = [forged(first_point or "joined", *"ab")]
+    notes += [forged("joined", *"ab", time_ns=1, after=notes[0])] if first_point else []
+    Backup(Path("left")).write_restorations(notes)
+    assert "is not valid" in attempt("audit left --restored left/RESTORED --signed log.note")
+    assert "cannot use RESTORED" in attempt("restore left --signed log.note")
+
+
+def test_a_decision_beyond_the_backup_does_not_vouch_for_a_forged_one():
+    first = forged("left", *"ab", time_ns=1)
+    Backup(Path("left")).write_restorations([first, forged("left", *"ab", after=first, size=999)])
+    assert "cannot use RESTORED" in attempt("restore left")
+
+
+def test_a_rollback_that_excuses_nothing_is_reported_but_does_not_prevent_a_restore():
+    Backup(Path("left")).write_restorations([forged("joined", *"ab")])
+    assert "RESTORED is forged, or has a wrong time" in printed("restore left")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"last_sequence": 1}, {"last_sequence": 10**6}, {"time_ns": 2**63}, {"before": bytes(32)}],
+    ids=str,
+)
+def test_an_operator_does_not_sign_false_values_that_another_has_chosen(fields):
+    backup, note = Backup(Path("left")), forged("left", "d", **fields)
+    backup.write_restorations([note])
+    assert "needs 1 more operator" in decide("left", "e", str(NODE))
+    assert [x.text == note.text for x in backup.restorations] == [False]
+
+
+def test_an_audit_compares_the_last_sequence_number():
+    Path("false").write_text(forged("joined", *"ab", last_sequence=1).encode())
+    assert "names record 1, but its log ends" in attempt("audit joined --restored false")
+
+
+@pytest.mark.parametrize("backup", ["joined", "left"])
+def test_one_node_cannot_put_a_restore_into_the_backup(backup):
+    if backup == "left":  # by the revoked founders
+        note = forged("joined", *"ab")
+    else:  # by an invented voter
+        note, genesis = forged("joined", "f"), Backup(Path(backup)).genesis
+        key = KEYS["f"].public_key
+        listed = Signatories({key: key[:16]}, 1, {1: key}, 0)
+        text = listed.encode(restore.hash_of(note))
+        proof = Note(text, (listed.cosign(text, genesis, 1, KEYS["f"], 1),))
+        note = ProvedDecision(note.text, note.signatures, proof)
+    Path("cluster/old/RESTORED").write_text(note.encode())
+    files = contents_of(Path(backup))
+    refusal = attempt(f"backup {backup} --from cluster/old")
+    assert ("had left office" if backup == "left" else "not from the voters") in refusal
+    assert contents_of(Path(backup)) == files
+
+
+def test_only_an_operator_in_office_can_sign_for_a_log_that_nodes_have_not_signed():
+    backup = Backup(Path("left"))
+    Path("left/backup.json").write_bytes(replace(backup.contents, checkpoint="").encode())
+    old_ns = time.time_ns() - 2 * VALID_NS
+    backup.write_restorations([attested(forged("left", *"ab", time_ns=old_ns), *"ab")])
+    assert "neither nodes nor operators have signed" in attempt("restore left")
+    backup.write_restorations([forged("left", "d")])
+    run("restore left")
+
+
+def test_an_audit_still_reports_the_unrevoked_genesis_keys():
+    backup = Backup(Path("raised"))
+    found = audit_backup(backup, backup.genesis, signed={})
+    assert (found.operators, found.operator_quorum) == ({*backup.genesis.operators}, 3)
 
 
 def released(line):

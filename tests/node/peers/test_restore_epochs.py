@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+from tests.ledger.governance import changed_ledger as changed
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance import restore
@@ -160,3 +161,36 @@ def test_startup_rejects_unauthorized_restore_decision(
     path.write_text(good.encode().replace("\n5\n", "\n4\n"))
     with pytest.raises(WrongStoreError, match="invalid restore decisions"):
         NodeIdentity.load(layout.node_directory(1), 1)
+
+
+def _changed_node(identity: NodeIdentity, *own: Note) -> NodeIdentity:
+    return replace(identity, genesis=changed.GENESIS, restorations=own)
+
+
+def _is_replaced(node: NodeIdentity, state: Signatories, *shown: Note) -> bool:
+    start = HealthProbe(clock_ns=2**63, log_time_ns=0, sync_ns=0)
+    operators = Operators(state.operators.get, lambda: state.quorum)
+    return lineage_of(node, start, operators).is_replaced(restore.encode_all(shown))
+
+
+def test_a_node_goes_by_its_own_state_and_not_by_a_proof(identity: NodeIdentity) -> None:
+    node, founders = _changed_node(identity), changed.office(changed.A, changed.B)
+    by_founders = changed.decided(changed.A, changed.B)
+    true = changed.proved(changed.decided(changed.D, changed.E))
+    assert not _is_replaced(node, changed.PRESENT, by_founders)
+    assert not _is_replaced(node, changed.PRESENT, changed.proved(by_founders, founders))
+    assert not _is_replaced(node, founders, true)  # its peers reject it all the same
+    assert _is_replaced(node, changed.PRESENT, true)
+
+
+def test_former_operators_cannot_stop_a_node_that_still_replays_their_time(
+    identity: NodeIdentity,
+) -> None:
+    founders = changed.office(changed.A, changed.B)
+    joining = replace(_changed_node(identity), raft_id=4)
+    assert not _is_replaced(joining, founders, changed.decided(changed.A, changed.B))
+
+    first = changed.proved(changed.decided(changed.D, changed.E))
+    invented = replace(founders, voters={4: founders.voters[4]})
+    forged = changed.proved(changed.decided(changed.A, changed.B, after=first), invented, (4,))
+    assert not _is_replaced(_changed_node(identity, first), founders, first, forged)

@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,9 +20,16 @@ from tests.node.salvage.small_ledger import (
 )
 
 from tallystick import PrincipalType, Signer, SigningKey
-from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick.keys.keyfile import KeyFile, read_key_file, write_key_file
 from tallystick_cluster.layout import create_cluster
-from tallystick_ledger.governance.restore import ProvedDecision
+from tallystick_ledger.governance.restore import (
+    ProvedDecision,
+    Restoration,
+    encode_all,
+    hash_of,
+    sign,
+)
+from tallystick_node.backups.files import Backup
 
 pytestmark = pytest.mark.thorough
 
@@ -43,12 +51,25 @@ class InheritedSite(Site):
         return sequence
 
 
+def require_no_rollback_by_the_founder():
+    """Its decision goes back to its own time, which is before the audit's snapshot."""
+    backup = Backup(ARCHIVE)
+    (first,) = backup.restorations
+    later = replace(Restoration.parse(first.text), time_ns=time.time_ns(), before=hash_of(first))
+    founder = read_key_file(Path("cluster/keys/operator.key")).key
+    Path("forged").write_text(encode_all([first, sign(later.encode(), backup.genesis, founder)]))
+    run("audit archive --resume progress")
+    assert "had left office" in attempt("audit archive --resume progress --restored forged")
+    assert isinstance(attempt("audit archive --from-epoch --restored forged"), str)
+
+
 @pytest.mark.usefixtures("empty_site")
 def test_an_archive_without_its_first_epochs_is_restored_twice(tmp_path):
     site = InheritedSite(Path.cwd(), tmp_path / "older")
     with earlier_clock((sum(DAYS) + 2) * DAY_S) as behind_ns:
         create_cluster(Path("cluster").resolve(), node_count=1, now_ns=time.time_ns())
         site.prepare(behind_ns)
+    require_no_rollback_by_the_founder()
     remove("epochs/000000000[1-3]-*.epoch")
     for count in (2, 3):
         shutil.rmtree(NODE)
