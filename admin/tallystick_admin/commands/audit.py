@@ -1,6 +1,6 @@
 """`tallystick audit`: verifies a ledger by replaying its log."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -19,8 +19,7 @@ from tallystick.cli.support.membership_file_matching import (
     origin_in_restored,
 )
 from tallystick.cli.support.output import CommandFailed, Report
-from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.members_files import GET_ONE
+from tallystick.errors import InvalidArgument
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.backup_locations import open_storage
@@ -40,21 +39,21 @@ from tallystick_admin.cross_ledger_audit.reconcile import (
     ReconciledDirection,
     reconcile_direction,
 )
+from tallystick_admin.signed_files import parse_signed, read_signed, signed_roots
 from tallystick_ledger.encoding.envelope import Header
-from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
+from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.members_file import History, file_name
+from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import AuditResult, BlockSource, FileBlocks, NodeBlocks, audit
 from tallystick_node.archive.old_log import attach
 from tallystick_node.backups.check import Trusted, audit_backup
 from tallystick_node.backups.files import Backup, is_backup
-from tallystick_node.backups.missing_records import SignedTreeHead, read_tree_head, split_discarded
+from tallystick_node.backups.missing_records import SignedTreeHead, split_discarded
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError
@@ -416,7 +415,7 @@ def _audit_backup(
 
 
 def _origin_in_signed(path: Path) -> str:
-    read = parse_sent(path.read_bytes(), _parse)
+    read = parse_sent(path.read_bytes(), parse_signed)
     return Checkpoint.parse((read if isinstance(read, Note) else read.checkpoint).text).origin
 
 
@@ -448,45 +447,6 @@ def open_store(directory: Path) -> Iterator[Store]:
         yield store
     finally:
         store.close()
-
-
-def signed_roots(signed: Iterable[SignedTreeHead]) -> dict[int, bytes]:
-    """Maps each signed log size to its Merkle root, and raises if one size has two different
-    roots.
-    """
-    found: dict[int, SignedTreeHead] = {}
-    for each in signed:
-        other = found.setdefault(each.size, each)
-        if other.root != each.root:
-            raise CommandFailed(
-                f"{other.name} and {each.name} have different root hashes for the same "
-                f"{each.size:,} envelopes: the nodes have signed two conflicting logs.",
-                advice="Keep both files as evidence.",
-            )
-    return {size: each.root for size, each in found.items()}
-
-
-def read_signed(paths: Iterable[Path], history: History) -> list[SignedTreeHead]:
-    """Reads and verifies signed receipts and checkpoints from files.
-
-    Raises:
-        ConfigurationError: A file is unreadable or not signed by this ledger's nodes.
-    """
-    found = []
-    for path in paths:
-        try:
-            found.append(read_tree_head(str(path), parse_sent(path.read_bytes(), _parse), history))
-        except OSError as error:
-            raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error
-        except UnknownNodesError as error:
-            raise ConfigurationError(f"Cannot verify {path}: {error}.", advice=GET_ONE) from error
-        except (ProofError, SavedTextError) as error:
-            raise ConfigurationError(f"{path} failed verification: {error}.") from error
-    return found
-
-
-def _parse(text: str) -> SignedReceipt | Note:
-    return SignedReceipt.parse(text) if text.startswith(FIRST_LINE) else Note.parse(text)
 
 
 def _build_report(audited: AuditedSource) -> Report:

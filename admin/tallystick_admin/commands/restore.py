@@ -24,12 +24,12 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import open_storage, read_members
-from tallystick_admin.commands.audit import read_signed, signed_roots
 from tallystick_admin.commands.audit_start import describe_trust
 from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.progress import progress
-from tallystick_admin.commands.restore_damage import (
+from tallystick_admin.local_cluster import find_local_cluster
+from tallystick_admin.restore.damage import (
     describe_damage,
     needed_days,
     needs_consent,
@@ -38,23 +38,23 @@ from tallystick_admin.commands.restore_damage import (
     require_intact_tail,
     require_signed_end,
 )
-from tallystick_admin.commands.restore_signatures import (
-    UPGRADE_FIRST,
-    describe_missing,
-    describe_signatories,
-    next_command,
-    request_for_signatures,
-)
-from tallystick_admin.commands.restore_signer import read_operator_key
-from tallystick_admin.local_cluster import find_local_cluster
-from tallystick_admin.restore_decisions import (
+from tallystick_admin.restore.decisions import (
     Decisions,
     Missing,
     is_here,
     is_open,
     stored_decisions,
 )
-from tallystick_admin.saved_keys import LedgerKeys
+from tallystick_admin.restore.key_backups import check_key_backups, key_backups_in, key_problems
+from tallystick_admin.restore.signatures import (
+    UPGRADE_FIRST,
+    describe_missing,
+    describe_signatories,
+    next_command,
+    request_for_signatures,
+)
+from tallystick_admin.restore.signer import read_operator_key
+from tallystick_admin.signed_files import read_signed, signed_roots
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile
@@ -77,7 +77,7 @@ from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.consensus.stale_replica import LogEnd
 from tallystick_node.errors import ArchiveUnavailableError, NodeError
 from tallystick_node.object_store.storage import Storage, StorageError
-from tallystick_node.peers.identity import DATABASE_DIRECTORY, IDENTITY_DIRECTORY
+from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.process_setup import processor_count
 from tallystick_node.salvage.survey import Scope, Start, Survey, survey
 
@@ -299,7 +299,7 @@ class _Restore:
         describe_damage(surveyed, data, facts)
         if found.contents.epoch is not None:
             describe_trust(surveyed.start, data, facts)
-        facts.append(("saved keys", _check_keys(found, self.kept)))
+        facts.append(("saved keys", check_key_backups(found, self.kept)))
         describe_signatories(decisions, history, data, facts)
         if self.ended or self.decides:
             self._decide(found, decisions, lost, ends, facts)
@@ -315,7 +315,7 @@ class _Restore:
                 self._commit(surveyed)
             count = counted(len(self.nodes), "node")
             summary = f"Restored {count}. Start them once all nodes are restored."
-            data["warnings"] = warnings = _problems(found, self.nodes)
+            data["warnings"] = warnings = key_problems(found, self.nodes)
             summary += f" But first: {' '.join(warnings)}" if warnings else ""
         if self.is_rehearsal:
             facts.append(("rehearsal", "nothing was written to the backup"))
@@ -362,7 +362,7 @@ class _Restore:
         )
         own = [*self.nodes, *map(key_backup_path, self.nodes)]
         for path in self.kept or [Path(KEEP_DIRECTORY)]:
-            own += [path, *_key_backups_in(path)]
+            own += [path, *key_backups_in(path)]
         facts += [("attested", f"by node {each}") for each in decisions.complete_proof(own)]
         if has_signed or decisions.notes != before:
             surveyed.backup.write_restorations(decisions.notes)
@@ -406,47 +406,6 @@ def _check(
             threads=processor_count(),
             on_applied=lambda _, applied: advance(applied.first_sequence - first, end - first),
         )
-
-
-def _problems(found: Backup, directories: Sequence[Path]) -> list[str]:
-    keys = LedgerKeys.from_backup(found)
-    return [why for each in directories if (why := keys.problem_with(each, str(found.storage)))]
-
-
-def _need_lost_history(found: Backup, copies: Sequence[Path]) -> list[str]:
-    return [
-        f"Add an [archive] section to {each / CONFIG_FILE}: older history was declared lost."
-        for each in copies
-        if found.lost.epochs and NodeConfig.load(each).archive is None
-    ]
-
-
-def _key_backups_in(path: Path) -> list[Path]:
-    return [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
-
-
-def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
-    """Checks key backups and describes the result. Those of former nodes are skipped.
-
-    Raises:
-        CommandFailed: A key backup is missing or would not restore its node.
-    """
-    if not paths:
-        return "not checked: pass them with --keep"
-    gone, copies = found.contents.membership(found.genesis).gone, list[Path]()
-    for path in paths:
-        current = [
-            each
-            for each in _key_backups_in(path)
-            if not (each / CONFIG_FILE).exists() or NodeConfig.load(each).raft_id not in gone
-        ]
-        copies += current or [path]
-    if problems := _problems(found, copies) or _need_lost_history(found, copies):
-        raise CommandFailed(
-            f"The backup is valid, but some key backups cannot be used. {' '.join(problems)}"
-        )
-    raft_ids = sorted({NodeConfig.load(each).raft_id for each in copies})
-    return f"valid for {counted(len(raft_ids), 'node')}: {', '.join(map(str, raft_ids))}"
 
 
 def _describe_data_loss(

@@ -25,7 +25,7 @@ from tallystick.cli.support.address_book import FILE_NAME
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
-from tallystick_admin.commands.audit import read_signed, signed_roots
+from tallystick_admin.signed_files import read_signed, signed_roots
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.ids import AccountId, Amount, ClaimId, TimestampNs
 from tallystick_ledger.state_rows import ClaimRow, ClaimStatus

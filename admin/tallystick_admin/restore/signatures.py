@@ -4,7 +4,7 @@ from typing import Final
 
 from tallystick.cli.support.formatting import counted
 from tallystick.errors import InvalidArgument
-from tallystick_admin.restore_decisions import Decisions, Missing
+from tallystick_admin.restore.decisions import Decisions, Missing
 from tallystick_ledger.governance.members_file import History
 from tallystick_node.backups.files import Backup
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick_admin.restore_decisions import Decisions
+from tallystick_admin.restore.decisions import Decisions
 from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
