@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.output import CommandFailed
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_node.backups.files import Backup
@@ -28,14 +27,14 @@ def key_backups_in(path: Path) -> list[Path]:
     return [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
 
 
-def check_key_backups(found: Backup, paths: Sequence[Path]) -> str:
-    """Checks key backups and describes the result. Those of former nodes are skipped.
+def check_key_backups(found: Backup, paths: Sequence[Path]) -> list[int]:
+    """Checks key backups and returns their Raft IDs. Those of former nodes are skipped.
 
     Raises:
         CommandFailed: A key backup is missing or would not restore its node.
     """
     if not paths:
-        return "not checked: pass them with --keep"
+        return []
     gone, copies = found.contents.membership(found.genesis).gone, list[Path]()
     for path in paths:
         current = [
@@ -48,5 +47,4 @@ def check_key_backups(found: Backup, paths: Sequence[Path]) -> str:
         raise CommandFailed(
             f"The backup is valid, but some key backups cannot be used. {' '.join(problems)}"
         )
-    raft_ids = sorted({NodeConfig.load(each).raft_id for each in copies})
-    return f"valid for {counted(len(raft_ids), 'node')}: {', '.join(map(str, raft_ids))}"
+    return sorted({NodeConfig.load(each).raft_id for each in copies})

@@ -8,10 +8,9 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.options import Options
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick.keys.keyfile import Signer, read_key_file
-from tallystick.profile import find_key, load_profile
+from tallystick.profile import load_profile
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.signing.keys import SigningKey
@@ -21,19 +20,13 @@ _ANSWER_WITHIN_S: Final = 2.0
 
 
 def read_operator_key(
-    found: Backup, operators: Collection[PublicKey], options: Options
+    found: Backup, operators: Collection[PublicKey], path: Path, profile: Path | None
 ) -> SigningKey:
     """Returns the key with which an operator decides.
 
     Raises:
-        ConfigurationError: No key was given.
         InvalidArgument: The key is not an operator's, or a majority of the nodes is running.
     """
-    path = None if options.key is None else find_key(options.key, options.profile)
-    if path is None:
-        raise ConfigurationError(
-            "--decide requires an operator's key.", advice="Pass the key with -k FILE."
-        )
     operator = read_key_file(path).key
     if operator.public_key not in operators:
         raise InvalidArgument(
@@ -41,7 +34,7 @@ def read_operator_key(
             "revoked.",
             advice=f"`tallystick restore {found.storage}` lists the keys that can sign.",
         )
-    _require_ledger_down(found, operator, options.profile)
+    _require_ledger_down(found, operator, profile)
     return operator
 
 

@@ -27,8 +27,10 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin.backup_locations import read_members
 from tallystick_admin.commands.backup import backup as back_up_ledger
+from tallystick_admin.commands.error_conversion import error_text
+from tallystick_admin.commands.progress import progress
 from tallystick_admin.commands.recover import recover_node
-from tallystick_admin.commands.restore import restore as restore_ledger
+from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
 from tallystick_cluster import manage
 from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.shop import contents, limits, nodes
@@ -49,6 +51,7 @@ from tallystick_node.admin.key_backup import KEPT_FILES, key_backup_path, restor
 from tallystick_node.backups.files import BackupError, LaterFormatError, Manifest
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
+from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, GENESIS_FILE, INCARNATION_FILE
 from tallystick_node.salvage.survey import Scope, survey
 
@@ -367,14 +370,18 @@ class _Restore:
         self._set_aside(journal_path(shop.gateway, 0))  # its holds may be lost
         members = self._membership.members
         directories = [*map(shop.layout.node_directory, sorted(self._local & members.keys()))]
-        restore_ledger(
-            options,
-            self._location,
-            directories,
-            decide=True,
-            yes=True,
-            accept_loss=bool(self._losses),
+        request = Request(
+            nodes=directories,
+            operator_key=shop.operator_key_file,
+            profile=shop.directory,
+            accepts_loss=bool(self._losses),
         )
+        try:
+            outcome = restore_ledger(self._backup.storage, request, Callbacks(progress=progress))
+        except (NodeError, LedgerError, OSError) as error:
+            raise CommandFailed(f"{self._location}: {error_text(error)}.") from error
+        for problem in outcome.created.problems if outcome.created else ():
+            typer.echo(f"Warning: {problem}")
 
 
 def _write_files(directory: Path, files: Mapping[str, bytes]) -> None:

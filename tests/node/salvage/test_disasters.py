@@ -202,7 +202,7 @@ def test_a_restore_resumes(site, line, monkeypatch):
         patch.setattr(restore, "_GROUP_BYTES", 1)
         patch.setattr(Store, "write", write_once)
         after_the_node = Mock(side_effect=[OSError("second power cut"), None])
-        patch.setattr("tallystick_admin.commands.restore.find_local_cluster", after_the_node)
+        patch.setattr("tallystick_admin.restore.nodes.find_local_cluster", after_the_node)
         assert "power cut" in attempt(line)
         assert "second power cut" in attempt(line)
         run(line)
