@@ -95,6 +95,8 @@ VITALS_TIMEOUT_S: Final = 1.0
 VITALS_VALID_NS: Final = 10_000_000_000
 # Raise an alarm after this long without a response from any peer.
 ALONE_NS: Final = 30_000_000_000
+# How long a founder's new node waits for the others without an alarm. People start them by hand.
+FOUNDING_NS: Final = 30 * 60 * 1_000_000_000
 # How long a removed node stays connected: peers may need its vote, and it probes them.
 DEPARTURE_S: Final = 30.0
 # Grace period for connections with replaced keys, so the node can learn and sign the change.

@@ -360,7 +360,7 @@ def test_two_nodes_installed_again_cannot_outvote_the_third(hosts: Hosts) -> Non
     hosts.start(1, 3)
     for raft_id in (1, 3):
         log = Path(f"{raft_id}.log")
-        until(lambda log=log: "older_copy" in log.read_text(), "the wait for all peers")
+        until(lambda log=log: "all of its nodes run" in log.read_text(), "the wait for all peers")
     assert run("status")["leader"] is None
     hosts.start(2)
     assert [hosts.processes[each].wait(60) for each in (1, 3)] == [ExitCode.REFUSED] * 2

@@ -28,6 +28,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Protocol
 
+import structlog
+
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_ledger.records import NodeRole
@@ -45,6 +47,7 @@ from tallystick_node.consensus.stale_replica import (
 from tallystick_node.limits import (
     ALONE_NS,
     CLOCK_LEAP_NS,
+    FOUNDING_NS,
     LASTING_ALARM_S,
     LISTEN_NS,
     LOG_TIME_AHEAD_NS,
@@ -63,6 +66,8 @@ from tallystick_node.peers.wire import Refusal
 
 _NS_PER_S: Final = 1_000_000_000
 _MAX_PRINTED_NS: Final = 253_402_300_799 * _NS_PER_S  # the end of year 9999
+
+_log = structlog.get_logger(__name__)
 
 
 class ConsensusView(Protocol):
@@ -190,8 +195,12 @@ class LeaderEligibility:
         self._proved_until = proved_until
         self._doubt: StaleReplicaGuard | None = None
         self._companions = frozenset[int]()
+        self._is_first_start = False
+        self._awaited = ""
         if directory is not None and is_copy(directory):
-            self._companions = companions if is_recreated_and_behind(directory) else frozenset()
+            is_new = is_recreated_and_behind(directory)
+            self._companions = companions if is_new else frozenset()
+            self._is_first_start = is_new and not companions and candidate.log_end == (0, 0)
             self._doubt = StaleReplicaGuard(self._companions or set(peers) - self._lost)
             candidate.set_stale_guard(self._doubt)
 
@@ -460,16 +469,25 @@ class LeaderEligibility:
                 if silent
                 else "does not vote until it has caught up"
             )
-            self._raise_alarm(AlarmKind.OLDER_COPY, detail)
+            if not self._is_founding():
+                self._raise_alarm(AlarmKind.OLDER_COPY, detail)
+            elif silent and silent != self._awaited:
+                self._awaited = silent
+                _log.info("a new ledger starts once all of its nodes run", waiting_for=silent)
         elif doubt.is_complete(self._candidate.applied_end) and mark_original(self._directory):
             self._doubt = None
             self._candidate.set_stale_guard(None)
+
+    def _is_founding(self) -> bool:
+        """Returns whether a founder's new node is still within its time to wait for the others."""
+        is_early = self.now().monotonic_ns - self._began_ns < FOUNDING_NS
+        return self._is_first_start and self._doubt is not None and is_early
 
     def _check_isolation(self) -> None:
         """Raises an alarm if no peer has responded for a long time."""
         heard_ns = max([self._began_ns, *map(self._clocks.last_response_ns, self._peers)])
         is_alone = self.now().monotonic_ns - heard_ns > ALONE_NS and not self._candidate.leader_id
-        if self._peers and is_alone:
+        if self._peers and is_alone and not self._is_founding():
             detail = (
                 "no other node is responding: start the other nodes, or check the network. If "
                 "all nodes that this one knows were replaced while it was offline, stop it and "

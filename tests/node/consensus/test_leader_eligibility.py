@@ -9,7 +9,7 @@ import pytest
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
-from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy
+from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy, mark_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS
 from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
 
@@ -141,12 +141,14 @@ class Judged:
         sync_ns: int = 0,
         any_clock: bool = False,
         directory: Path | None = None,
+        log_end: tuple[int, int] = (6, 40),
     ) -> None:
+        self.monotonic_s = 0.0  # the probes in `heard` are fresh
         self.role, self.term, self.leader_id = Role.LEADER, 7, 1
         self.uncommitted_entries = 0
         self.sits_out_elections = False
         self.tip = ChainTip(9, NOW_NS - SECOND_NS)
-        self.log_end = self.applied_end = (6, 40)
+        self.log_end = self.applied_end = log_end
         self.applied_index = self.durable_commit_index = 40
         self.doubt: StaleReplicaGuard | None = None
         self.done: list[str] = []
@@ -156,7 +158,7 @@ class Judged:
             self,
             clocks,
             clock_ns=lambda: NOW_NS + int(off_s * SECOND_NS),
-            monotonic_s=lambda: 0.0,  # the probes in `heard` are fresh
+            monotonic_s=lambda: self.monotonic_s,
             sync_ns=lambda: sync_ns,
             act=lambda step: step(),
             alarm=self.alarms.append,
@@ -269,6 +271,18 @@ def test_log_time_ahead_alarm_reports_end_time() -> None:
 
 
 # -- stale replicas -------------------------------------------------------------------------------
+
+
+def test_a_founder_waits_for_the_others_without_an_alarm_but_not_forever(tmp_path: Path) -> None:
+    (tmp_path / "db").mkdir()
+    mark_copy(tmp_path)
+    node = Judged(heard(), directory=tmp_path, log_end=(0, 0))
+    node.role, node.leader_id = Role.FOLLOWER, 0
+    for minutes, kinds in ((29, []), (31, [AlarmKind.OLDER_COPY, AlarmKind.ALONE])):
+        node.monotonic_s = 60.0 * minutes
+        node.fitness.evaluate()
+        assert node.kinds == kinds
+        assert not node.doubt.may_vote(99, (99, 99))
 
 
 def test_restored_node_probes_all_peers_before_voting(tmp_path: Path) -> None:
