@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.records import LimitTarget
+from tallystick_ledger.records import LimitTarget, PrincipalType
 from tallystick_ledger.state_rows import ROW_TYPES, LimitRow, Row, Table
 from tallystick_ledger.state_rows.read_permissions import READERS, Readers
 
@@ -72,6 +72,17 @@ class SpecRows:
     def unit_id(self, symbol: bytes) -> bytes | None:
         units, text = self._rows(Table.UNIT).values(), symbol.rstrip(b"\0").decode()
         return next((row.unit for row in units if row.symbol == text), None)
+
+    def units(self, limit: int) -> bytes:
+        units = sorted(self._rows(Table.UNIT).values(), key=lambda row: row.symbol)
+        return b"".join(row.unit for row in units[:limit])
+
+    def operators(self) -> bytes:
+        rows = self._rows(Table.PRINCIPAL).values()
+        return b"".join(x.principal for x in rows if x.principal_type is PrincipalType.OPERATOR)
+
+    def nodes(self) -> bytes:
+        return b"".join(row.encode() for row in self._rows(Table.NODE).values())
 
     def page(
         self,

@@ -84,6 +84,7 @@ _NAMES: Final = {
     "tallystick.transport.retry": "Surroundings",
     "tallystick.holding.sizing": "PastCaptures RollingP95 Sizing WorstCase",
     "tallystick.resources.limits": "LimitOf",
+    "tallystick.reading.powers": "Powers",
     "tallystick.resources.proposals": "Order",
     "tallystick.resources.rules": "RulesState",
     "tallystick.transport.bulk_submit_stream": "MessageOutcome SubmitStream",

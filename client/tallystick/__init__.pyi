@@ -158,6 +158,7 @@ from tallystick.reading.node_health import HealthDetails as HealthDetails
 from tallystick.reading.node_health import NodeHealth as NodeHealth
 from tallystick.reading.node_status import NodeStatus as NodeStatus
 from tallystick.reading.posting import Posting as Posting
+from tallystick.reading.powers import Powers as Powers
 from tallystick.reading.price_comparison import ListedCard as ListedCard
 from tallystick.reading.price_comparison import Listing as Listing
 from tallystick.reading.price_comparison import Offer as Offer

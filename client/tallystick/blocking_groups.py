@@ -227,6 +227,7 @@ class BlockingProofs(Blocking[Proofs]):
     checkpoint = waits(Proofs.checkpoint)
     restorations = waits(Proofs.restorations)
     members = waits(Proofs.members)
+    authorities = waits(Proofs.authorities)
     notes = iterates(Proofs.notes)
     blocks = waits(Proofs.blocks)
     epoch_signature = waits(Proofs.epoch_signature)
@@ -245,6 +246,7 @@ class BlockingOrders(Blocking[Orders]):
 
     __call__ = waits(Orders.__call__)
     sign = waits(Orders.sign)
+    powers = waits(Orders.powers)
 
 
 class BlockingRules(Blocking[Rules]):

@@ -19,7 +19,7 @@ from google.protobuf.message import Message
 from tests.client.fake_history import FakeHistory
 from tests.client.fake_market import FakeMarket
 from tests.client.fake_netting import netting_of
-from tests.client.fake_orders import FakeReads, name_lost, orders_of, upgrade_in
+from tests.client.fake_orders import FakeReads, name_lost, orders_of, powers_of, upgrade_in
 from tests.spec_rows import SpecRows
 from tests.stalls import LoopClock
 
@@ -438,9 +438,17 @@ class FakeNode:
             reads=FakeReads(ledger), authenticator=self._authenticator(), kernel=ledger.rows
         )  # type: ignore[arg-type]
 
-    async def _get_orders(self, _: pb.GetOrdersRequest, caller: Caller) -> pb.GetOrdersResponse:
+    def list_orders(self, ledger: FakeLedger) -> pb.GetOrdersResponse:
+        return orders_of(ledger)
+
+    async def _get_orders(
+        self, request: pb.GetOrdersRequest, caller: Caller
+    ) -> pb.GetOrdersResponse:
         access.require_operator_or_auditor(caller.reader())
-        return orders_of(self.cluster.ledger)
+        response = self.list_orders(self.cluster.ledger)
+        if request.with_powers:
+            response.powers.CopyFrom(powers_of(self.cluster.ledger))
+        return response
 
     async def _get_netting(
         self, request: pb.GetNettingRequest, caller: Caller

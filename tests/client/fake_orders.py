@@ -8,6 +8,7 @@ from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.records import Upgrade, decode
 from tallystick_ledger.spec.proposals import operator_quorum, operators
+from tallystick_node.reading.powers import read_powers
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:
@@ -46,6 +47,10 @@ def orders_of(ledger: "FakeLedger") -> pb.GetOrdersResponse:
         signers = tuple(each for each in row.signers if each in present)
         answer.orders.add(row=replace(row, signers=signers).encode(), record=bytes(record))
     return answer
+
+
+def powers_of(ledger: "FakeLedger") -> pb.Powers:
+    return read_powers(ledger.rows, ledger.genesis.ledger_id)
 
 
 def upgrade_in(envelope: bytes, genesis: Genesis) -> int:

@@ -25,7 +25,7 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
     ("client/tallystick/cli/commands/history.py", "history"): (80, _OPTIONS),
     ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
     ("client/tallystick/cli/commands/reserve.py", "reserve"): (81, _OPTIONS),
-    ("proto/tallystick_proto/v1/ledger.proto", ""): (614, "one gRPC service and its messages"),
+    ("proto/tallystick_proto/v1/ledger.proto", ""): (632, "one gRPC service and its messages"),
 }
 
 

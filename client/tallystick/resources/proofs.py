@@ -23,6 +23,7 @@ from tallystick.errors import (
 )
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
+from tallystick.texts.members_files import listed_authorities
 from tallystick.transport.nodes import (
     GET_BLOCKS,
     GET_CHECKPOINT,
@@ -267,6 +268,26 @@ class Proofs(Resource):
             await self._connection.reader.ask(GET_MEMBERS, request, None, within_s)
         await self._connection.members.refresh()
         return self._connection.members.file
+
+    async def authorities(self, *, deadline_s: float | None = None) -> bytes | None:
+        """Returns the certificates of the CAs that certify the ledger's nodes now, as PEM.
+
+        These are the CAs that the ledger lists. Until it has listed the configured CA and a second
+        one, they include the configured CAs. If no node responds, the result is what the client
+        last knew.
+
+        Args:
+            deadline_s: Timeout in seconds.
+
+        Returns:
+            The certificates, or None if the client does not use TLS.
+        """
+        connection = self._connection
+        if connection.genesis is None or connection.pool.tls is None:
+            return connection.pool.tls
+        with suppress(ConnectionFailed):
+            await self.members(deadline_s=deadline_s)
+        return listed_authorities(connection.pool.tls, connection.members.history)
 
     async def notes(
         self, size: int, *, deadline_s: float | None = None

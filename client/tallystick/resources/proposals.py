@@ -13,6 +13,7 @@ list from several nodes, and refuses to sign a proposal that differs from the on
 import asyncio
 import re
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
@@ -26,8 +27,10 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.keys.keyfile import Signer
+from tallystick.reading.powers import Powers, decode_powers
 from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
+from tallystick.resources.confirmed_reads import agreed
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ORDERS
 from tallystick_ledger.ids import PrincipalId, SequenceNumber, TimestampNs
@@ -40,6 +43,8 @@ from tallystick_proto.v1 import ledger_pb2
 # Hex digits in a fingerprint. A proposer could search for two records that collide, which takes
 # 2^80 attempts with 160 bits, but only minutes with 64.
 _FINGERPRINT_DIGITS: Final = 40
+# Enough for a new connection and a read at 600 ms. Revoking any key may wait this long.
+_SECOND_OPINION_S: Final = 4.0
 _PROPOSED_AT: Final = OrderRow.LAYOUT.slice_of("proposed_at")
 _NAME: Final = re.compile(rf"([0-9]{{1,20}})(?:-([0-9a-f]{{{_FINGERPRINT_DIGITS}}}))?")
 
@@ -153,6 +158,43 @@ class Orders(Resource):
         )
         return receipt
 
+    async def powers(
+        self, *, signer: Signer | SigningKey | None = None, deadline_s: float | None = None
+    ) -> Powers:
+        """Returns the quorum, all operators' keys and the units' issuers, confirmed by two nodes.
+
+        Args:
+            signer: An OPERATE or AUDIT key. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            AccessDenied: The key is not an operator's or an auditor's.
+            ConnectionFailed: No two nodes agreed in time.
+            ProtocolError: The nodes' release is older than 0.7.0.
+        """
+        connection, request = self._connection, ledger_pb2.GetOrdersRequest(with_powers=True)
+        try:
+            await connection.ask(GET_ORDERS, request, signer, deadline_s)
+        except AccessDenied:  # most likely true, so the other nodes get little time to contradict
+            key, encoded = connection.signers.key_to_read(signer), None
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_SECOND_OPINION_S):
+                    confirm = connection.confirmer.agreed_result
+                    encoded = await confirm(GET_ORDERS, request, key, _only_powers)
+            if encoded is None:
+                raise
+        else:
+            encoded = await agreed(
+                connection, GET_ORDERS, request, _only_powers, signer, deadline_s
+            )
+        response = ledger_pb2.GetOrdersResponse.FromString(encoded)
+        if not response.HasField("powers"):
+            raise ProtocolError(
+                "The nodes cannot list the operators' keys.",
+                advice="Upgrade the nodes to release 0.7.0 or later.",
+            )
+        return decode_powers(response, connection.ledger_time.now_ns())
+
     async def _fetch_pending(
         self, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> list[Order]:
@@ -198,9 +240,7 @@ class Orders(Resource):
         async def ask(address: str) -> ledger_pb2.GetOrdersResponse | None:
             try:
                 return await reader.ask_once(address, GET_ORDERS, request, key, timeout_s)
-            except AccessDenied:
-                raise
-            except TallystickError:
+            except TallystickError:  # also a denial, with which one node could block all proposals
                 return None
 
         said = await asyncio.gather(*map(ask, self._connection.pool.witnesses))
@@ -213,6 +253,13 @@ def _comparison_key(order: ledger_pb2.Order) -> tuple[bytes, bytes]:
     record.
     """
     return order.row[_PROPOSED_AT], order.record
+
+
+def _only_powers(response: ledger_pb2.GetOrdersResponse) -> bytes:
+    """Serializes the fields that nodes must agree on, which pending proposals do not change."""
+    response.ClearField("orders")
+    response.ClearField("next_sequence")
+    return response.SerializeToString()
 
 
 def _fingerprint(encoded: bytes) -> str:

@@ -102,6 +102,18 @@ def authorities(tls: bytes, file: MembersFile, history: History) -> bytes:
     return "".join(map(ssl.DER_cert_to_PEM_cert, left)).encode()
 
 
+def listed_authorities(tls: bytes, history: History) -> bytes:
+    """Returns the CA certificates in `tls` that the ledger lists, or all if it lists none of them.
+
+    Also returns all while the ledger has named only one CA. Operators list the present CA together
+    with the first new one, and may sign the two proposals in either order.
+    """
+    listed = history.named(_certificates(tls))
+    if not listed or len(history.ended | (history.authorities or set())) < 2:
+        return tls
+    return "".join(map(ssl.DER_cert_to_PEM_cert, listed)).encode()
+
+
 def successors(tls: bytes, file: MembersFile, history: History) -> tuple[bytes, ...]:
     """Returns the file's CA certificates that were added after all of those in `tls`.
 

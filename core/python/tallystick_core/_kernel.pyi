@@ -228,6 +228,9 @@ class Kernel:
     def unit_id(self, symbol: bytes) -> bytes | None:
         """Returns the ID of the unit whose symbol, padded with zeros to 16 bytes, is `symbol`."""
 
+    def units(self, limit: int) -> bytes:
+        """Returns the 16-byte IDs of the first `limit` units, in the order of their symbols."""
+
     def operators(self) -> bytes:
         """Returns the 16-byte principal ID of each operator, including those added later."""
 

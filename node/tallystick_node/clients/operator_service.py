@@ -6,6 +6,7 @@ as in `ledger_service`.
 """
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import grpc
@@ -24,8 +25,10 @@ from tallystick_node.limits import (
     MAX_PAGE_ACTS,
     MAX_PAGE_BYTES,
     MAX_PAGE_READS,
+    MAX_READ_ROWS,
 )
 from tallystick_node.reading.audit_log import AuditLog
+from tallystick_node.reading.powers import read_powers
 from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 from tallystick_node.storage.audit_log import AuditLogQuery
@@ -141,11 +144,16 @@ class OperatorService(ReadService):
     async def get_orders(
         self, request: pb.GetOrdersRequest, caller: Caller, context: RawContext
     ) -> pb.GetOrdersResponse:
-        """Returns the pending operator proposals and the operator quorum."""
+        """Returns the pending proposals and the operator quorum, and on request the powers."""
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         access.require_operator_or_auditor(reader)
-        return await self.lookups.run(reader.principal, self._read_proposals)
+        response = await self.lookups.run(reader.principal, self._read_proposals)
+        if request.with_powers:
+            read = partial(read_powers, self.kernel, self.authenticator.ledger_id)
+            powers, _ = await self.reads.read_consistently(reader.principal, MAX_READ_ROWS, read)
+            response.powers.CopyFrom(powers)
+        return response
 
     def _read_proposals(self) -> pb.GetOrdersResponse:
         """Reads the pending proposals' records from the log, as the state has only hashes."""

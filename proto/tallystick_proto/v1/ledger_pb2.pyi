@@ -741,10 +741,12 @@ class ListOperatorActsResponse(_message.Message):
     def __init__(self, acts: _Optional[_Iterable[_Union[OperatorAct, _Mapping]]] = ..., behind: _Optional[int] = ..., next_sequence: _Optional[int] = ...) -> None: ...
 
 class GetOrdersRequest(_message.Message):
-    __slots__ = ("options",)
+    __slots__ = ("options", "with_powers")
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    WITH_POWERS_FIELD_NUMBER: _ClassVar[int]
     options: ReadOptions
-    def __init__(self, options: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+    with_powers: bool
+    def __init__(self, options: _Optional[_Union[ReadOptions, _Mapping]] = ..., with_powers: _Optional[bool] = ...) -> None: ...
 
 class Order(_message.Message):
     __slots__ = ("row", "record")
@@ -755,14 +757,38 @@ class Order(_message.Message):
     def __init__(self, row: _Optional[bytes] = ..., record: _Optional[bytes] = ...) -> None: ...
 
 class GetOrdersResponse(_message.Message):
-    __slots__ = ("orders", "next_sequence", "operator_quorum")
+    __slots__ = ("orders", "next_sequence", "operator_quorum", "powers")
     ORDERS_FIELD_NUMBER: _ClassVar[int]
     NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     OPERATOR_QUORUM_FIELD_NUMBER: _ClassVar[int]
+    POWERS_FIELD_NUMBER: _ClassVar[int]
     orders: _containers.RepeatedCompositeFieldContainer[Order]
     next_sequence: int
     operator_quorum: int
-    def __init__(self, orders: _Optional[_Iterable[_Union[Order, _Mapping]]] = ..., next_sequence: _Optional[int] = ..., operator_quorum: _Optional[int] = ...) -> None: ...
+    powers: Powers
+    def __init__(self, orders: _Optional[_Iterable[_Union[Order, _Mapping]]] = ..., next_sequence: _Optional[int] = ..., operator_quorum: _Optional[int] = ..., powers: _Optional[_Union[Powers, _Mapping]] = ...) -> None: ...
+
+class Powers(_message.Message):
+    __slots__ = ("keys", "operators", "nodes", "units")
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    OPERATORS_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    UNITS_FIELD_NUMBER: _ClassVar[int]
+    keys: bytes
+    operators: bytes
+    nodes: _containers.RepeatedCompositeFieldContainer[InvitedNode]
+    units: bytes
+    def __init__(self, keys: _Optional[bytes] = ..., operators: _Optional[bytes] = ..., nodes: _Optional[_Iterable[_Union[InvitedNode, _Mapping]]] = ..., units: _Optional[bytes] = ...) -> None: ...
+
+class InvitedNode(_message.Message):
+    __slots__ = ("raft_id", "invited_at", "ledger_keys")
+    RAFT_ID_FIELD_NUMBER: _ClassVar[int]
+    INVITED_AT_FIELD_NUMBER: _ClassVar[int]
+    LEDGER_KEYS_FIELD_NUMBER: _ClassVar[int]
+    raft_id: int
+    invited_at: int
+    ledger_keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, raft_id: _Optional[int] = ..., invited_at: _Optional[int] = ..., ledger_keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class NameLostRequest(_message.Message):
     __slots__ = ("rules_version", "raft_ids", "approvals")

@@ -125,6 +125,13 @@ impl Kernel {
         Some(self.state.units.get(slot).id)
     }
 
+    /// Returns the IDs of the first `limit` units in the order of their symbols, concatenated.
+    pub fn units(&self, limit: usize) -> Vec<u8> {
+        let mut units: Vec<_> = self.state.units.rows().collect();
+        units.sort_unstable_by_key(|unit| unit.symbol);
+        units.iter().take(limit).flat_map(|unit| unit.id).collect()
+    }
+
     /// Returns the sequence number and timestamp of the record that used an idempotency key.
     pub fn reference_use(&self, principal: Id16, group: Group, key: Id16) -> Option<(u64, u64)> {
         let principal = self.state.principals.find(principal)?;

@@ -326,6 +326,10 @@ impl PyKernel {
         self.bytes_of(py, Kernel::operators)
     }
 
+    fn units<'py>(&self, py: Python<'py>, limit: usize) -> PyResult<Bound<'py, PyBytes>> {
+        self.bytes_of(py, |kernel| kernel.units(limit))
+    }
+
     fn nodes<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
         self.bytes_of(py, Kernel::node_rows)
     }
