@@ -16,21 +16,24 @@ import shutil
 import stat
 import zipfile
 import zlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Self
 
 from cryptography import x509
 
+from tallystick.cli.support.provider_proofs import FILE_NAME as PROOFS_FILE
+from tallystick.cli.support.provider_proofs import ProviderProof, encode_proofs, parse_proofs
 from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import read_key_file
 from tallystick.texts.text_files import read_json
 from tallystick_admin import pki
 from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.signing.keys import SigningKey, is_acceptable_key, is_valid_signature
 from tallystick_node.admin.join import FINGERPRINT_DIGITS
 from tallystick_node.admin.key_backup import KEPT_FILES
@@ -79,6 +82,7 @@ class KeyRequest:
 
     `operator_key` is the founder's key as an operator, if it wants to be one. `operator_signature`
     is the ledger key's signature of it, so that nobody can add a key to a request in transit.
+    `proofs` has the founder's proof that it runs this node, if it had its operator key at hand.
     """
 
     raft_id: int
@@ -87,6 +91,7 @@ class KeyRequest:
     cosigner_key: bytes
     operator_key: PublicKey | None = None
     operator_signature: bytes = b""
+    proofs: Sequence[ProviderProof] = ()
 
     @classmethod
     def create(cls, directory: Path, raft_id: int, now_ns: int) -> Self:
@@ -101,8 +106,7 @@ class KeyRequest:
 
     def with_operator(self, key: PublicKey, directory: Path) -> Self:
         """Returns the request with an operator key, signed by the node in `directory`."""
-        node_key = SigningKey((directory / IDENTITY_DIRECTORY / LEDGER_SEED_FILE).read_bytes())
-        signature = node_key.sign(_OPERATOR_CONTEXT + key)
+        signature = _ledger_key(directory).sign(_OPERATOR_CONTEXT + key)
         return replace(self, operator_key=key, operator_signature=signature)
 
     @classmethod
@@ -118,6 +122,7 @@ class KeyRequest:
                 bytes.fromhex(content["cosigner_key"]),
                 None if operator is None else PublicKey(bytes.fromhex(operator)),
                 bytes.fromhex(content.get("operator_signature", "")),
+                parse_proofs([content.get("provider")]),
             )
             pem = found.certificate
             (certificate,) = x509.load_pem_x509_certificates(pem)
@@ -151,6 +156,8 @@ class KeyRequest:
         if self.operator_key is not None:
             content["operator_key"] = self.operator_key.hex()
             content["operator_signature"] = self.operator_signature.hex()
+        for each in self.proofs:
+            content["provider"] = each.text
         return json.dumps(content, indent=1) + "\n"
 
     @property
@@ -170,9 +177,13 @@ class KeyRequest:
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """The files of one node, by their paths in the node's directory."""
+    """The files of one node, by their paths in the node's directory.
+
+    `proofs` verify themselves, so the fingerprint leaves them out, as earlier releases expect.
+    """
 
     files: Mapping[str, bytes] = field(repr=False)
+    proofs: Sequence[ProviderProof] = ()
 
     @classmethod
     def read(cls, path: Path) -> Self:
@@ -188,6 +199,9 @@ class Bundle:
             with zipfile.ZipFile(content) as archive:
                 names = [name for name in KEPT_FILES if name in archive.namelist()]
                 found = cls({name: archive.open(name).read(_MAX_BYTES) for name in names})
+                if PROOFS_FILE in archive.namelist():
+                    texts = json.loads(archive.open(PROOFS_FILE).read(_MAX_BYTES))
+                    found = replace(found, proofs=parse_proofs(texts))
             certificate = found.files[CERTIFICATE_PATH]
             listed = Membership.from_genesis(found.genesis).members[found.raft_id]
             if not is_valid_certificate(
@@ -204,7 +218,8 @@ class Bundle:
     def encode(self) -> bytes:
         content = io.BytesIO()
         with zipfile.ZipFile(content, "w") as archive:
-            for name, data in self.files.items():
+            proofs = {PROOFS_FILE: encode_proofs(self.proofs).encode()} if self.proofs else {}
+            for name, data in {**self.files, **proofs}.items():
                 entry = zipfile.ZipInfo(name)
                 entry.external_attr = (stat.S_IFREG | 0o600) << 16
                 archive.writestr(entry, data)
@@ -282,3 +297,17 @@ class Bundle:
                 f"neither the bundle nor {directory} has the keys of node {self.raft_id}: pass "
                 "the directory that `tallystick node request` created"
             )
+
+
+def prove_provider(raft_id: int, directory: Path, key_file: Path) -> ProviderProof:
+    """Signs that the operator with this key runs the node whose keys are in `directory`.
+
+    Raises:
+        ConfigurationError: The operator key cannot sign here.
+    """
+    operator = read_key_file(key_file).signer(PrincipalId(NO_ID)).key
+    return ProviderProof.sign(raft_id, _ledger_key(directory), operator)
+
+
+def _ledger_key(directory: Path) -> SigningKey:
+    return SigningKey((directory / IDENTITY_DIRECTORY / LEDGER_SEED_FILE).read_bytes())

@@ -13,8 +13,11 @@ from typing import Final
 
 import grpc
 from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.x509.oid import NameOID
 
 from tallystick.cli.support.output import CommandFailed
+from tallystick.cli.support.providers import is_provider_name
 from tallystick_admin import pki
 from tallystick_admin.agreed_membership import agreed_membership
 from tallystick_admin.errors import ClusterError
@@ -102,3 +105,24 @@ def parse_ca_bundle(pem: bytes) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
         raise CommandFailed("No valid PEM certificate was found in the file.") from error
+
+
+@dataclass(frozen=True, slots=True)
+class ListedAuthority:
+    """A CA's certificate. `holder` is the provider that it names as its holder, or empty."""
+
+    certificate: x509.Certificate
+    fingerprint: bytes
+    holder: str
+
+
+def authorities_in(pem: bytes) -> list[ListedAuthority]:
+    """Describes the CAs in a PEM bundle, raising `CommandFailed` if it is invalid."""
+    found = []
+    for each in parse_ca_bundle(pem):
+        names = (
+            str(x.value) for x in each.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
+        )
+        holder = next(filter(is_provider_name, names), "")
+        found.append(ListedAuthority(each, each.fingerprint(SHA256()), holder))
+    return found

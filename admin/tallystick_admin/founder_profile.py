@@ -1,12 +1,17 @@
-"""A founder's operator key, from `node request` to `node install`, and its client profile."""
+"""A provider's operator key, from `node request` to `node install`, and its client profile."""
 
 import json
+import shlex
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from tallystick.errors import InvalidArgument
+import typer
+
+from tallystick.cli.support.provider_proofs import ProviderProof, save_proofs
+from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_admin.bundles import CA_PATH, Bundle
@@ -61,23 +66,60 @@ class FounderOperator:
             )
 
 
-def write_founder_profile(bundle: Bundle, directory: Path, key_file: str | None) -> Path:
+@dataclass(frozen=True, slots=True)
+class ProfileFiles:
+    """What a provider's client profile consists of."""
+
+    genesis: bytes
+    ca_pem: bytes
+    endpoints: tuple[str, ...]
+    proofs: Sequence[ProviderProof]
+
+    @classmethod
+    def of_bundle(cls, bundle: Bundle) -> Self:
+        nodes = parse_toml(bundle.files[CONFIG_FILE].decode())["nodes"].values()
+        endpoints = tuple(each["client"] for each in nodes)
+        return cls(bundle.files[GENESIS_FILE], bundle.files[CA_PATH], endpoints, bundle.proofs)
+
+
+def try_write_profile(files: ProfileFiles, directory: Path, key_file: str | None) -> Path | None:
     """Writes a client profile for the node in `directory`, and returns the profile's folder.
+
+    It only warns of a failure, because the node is installed and cannot be installed again.
+    """
+    try:
+        folder = _profile_folder(directory, files.genesis)
+        if (folder / FILE_NAME).exists():
+            return folder
+        replace_file(folder / GENESIS_FILE, files.genesis)
+        replace_file(folder / CA_CERTIFICATE_FILE, files.ca_pem)
+        save_proofs(folder, files.proofs)
+        write_profile(folder / FILE_NAME, endpoints=files.endpoints, key=key_file)
+    except (OSError, ConfigurationError) as error:
+        advice = "Ask an operator for a profile, such as the folder client/ from `prepare`."
+        typer.echo(f"Warning: no profile was written ({error}). {advice}", err=True)
+        return None
+    return folder
+
+
+def profile_facts(folder: Path | None) -> list[tuple[str, str]]:
+    """Returns a report's line with a first command for a new profile."""
+    command = f"tallystick status --profile {shlex.quote(str(folder))}"
+    return [] if folder is None else [("profile", command)]
+
+
+def _profile_folder(directory: Path, genesis: bytes) -> Path:
+    """Creates the profile's folder, or finds that of an interrupted installation.
 
     Commands save new keys next to a profile, so the folder is outside the node's directory, unless
     that place is taken or read-only.
-
-    Raises:
-        OSError: A file cannot be written.
     """
-    folder = directory / "profile"
+    beside = Path(f"{directory.resolve()}-profile")
     with suppress(OSError):
-        beside = Path(f"{directory.resolve()}-profile")
+        if (beside / GENESIS_FILE).read_bytes() == genesis:
+            return beside
+    with suppress(OSError):
         beside.mkdir(mode=0o700)
-        folder = beside
-    folder.mkdir(mode=0o700, exist_ok=True)
-    replace_file(folder / GENESIS_FILE, bundle.files[GENESIS_FILE])
-    replace_file(folder / CA_CERTIFICATE_FILE, bundle.files[CA_PATH])
-    nodes = parse_toml(bundle.files[CONFIG_FILE].decode())["nodes"].values()
-    write_profile(folder / FILE_NAME, endpoints=tuple(x["client"] for x in nodes), key=key_file)
-    return folder
+        return beside
+    (directory / "profile").mkdir(mode=0o700, exist_ok=True)
+    return directory / "profile"

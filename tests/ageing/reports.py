@@ -47,6 +47,7 @@ _OF_THE_PRESENT = (
     *("principal list", "unit list", "key list", "name list model", "card list --all"),
     *("gateway keys", "gateway customers", "gateway providers", "checkpoint latest.note"),
     "gateway customer show team",
+    "provider list -k operator.audit",
     "account list -k buyer",
     "account show buyer.USD -k buyer",
     "card show {card}",

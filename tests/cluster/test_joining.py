@@ -143,7 +143,11 @@ def test_one_of_two_operators_cannot_admit_a_node(changeable: Nodes, provider: P
     invitation, sent = (provider.node.parent / name for name in ("invitation.json", "sent.json"))
     run("invite", invitation, *profile)
     fingerprint = run("join", invitation, provider.node, "--host", provider.host)["fingerprint"]
-    assert run("admit", provider.node / JOINING_FILE, fingerprint, *profile) == {
+    approved = run("admit", provider.node / JOINING_FILE, fingerprint, *profile)
+    assert approved == {
+        "fingerprint": JoinFile.parse(
+            (provider.node / JOINING_FILE).read_text()
+        ).approval_fingerprint,
         "raft_id": 4,
         "addresses": f"{provider.peer} {provider.client}",
         "missing_signatures": 1,

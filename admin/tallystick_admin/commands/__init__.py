@@ -23,6 +23,9 @@ COMMANDS: Final[Panels] = {
             "Renew node TLS certificates and rotate their CA.",
             "node",
         ),
+        "provider": Entry(
+            f"{_HERE}.provider:app", "Show who holds which power, and remove providers.", "node"
+        ),
         "node": Entry(f"{_HERE}.node:app", "Set up, run and repair a node.", "node"),
     },
     "Proofs and reports": {

@@ -9,22 +9,25 @@ import math
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tallystick.cli.support.options import Options, approval_message
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Table
+from tallystick.cli.support.proposals import propose
+from tallystick.cli.support.providers import Providers, is_provider_name
 from tallystick.cli.support.session import Session
-from tallystick.errors import ConfigurationError, RecordRefused
+from tallystick.errors import ConfigurationError, InvalidArgument, RecordRefused
 from tallystick.limits import MEMBERS_EVERY_S
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
-from tallystick_admin.certificates import Nodes, parse_ca_bundle
+from tallystick_admin.certificates import Nodes, authorities_in, parse_ca_bundle
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
@@ -32,7 +35,10 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
 from tallystick_ledger.records import Authority, AuthorityOperation, decode
 from tallystick_ledger.time_zones import SECOND_NS
+from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
 from tallystick_node.peers.certificates import is_issued_by
+
+_NO_CA: Final = "The profile has no TLS certificate authority."
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -54,7 +60,7 @@ def renew(
     """Renew the TLS certificates of all nodes remotely, without restarting them."""
     with command_errors(), options.session() as opened:
         authority = pki.read_ca(directory or find_authority(opened.directory))
-        nodes = _nodes(options, opened)
+        nodes = _nodes(opened, _trusted(opened))
         _warn_if_recent(opened, parse_ca_bundle(authority.certificate_pem))
         # Send the CA to all nodes first: a node rejects certificates from an unknown CA.
         _require_all(
@@ -79,9 +85,17 @@ def add(
     directory: Annotated[
         Path,
         typer.Argument(
-            help="Directory of the new certificate authority. If it is empty, a new CA is created."
+            help="Directory of the new certificate authority. If it is empty, a new CA is created. "
+            "To approve another provider's CA, pass its certificate file instead."
         ),
     ],
+    fingerprint: Annotated[
+        str,
+        typer.Argument(
+            help="Fingerprint of another provider's CA, obtained separately from its holder. At "
+            f"least {FEWEST_DIGITS} digits."
+        ),
+    ] = "",
 ) -> None:
     """Add a certificate authority for nodes and clients to trust.
 
@@ -89,19 +103,26 @@ def add(
     unreachable.
     """
     with command_errors(), options.session(sends=True) as opened:
-        if not (directory / pki.CA_KEY_FILE).exists():
-            pki.write_ca(directory, pki.make_ca(now_ns=time.time_ns()))
-        path = _ca_file(options)
-        (new,) = parse_ca_bundle(pki.read_ca(directory).certificate_pem)
-        present = [each for each in parse_ca_bundle(path.read_bytes()) if each != new]
+        new, trusted = _new_authority(opened, directory, fingerprint), _trusted(opened)
+        in_use = _issuers(_nodes(opened, [*trusted, new]), trusted)
+        # A profile may have further CAs, which the ledger must not come to list unnoticed.
+        present = [x for x in trusted if x != new and (x in in_use or _was_named(opened, x))]
+        _describe("keep trusting", [each for each in present if not _was_named(opened, each)])
+        _describe("trust", [new])
         missing = max(
             _propose_ca_change(opened, AuthorityOperation.ADD, each) for each in (*present, new)
         )
         if missing:
-            options.report({"missing_signatures": missing}, approval_message(missing, ""))
+            options.report(
+                {"missing_signatures": missing},
+                f"Not in force yet: {counted(missing, 'more operator')} must run `tallystick "
+                "authority add FILE FINGERPRINT`. Send them the CA's certificate, "
+                f"{pki.CA_CERTIFICATE_FILE}, and share the fingerprint over a separate channel.",
+                [("fingerprint", new.fingerprint(SHA256()).hex())],
+            )
             return
-        _write(path, [*present, new])
-        nodes = _nodes(options, opened)
+        _write(_ca_file(options), [*present, new])
+        nodes = _nodes(opened, [*present, new])
         certificate = new.public_bytes(Encoding.PEM)
         done = _run_on_each_node(nodes, lambda member: nodes.offer(member, [certificate]))
     _report_results(options, done, "trusted", f"{directory} is trusted alongside the current CA")
@@ -116,20 +137,24 @@ def add(
 def end(
     options: Options,
     certificate: Annotated[
-        Path, typer.Argument(help="Certificate of the CA to stop trusting, such as ca.pem.")
+        Path,
+        typer.Argument(
+            help="CA to stop trusting: its certificate file, or its holder or fingerprint from "
+            "`tallystick provider list`."
+        ),
     ],
 ) -> None:
-    """Stop trusting a certificate authority. Requires the operators' approval."""
+    """Stop trusting a certificate authority. Each operator of a quorum runs the same command."""
     with command_errors(), options.session(sends=True) as opened:
-        (ended,) = parse_ca_bundle(certificate.read_bytes())
-        path = _ca_file(options)
-        left = [each for each in parse_ca_bundle(path.read_bytes()) if each != ended]
+        trusted = _trusted(opened)
+        ended = _read_one(certificate) if certificate.exists() else _find(str(certificate), trusted)
+        left = [each for each in trusted if each != ended]
         if not left:
             raise CommandFailed(
-                "Cannot remove the profile's only certificate authority.",
+                "Cannot remove the ledger's only certificate authority.",
                 advice="Add another one first with `tallystick authority add`.",
             )
-        nodes = _nodes(options, opened)
+        nodes = _nodes(opened, trusted)
 
         def look(member: Member) -> None:
             (shown,) = parse_ca_bundle(nodes.fetch_certificate(member))
@@ -141,13 +166,88 @@ def end(
 
         _require_all(_run_on_each_node(nodes, look))
         _warn_if_recent(opened, left)
+        if not _was_named(opened, ended):
+            raise CommandFailed(
+                "The ledger does not list this certificate authority, so it cannot be removed.",
+                advice="If anybody trusts it, first list it with `tallystick authority add`.",
+            )
+        _describe("stop trusting", [ended])
         missing = _propose_ca_change(opened, AuthorityOperation.END, ended)
         if not missing:
-            _write(path, left)
+            _write(_ca_file(options), left)
+    summary = f"Not in force yet: {counted(missing, 'more operator')} must run this command."
     options.report(
-        {"missing_signatures": missing},
-        approval_message(missing, "The old CA is no longer trusted."),
+        {"missing_signatures": missing}, summary if missing else "The old CA is no longer trusted."
     )
+
+
+def _new_authority(opened: Session, path: Path, typed: str) -> x509.Certificate:
+    """Returns the certificate to add: of an own CA, created if missing, or a confirmed one."""
+    is_file = not path.is_dir() and (path.is_file() or bool(typed) or path.suffix == ".pem")
+    file = path if is_file else path / pki.CA_CERTIFICATE_FILE
+    if not is_file and not file.exists():
+        holder = Providers.read(opened).name(opened.client.principal)
+        named = {"cluster_name": holder} if is_provider_name(holder) else {}
+        pki.write_ca(path, pki.make_ca(now_ns=time.time_ns(), **named))
+    found, is_own = _read_one(file), not is_file and (path / pki.CA_KEY_FILE).exists()
+    if (typed or not is_own) and not matches_fingerprint(typed, found.fingerprint(SHA256()).hex()):
+        raise InvalidArgument(
+            "The CA's fingerprint was not confirmed, so nothing was signed.",
+            advice=f"Get at least {FEWEST_DIGITS} digits from its holder, over a separate channel, "
+            "and pass them after the file. If they do not match, the file was altered in transit.",
+        )
+    return found
+
+
+def _issuers(nodes: Nodes, authorities: list[x509.Certificate]) -> list[x509.Certificate]:
+    """Returns the CAs that have certified a reachable node, or all if no node is reachable."""
+    shown: list[x509.Certificate] = []
+    _run_on_each_node(nodes, lambda x: shown.extend(parse_ca_bundle(nodes.fetch_certificate(x))))
+    return [x for x in authorities if not shown or any(is_issued_by(each, x) for each in shown)]
+
+
+def _trusted(opened: Session) -> list[x509.Certificate]:
+    authorities = opened.client.proofs.authorities()
+    if authorities is None:
+        raise ConfigurationError(_NO_CA, advice="Add a `ca` setting to the profile.")
+    return parse_ca_bundle(authorities)
+
+
+def _was_named(opened: Session, authority: x509.Certificate) -> bool:
+    """Returns whether the ledger lists a CA, or has listed it."""
+    history = opened.client.node_history
+    return authority.fingerprint(SHA256()) in history.ended | (history.authorities or set())
+
+
+def _read_one(path: Path) -> x509.Certificate:
+    found = parse_ca_bundle(path.read_bytes())
+    if len(found) > 1:
+        raise InvalidArgument(
+            f"{path} has {len(found)} certificates.", advice="Pass a file with only one of them."
+        )
+    return found[0]
+
+
+def _find(text: str, trusted: list[x509.Certificate]) -> x509.Certificate:
+    """Returns the only trusted CA that has this holder, or a fingerprint that starts like this."""
+    found = [
+        each.certificate
+        for each in authorities_in(_pem(trusted))
+        if each.holder == text or matches_fingerprint(text, each.fingerprint.hex())
+    ]
+    if len(found) != 1:
+        raise InvalidArgument(
+            f"{text} is not a file, and matches {len(found)} of the ledger's CAs.",
+            advice="Pass the fingerprint that `tallystick provider list` shows.",
+        )
+    return found[0]
+
+
+def _describe(verb: str, authorities: list[x509.Certificate]) -> None:
+    for each in authorities_in(_pem(authorities)) if authorities else ():
+        holder = f", which names {each.holder} as its holder" if each.holder else ""
+        what = f"{verb} the certificate authority {each.fingerprint.hex()}{holder}"
+        typer.echo(f"To sign: {what}.", err=True)
 
 
 def _warn_if_recent(opened: Session, authorities: list[x509.Certificate]) -> None:
@@ -177,7 +277,7 @@ def _propose_ca_change(
     Returns 0 if the change is already in effect.
     """
     try:
-        receipt = opened.client.send(Authority(operation, about.fingerprint(SHA256())))
+        receipt = propose(opened, [Authority(operation, about.fingerprint(SHA256()))]).receipt
     except RecordRefused as error:
         if error.refusal is not Code.AUTHORITY_STATE:
             raise
@@ -213,8 +313,8 @@ def _report_results(options: Options, done: dict[int, str], word: str, summary: 
     )
 
 
-def _nodes(options: Options, opened: Session) -> Nodes:
-    client, ca_pem = opened.client, _ca_file(options).read_bytes()
+def _nodes(opened: Session, authorities: list[x509.Certificate]) -> Nodes:
+    client, ca_pem = opened.client, _pem(authorities)
     if client.genesis is None:
         raise ConfigurationError(
             "The profile has no genesis file.", advice="Add a `genesis` setting to the profile."
@@ -225,12 +325,13 @@ def _nodes(options: Options, opened: Session) -> Nodes:
 def _ca_file(options: Options) -> Path:
     path = load_profile(options.profile).ca
     if path is None:
-        raise ConfigurationError(
-            "The profile has no TLS certificate authority.",
-            advice="Add a `ca` setting to the profile.",
-        )
+        raise ConfigurationError(_NO_CA, advice="Add a `ca` setting to the profile.")
     return path
 
 
 def _write(path: Path, authorities: list[x509.Certificate]) -> None:
-    write_text(path, "".join(each.public_bytes(Encoding.PEM).decode() for each in authorities))
+    write_text(path, _pem(authorities).decode())
+
+
+def _pem(authorities: list[x509.Certificate]) -> bytes:
+    return b"".join(each.public_bytes(Encoding.PEM) for each in authorities)

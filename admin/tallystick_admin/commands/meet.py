@@ -27,7 +27,7 @@ def meet(
     the cluster.
     """
     with command_errors(directory), options.session() as opened:
-        genesis, _, membership = load_ledger_info(options, opened)
+        genesis, _, membership = load_ledger_info(opened)
         identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
         if identity.genesis != genesis:
             raise WrongStoreError(f"{directory} belongs to another ledger")

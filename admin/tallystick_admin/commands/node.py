@@ -2,8 +2,8 @@
 
 `node install` creates a node from the bundle that `tallystick prepare` wrote (prepare.py). The
 same can be done step by step: `node keys` generates the keys and prints the entry for `genesis
-new`, and `node init` installs the finished genesis. `node run` starts the node. `node invite`,
-`join` and `admit` add a node to a running ledger (join.py).
+new`, and `node init` installs the finished genesis. `node run` starts the node. `node request`,
+`admit` and `install` add a provider to a running ledger (newcomer.py).
 """
 
 import asyncio
@@ -17,10 +17,11 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.commands.addresses import read_places, settings
+from tallystick_admin.commands.admit import admit
 from tallystick_admin.commands.audit import open_store
 from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.commands.install import install, request, save_keys
-from tallystick_admin.commands.join import admit, invite, join, remove
+from tallystick_admin.commands.join import invite, join, remove
 from tallystick_admin.commands.meet import meet
 from tallystick_admin.commands.move import move
 from tallystick_admin.commands.progress import progress
@@ -50,9 +51,7 @@ app = typer.Typer(no_args_is_help=True, help="Set up, run and repair a node.")
 _Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 _Directory = Annotated[Path, typer.Argument(help="Data directory of the node.")]
 _RaftId = Annotated[int, typer.Option("--raft-id", min=1, max=65_535, help="Raft ID of the node.")]
-_NO_NEW_NODES = (
-    "A node that is not in the genesis joins with an invitation: `tallystick node join`."
-)
+_NO_NEW_NODES = "A node that is not in the genesis joins with `tallystick node request`."
 # Maximum number of repaired entries to list individually.
 _SHOWN = 10
 

@@ -25,12 +25,14 @@ import typer
 
 from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
+from tallystick.cli.support.provider_proofs import save_proofs
+from tallystick.cli.support.providers import provider_name
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import existing_or_new
 from tallystick.profile import CLIENT_DIRECTORY, FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
-from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest
+from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest, prove_provider
 from tallystick_admin.commands.addresses import (
     CLIENT_PORT,
     METRICS_HOST,
@@ -119,6 +121,12 @@ class _ValidatedOptions:
         """The operator keys that the requests name, each with the ID of its founder's node."""
         requests = sorted(self.requests.items())
         return {each.operator_key: raft_id for raft_id, each in requests if each.operator_key}
+
+    @property
+    def own_node(self) -> int | None:
+        """The node of the founder who prepares the ledger, if all others have sent requests."""
+        own = self.places.keys() - self.requests.keys()
+        return min(own) if self.requests and len(own) == 1 else None
 
     @property
     def needs_operator_key(self) -> bool:
@@ -313,7 +321,11 @@ def _create_ledger(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle
     terms = replace(plan.terms, operators=(*plan.terms.operators, *requested))
     nodes = [each.genesis_node for each in requests.values()]
     genesis = terms.genesis(os.urandom(32), nodes, own).encode()
+    proofs = [proof for each in requests.values() for proof in each.proofs]
     ca = pki.make_ca(now_ns=now_ns)
+    if key_file and (own_node := plan.own_node):
+        proofs.append(prove_provider(own_node, backups[own_node], directory / key_file))
+        ca = pki.make_ca(now_ns=now_ns, cluster_name=provider_name(own_node))
     pki.write_ca(directory / AUTHORITY_DIRECTORY, ca)
     bundles = {}
     for raft_id, request in requests.items():
@@ -333,11 +345,12 @@ def _create_ledger(directory: Path, plan: _ValidatedOptions) -> dict[int, Bundle
             Bundle(files).unpack(backups[raft_id], *files)
             paths = {name: backups[raft_id] / name for name in KEPT_FILES}
             files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
-        bundles[raft_id] = Bundle(files)
+        bundles[raft_id] = Bundle(files, proofs)
     replace_file(directory / GENESIS_FILE, genesis)
     replace_file(directory / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
     inside = tuple(place.client for place in plan.places.values())
     write_profile(directory / FILE_NAME, endpoints=inside, key=key_file)
+    save_proofs(directory, proofs)
     return bundles
 
 

@@ -12,10 +12,11 @@ from typing import Annotated, Final
 
 import typer
 
+from tallystick import Client
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import read_key_file
-from tallystick.profile import load_profile
+from tallystick.profile import find_profile, load_profile, members_path
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.progress import progress
@@ -196,7 +197,11 @@ def _node_table(local: LocalCluster | None, profile: Path | None) -> bytes:
     """
     if profile is not None:
         found = load_profile(profile)
-        statuses = all_statuses(found.trusted() or b"", found.endpoints)
+        ledger = found.read_genesis() or found.read_ledger_id()
+        members = members_path(find_profile(profile), ledger)
+        # Without the profile's key, which may be offline.
+        with Client(found.endpoints, ledger, tls=found.trusted(), members=members) as client:
+            statuses = all_statuses(client.proofs.authorities() or b"", client.endpoints)
     else:
         statuses = [] if local is None else local.statuses()
     return statuses[0].nodes if statuses else b""

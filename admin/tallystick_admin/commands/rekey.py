@@ -1,7 +1,7 @@
 """`tallystick node rekey`: rotates a node's keys.
 
 For a local cluster, the command does everything. Otherwise it writes a file for an operator to
-approve, as when a node joins (join.py).
+approve, as when a node joins (admit.py).
 """
 
 import shutil
@@ -16,8 +16,9 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report
 from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.commands.admit import sign
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.join import make_keys, sign
+from tallystick_admin.commands.join import make_keys
 from tallystick_admin.local_cluster import find_local_cluster
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile

@@ -110,7 +110,7 @@ def _ledger_keys(options: Options, backup: str | None) -> LedgerKeys:
         return LedgerKeys.from_backup(Backup(open_storage(backup)))
     try:
         with options.session() as opened:
-            _, _, membership = load_ledger_info(options, opened)
+            _, _, membership = load_ledger_info(opened)
             file = opened.client.proofs.members()
             return LedgerKeys(file, opened.client.node_history, membership)
     except (ClusterError, ConfigurationError, ConnectionFailed) as error:

@@ -1,16 +1,18 @@
 """The join file, which carries the data needed to add a node to a ledger.
 
-The file travels from an operator to the provider that runs the new node, back, and out again:
+The file travels from the provider that runs the new node to the operators, and back:
 
 | command | run by | adds to the file |
 |---|---|---|
-| `tallystick node invite` | operator | the genesis, the nodes' addresses and the new Raft id |
-| `tallystick node join` | provider | the proposal to invite the node, a self-signed certificate |
-| `tallystick node admit` | operator | the same certificate, signed by the ledger's CA |
-| the first start (`complete_join`) | provider | |
+| `tallystick node request` | provider | the genesis, the proposals, a self-signed certificate |
+| `tallystick node admit` | operators | the nodes, the CAs, and the certificate, signed by a CA |
+| `tallystick node install` (`complete_join`) | provider | |
 
-The second step generates the keys, and the private keys never leave the node. The proposal contains
-the public keys and proofs of possession. Operators confirm its fingerprint with the provider and
+The released `node invite` and `node join` do the first step together, without an operator key. The
+node's first start then does the last step.
+
+The first step generates the keys, and the private keys never leave the node. The proposals contain
+the public keys and proofs of possession. Operators confirm their fingerprint with the provider and
 then sign exactly those bytes. The file therefore holds no secrets, and the ledger admits a node on
 the signed proposal alone. An attacker who reads or modifies the file can at most prevent the node
 from joining.
@@ -19,6 +21,7 @@ from joining.
 import base64
 import hashlib
 import json
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
@@ -29,8 +32,17 @@ from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.ids import joined_operator_principal
 from tallystick_ledger.proofs.signed_notes import to_base64
-from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole, decode
+from tallystick_ledger.records import (
+    Node,
+    NodeDetails,
+    NodeOperation,
+    NodeRole,
+    Principal,
+    PrincipalType,
+    decode,
+)
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.directory_sync import replace_file
@@ -78,6 +90,8 @@ class JoinFile:
             lacks it.
         former_certificate: An existing node's current certificate. Its extra host names, such as a
             load balancer's, are carried over to the new one.
+        operator_order: The proposed PRINCIPAL record that makes the provider an operator, if any.
+        providers: The signed proofs of which operator runs which node, as text.
     """
 
     genesis: Genesis
@@ -89,6 +103,8 @@ class JoinFile:
     certificate: bytes = field(default=b"", repr=False)
     restorations: bytes = field(default=b"", repr=False)
     former_certificate: bytes = field(default=b"", repr=False)
+    operator_order: bytes = field(default=b"", repr=False)
+    providers: tuple[str, ...] = field(default=(), repr=False)
 
     @property
     def text(self) -> str:
@@ -108,6 +124,10 @@ class JoinFile:
             content["restorations"] = to_base64(self.restorations)
         if self.former_certificate:
             content["former_certificate"] = self.former_certificate.decode("ascii")
+        if self.operator_order:
+            content["operator_order"] = to_base64(self.operator_order)
+        if self.providers:
+            content["providers"] = self.providers
         return json.dumps(content | {"checksum": _checksum(content)}, indent=1) + "\n"
 
     @classmethod
@@ -127,6 +147,8 @@ class JoinFile:
                 content["certificate"].encode("ascii"),
                 _decode_bytes(content.get("restorations", "")),
                 content.get("former_certificate", "").encode("ascii"),
+                _decode_bytes(content.get("operator_order", "")),
+                tuple(map(str, content.get("providers", ()))),
             )
             Membership.from_rows(found.genesis, found.nodes)
         except (LedgerError, ValueError, LookupError, TypeError, AttributeError) as error:
@@ -141,7 +163,7 @@ class JoinFile:
 
     def require_time(self, now_ns: int) -> None:
         if now_ns > self.until_ns:
-            raise JoiningError("the invitation has expired: ask an operator for a new one")
+            raise JoiningError("the invitation has expired: start again with a new request")
 
     @property
     def record(self) -> Node:
@@ -179,9 +201,35 @@ class JoinFile:
         return self.record.operation is NodeOperation.INVITE
 
     @property
+    def operator(self) -> Principal | None:
+        """The proposed PRINCIPAL record that makes the provider an operator, if any.
+
+        Raises:
+            JoiningError: The record does anything else, or accompanies an existing node's change.
+        """
+        if not self.operator_order:
+            return None
+        with suppress(LedgerError, ValueError):
+            found = decode(self.operator_order)
+            if (
+                isinstance(found, Principal)
+                and found.principal_type is PrincipalType.OPERATOR
+                and found.principal == joined_operator_principal(self.genesis.ledger_id, found.key)
+                and found.encode() == self.operator_order
+                and self.is_new
+            ):
+                return found
+        raise JoiningError("the second proposal in the join file does not add a new operator")
+
+    @property
     def fingerprint(self) -> str:
-        """The proposal's fingerprint, as shown by `tallystick proposal list`."""
-        return hashlib.sha256(self.order).hexdigest()[:FINGERPRINT_DIGITS]
+        """A hash of the proposals. Without an operator, `tallystick proposal list` shows it too."""
+        return hashlib.sha256(self.order + self.operator_order).hexdigest()[:FINGERPRINT_DIGITS]
+
+    @property
+    def approval_fingerprint(self) -> str:
+        """A hash of the whole file, which the provider confirms before it trusts the CAs in it."""
+        return hashlib.sha256(self.text.encode()).hexdigest()[:FINGERPRINT_DIGITS]
 
     @property
     def nodes_with_invitee(self) -> bytes:

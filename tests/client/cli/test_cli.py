@@ -592,4 +592,4 @@ def test_key_new_and_genesis_new_work_in_an_empty_directory(run: Run) -> None:
     assert run("node", "renew", "genesis.bin", "--authority", "authority").exit_code == 1
     assert run("node", "run", "nowhere").exit_code == 1
     added = run("node", "init", "node-4", "--raft-id", "4", "--genesis", "genesis.bin")
-    assert "joins with an invitation" in added.err
+    assert "joins with `tallystick node request`" in added.err

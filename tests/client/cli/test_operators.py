@@ -31,6 +31,7 @@ from tallystick_ledger.records import (
 )
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.time_zones import zone_id
+from tallystick_node.errors import DeniedError
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 __all__ = ["run"]
@@ -264,7 +265,7 @@ def test_new_operator_can_sign_proposals(run: Run, cluster: FakeCluster) -> None
     assert "publish version 1 of the time zone Europe/Berlin" in sign("dora")
     assert zone_id(cluster.genesis.ledger_id, "Europe/Berlin") in cluster.ledger.state.zones
     assert "Not in force yet" in run("key", "revoke", "third").out
-    assert "is done: revoke the key third of third" in sign("dora")
+    assert "is done: revoke the OPERATE key third of third" in sign("dora")
 
 
 @pytest.mark.usefixtures("cluster")
@@ -383,3 +384,20 @@ def test_scripted_signing_needs_two_nodes_or_the_fingerprint(
     assert (alone.exit_code, f"pass it with its fingerprint: {name}" in alone.err) == (2, True)
     assert cluster.ledger.state.orders
     assert run("proposal", "sign", name, "-k", "second").exit_code == 0
+
+
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+def test_one_node_cannot_block_a_proposal_or_its_warning_by_denying_reads(
+    run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def deny(_: FakeLedger) -> pb.GetOrdersResponse:
+        raise DeniedError("a lie")
+
+    monkeypatch.setattr(cluster.nodes[0], "list_orders", deny)
+    assert "none is spare" in run("rules", "quorum", "3").err
+    assert "is done" in run("proposal", "sign", _only_proposal(run), "-k", "second").out
+
+
+def _only_proposal(run: Run) -> str:
+    (order,) = run("proposal", "list", "--json").json["orders"]
+    return f"{order['number']}-{order['fingerprint']}"

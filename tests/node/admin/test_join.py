@@ -16,7 +16,8 @@ from tallystick.errors import ConfigurationError, ConnectionFailed
 from tallystick_admin import agreed_membership, pki
 from tallystick_admin.agreed_membership import agreed_restorations
 from tallystick_admin.commands.addresses import NodeAddresses
-from tallystick_admin.commands.join import _check, _ensure_certificate, _init_node, make_keys
+from tallystick_admin.commands.admit import _check, _ensure_certificate
+from tallystick_admin.commands.join import _init_node, make_keys
 from tallystick_admin.errors import ClusterError
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership

@@ -8,7 +8,8 @@ import pytest
 from tests.node.admin.test_join import AUTHORITY, GENESIS, INVITATION, MEMBERSHIP, NOW_NS, PLACE
 
 from tallystick_admin import pki
-from tallystick_admin.commands.join import _ensure_certificate, _init_node, make_keys
+from tallystick_admin.commands.admit import _ensure_certificate
+from tallystick_admin.commands.join import _init_node, make_keys
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeOperation, NodeRole
 from tallystick_node.admin import key_backup, previous_keys

@@ -12,6 +12,7 @@ import typer
 from tallystick.cli.commands import key_renewal
 from tallystick.cli.support import keyring
 from tallystick.cli.support.address_book import require_name
+from tallystick.cli.support.consequences import warn
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import (
     MAX_DAYS,
@@ -21,8 +22,10 @@ from tallystick.cli.support.options import (
     session,
 )
 from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.proposals import key_proposal
+from tallystick.cli.support.providers import Providers, is_provider_name
 from tallystick.cli.support.session import Owns, Session, key_quota_warning
-from tallystick.errors import InvalidArgument
+from tallystick.errors import AccessDenied, InvalidArgument
 from tallystick.keys.keyfile import (
     KeyFile,
     existing_or_new,
@@ -35,7 +38,7 @@ from tallystick.profile import KEYS_DIRECTORY, find_key
 from tallystick.texts.text_files import read_text
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MIN_RECOVERY_NS, SEED_BYTES
-from tallystick_ledger.records import Scope
+from tallystick_ledger.records import Key, KeyOperation, Scope
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
@@ -182,8 +185,7 @@ def registered(
     Revoke any key that you do not recognise.
     """
     with options.session() as opened:
-        whose = opened.book.principal(principal) if principal else None
-        found = opened.client.keys(whose, at=at)
+        found = _registered_keys(opened, principal, at)
         names = [keyring.key_name(opened.directory, each.key) for each in found]
     rows = [
         (name, each.scope.name.lower(), _status_label(each), f"record {each.registered_at}")
@@ -233,12 +235,13 @@ def add(
         # Record the principal in the key file only now that the key is registered.
         write_key_file(path, KeyFile(held.key, principal, held.name), replace=True)
         room = key_quota_warning(opened)
+        pending = key_proposal(opened, receipt, held.key.public_key)
     public = held.key.public_key.hex()
     unsaid = [("key file", str(path))] if receipt.missing_signatures else []
     options.signed(
         receipt,
         f"Added a key of scope {scope.value}; it is in {path}.",
-        [("principal", principal.hex()), ("public key", public), *unsaid, *room],
+        [("principal", principal.hex()), ("public key", public), *unsaid, *pending, *room],
         name=name,
         scope=scope.value,
         principal=principal,
@@ -260,7 +263,7 @@ def revoke(
     principal: Annotated[
         str,
         typer.Option(
-            help="Operator that owns the key, when operators revoke another operator's key."
+            help="Operator that owns the key, by name or ID. Default: as the ledger lists it."
         ),
     ] = "",
 ) -> None:
@@ -270,10 +273,17 @@ def revoke(
     """
     with options.session(sends=True, owner=_owner_matcher(which)) as opened:
         public = keyring.resolve_key(opened.directory, which)
-        whose = opened.book.principal(principal) if principal else None
+        providers = Providers.read(opened)
+        whose = providers.principal(principal) if principal else None
+        rows = [each for each in providers.keys if each.key == public]
+        whose = whose or next((each.principal for each in rows), None)
+        warn(providers, [Key(KeyOperation.REVOKE, public, each.principal) for each in rows])
         receipt = opened.client.keys.revoke(public, principal=whose)
-        name = keyring.key_name(opened.directory, public)
-    options.signed(receipt, f"Revoked {name}.", key=public)
+        name, pending = (
+            keyring.key_name(opened.directory, public),
+            key_proposal(opened, receipt, public),
+        )
+    options.signed(receipt, f"Revoked {name}.", pending, key=public)
 
 
 @app.command()
@@ -413,6 +423,23 @@ def veto(
     options.signed(
         receipt, "Cancelled the key recovery and revoked the key that started it.", key=announced
     )
+
+
+def _registered_keys(opened: Session, principal: str, at: int | None) -> list[KeyRow]:
+    """Returns a principal's keys. An OPERATE key can list only operators' active keys."""
+    find = (
+        Providers.read(opened).principal if is_provider_name(principal) else opened.book.principal
+    )
+    whose = find(principal) if principal else None
+    try:
+        return opened.client.keys(whose, at=at)
+    except AccessDenied:
+        keys = Providers.read(opened).keys
+        active = [each for each in keys if each.principal == (whose or opened.client.principal)]
+        if at is not None or not active:
+            raise
+    typer.echo("Revoked and expired keys are left out. An AUDIT key can list them.", err=True)
+    return active
 
 
 def _status_label(row: KeyRow) -> str:

@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -29,6 +29,11 @@ from tallystick_ledger.records import PrincipalType
 
 app = typer.Typer(
     no_args_is_help=True, help="Register principals: the owners of keys and accounts."
+)
+
+_OWN_OPERATOR_KEY: Final = (
+    "Another party keeps its key to itself with `tallystick node request`, or without a node with "
+    "`tallystick provider request-key`."
 )
 
 
@@ -75,8 +80,15 @@ def new(
     if key_file and not key_file.exists() and len(bytes_of(str(key_file))) == KEY_BYTES:
         raise InvalidArgument(
             "--key-file is a file with a private key, not a public key.",
-            advice="To let the party keep its own key, use `tallystick principal invite`.",
+            advice=_OWN_OPERATOR_KEY
+            if kind is Type.OPERATOR
+            else "To let the party keep its own key, use `tallystick principal invite`.",
         )
+    if kind is Type.OPERATOR:
+        warning = (
+            "Warning: the new operator's private key is on this machine, and gives you a vote."
+        )
+        typer.echo(f"{warning} {_OWN_OPERATOR_KEY}", err=True)
     with options.session(sends=True) as opened:
         made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in names]
     missing = max(each["receipt"]["missing_signatures"] for each in made)
@@ -135,7 +147,7 @@ def invite(
     Requires a REGISTER or OPERATE key.
     """
     if kind is Type.OPERATOR:
-        raise InvalidArgument("An operator cannot be invited.", advice="Use `principal new`.")
+        raise InvalidArgument("An operator cannot be invited.", advice=_OWN_OPERATOR_KEY)
     with options.session(sends=True) as opened:
         invitations.invite(
             options, opened, names, endpoints, replaces=replace, kind=PrincipalType[kind.name]

@@ -5,32 +5,15 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.cli.support.formatting import counted, format_duration, moment
-from tallystick.cli.support.keyring import key_name
+from tallystick.cli.support.consequences import warn
+from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table
-from tallystick.cli.support.record_descriptions import Names, record_phrase
-from tallystick.cli.support.session import Session
+from tallystick.cli.support.proposals import describe
+from tallystick.cli.support.providers import Providers
 from tallystick.errors import InvalidArgument
 from tallystick.resources.proposals import Order
 from tallystick.texts.escaping import for_terminal
-from tallystick_ledger.ids import PrincipalId, operator_principal
-from tallystick_ledger.records import (
-    Authority,
-    AuthorityOperation,
-    Key,
-    KeyOperation,
-    Node,
-    NodeOperation,
-    NodeRole,
-    Principal,
-    Quorum,
-    Raw,
-    Record,
-    ReferenceWindow,
-    Suspend,
-    Zone,
-)
 
 _TYPED_DIGITS: Final = 6  # A short prefix is enough: the record is on screen and cannot change.
 
@@ -43,12 +26,12 @@ app = typer.Typer(
 def list_orders(options: Options) -> None:
     """List proposals awaiting operator signatures, with their signers and deadlines."""
     with options.session() as opened:
-        waiting = opened.client.orders()
+        waiting, providers = opened.client.orders(), Providers.read(opened)
         rows = [
             (
                 str(order.number),
-                describe(opened, order),
-                ", ".join(_operator_name(opened, each) for each in order.signers) or "-",
+                describe(providers, order.record),
+                ", ".join(map(providers.label, order.signers)) or "-",
                 str(order.missing),
                 moment(order.until_ns),
                 order.fingerprint,
@@ -95,9 +78,13 @@ def sign(
     with options.session(sends=True) as opened:
         number, _, fingerprint = order.strip().partition("-")
         found = next((each for each in opened.client.orders() if str(each.number) == number), None)
-        what = "" if found is None else describe(opened, found)
-        if found is not None and not fingerprint:
-            _confirm_fingerprint(found, what, as_json=options.as_json)
+        what = ""
+        if found is not None:
+            providers = Providers.read(opened)
+            what = describe(providers, found.record)
+            warn(providers, [found.record], asks=bool(fingerprint))
+            if not fingerprint:
+                _confirm_fingerprint(found, what, as_json=options.as_json)
         receipt = opened.client.orders.sign(order if found is None or fingerprint else found)
     options.signed(receipt, f"Proposal {number} is done: {what}.", number=int(number), what=what)
 
@@ -125,67 +112,3 @@ def _confirm_fingerprint(order: Order, what: str, *, as_json: bool) -> None:
             f"Proposal {order.number} is reported by only one node, so its content is unconfirmed.",
             advice=f"To sign it anyway, pass it with its fingerprint: {order.name}.",
         )
-
-
-def describe(opened: Session, order: Order) -> str:
-    """Returns a one-line description of what a proposal would do.
-
-    Keys without a local name are printed in full, so that operators can compare them.
-    """
-    record = order.record
-    if isinstance(record, Key):
-        name, whose = (
-            key_name(opened.directory, record.key),
-            _operator_name(opened, record.principal),
-        )
-        adds = record.operation is KeyOperation.ADD and record.scope is not None
-        scope = "" if record.scope is None else record.scope.name
-        return (
-            f"add the {scope} key {name} to {whose}"
-            if adds
-            else f"revoke the key {name} of {whose}"
-        )
-    if isinstance(record, Principal):
-        return f"make {key_name(opened.directory, record.key)} an operator"
-    if isinstance(record, Suspend):
-        account = opened.book.account_name(record.account)
-        return f"{record.operation.name.lower()} the account {account}, order {record.reference}"
-    if isinstance(record, Node):
-        return _describe_node_change(opened, record)
-    return _describe_ledger_setting(record) or str(record_phrase(record, Names.of(opened)))
-
-
-def _describe_ledger_setting(record: Record | Raw) -> str:
-    """Describes a record that changes a ledger-wide setting. Returns "" for others."""
-    if isinstance(record, Zone):
-        return f"publish version {record.version} of the time zone {record.name}"
-    if isinstance(record, ReferenceWindow):
-        return f"keep idempotency keys for {format_duration(record.window_ns)}, cap {record.cap:,}"
-    if isinstance(record, Quorum):
-        return f"set the quorum to {counted(record.quorum, 'operator')}"
-    if isinstance(record, Authority):
-        what = "trust" if record.operation is AuthorityOperation.ADD else "retire"
-        return f"{what} the certificate authority {record.certificate_hash.hex()}"
-    return ""
-
-
-def _describe_node_change(opened: Session, record: Node) -> str:
-    """Describes a membership change record.
-
-    The node's other keys are omitted, because the proposal's fingerprint covers them.
-    """
-    done = f"{record.operation.name.lower()} node {record.raft_id}"
-    if record.details is None:
-        return f"{done} to voter" if record.operation is NodeOperation.PROMOTE else done
-    votes = ", as a voter" if record.role is NodeRole.VOTER else ""
-    key = key_name(opened.directory, record.details.keys.ledger_key)
-    return f"{done} at {record.details.addresses} with the ledger key {key}{votes}"
-
-
-def _operator_name(opened: Session, principal: PrincipalId) -> str:
-    genesis = opened.client.genesis
-    for position, key in enumerate(() if genesis is None else genesis.operators):
-        if operator_principal(opened.client.ledger_id, position) == principal:
-            name = key_name(opened.directory, key)
-            return f"operator {position + 1}" if name == key.hex() else name
-    return opened.book.principal_name(principal)

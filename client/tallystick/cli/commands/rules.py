@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from tallystick.cli.support.approvals_file import VERSION, collect_approvals
+from tallystick.cli.support.consequences import warn
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import (
     JsonOption,
@@ -14,6 +15,8 @@ from tallystick.cli.support.options import (
     session,
 )
 from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.proposals import propose
+from tallystick.cli.support.providers import Providers
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.resources.rules import NONE_LOST, Lost, RulesState
@@ -123,9 +126,10 @@ def quorum(
     Requires the current operators' approval and rules version 3.
     """
     with options.session(sends=True) as opened:
-        receipt = opened.client.send(Quorum(operators))
+        warn(Providers.read(opened), [Quorum(operators)])
+        signed = propose(opened, [Quorum(operators)])
     done = f"The quorum is now {counted(operators, 'operator')}."
-    options.signed(receipt, done, quorum=operators)
+    options.signed(signed.receipt, done, signed.facts, quorum=operators)
 
 
 def _run_upgrade(opened: Session, file: Path | None, version: int, lost: frozenset[int]) -> Report:

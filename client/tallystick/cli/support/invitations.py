@@ -145,7 +145,7 @@ def blank_invitation(
     """Returns an invitation without a principal. `endpoints` is empty for the client's own."""
     if client.genesis is None:
         raise ConfigurationError("An invitation needs `genesis` in the profile.")
-    ca = load_profile(profile).trusted()
+    ca = client.proofs.authorities()
     content = {
         "format": _FORMAT,
         "name": name,

@@ -1,0 +1,150 @@
+"""The report of `tallystick provider list`: who holds which power, and who can act alone."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from tallystick.cli.support.consequences import quorum_warnings
+from tallystick.cli.support.formatting import counted, join_names
+from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.providers import Providers, provider_name
+from tallystick.errors import AccessDenied
+from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.reading.powers import Powers
+from tallystick.texts.amounts import format_amount
+from tallystick_admin.certificates import ListedAuthority, authorities_in
+from tallystick_ledger.governance.membership import Member, Membership
+from tallystick_ledger.ids import UnitId, issuance_account
+from tallystick_ledger.records import Scope
+from tallystick_ledger.state_rows import UnitRow
+
+# The number of units that a warning names.
+_NAMED_UNITS: Final = 10
+_INCOMPLETE: Final = (
+    "This list is incomplete: only an OPERATE or AUDIT key may read the operators, their keys and "
+    "the units."
+)
+
+
+def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -> Report:
+    powers, authorities = providers.powers, authorities_in(ca_pem)
+    nodes = [*membership.members.values(), *membership.invited.values()]
+    warnings = [*_warnings(providers, authorities)]
+    next_id, supplies = max(membership.known) + 1, _supplies(providers)
+    data = {
+        "complete": powers is not None,
+        "quorum": powers and powers.quorum,
+        "next_raft_id": next_id,
+        "nodes": [_node_data(providers, each) for each in nodes],
+        "keys": [
+            {
+                "public_key": each.key.hex(),
+                "scope": each.scope.name.lower(),
+                "principal": each.principal.hex(),
+                "holder": providers.name(each.principal),
+            }
+            for each in providers.keys
+        ],
+        "authorities": [
+            {"fingerprint": x.fingerprint.hex(), "holder": x.holder or None} for x in authorities
+        ],
+        "units": [
+            {
+                **json_fields(each, "symbol unit issuer"),
+                "supply": str(supplies[each.unit]) if each.unit in supplies else None,
+            }
+            for each in (() if powers is None else powers.units)
+        ],
+        "warnings": warnings,
+    }
+    rows = [
+        *(
+            (provider_name(x.raft_id), f"{x.role.name.lower()} node", x.client_address)
+            for x in nodes
+        ),
+        *(
+            (providers.name(x.principal), f"{x.scope.name} key", x.key.hex())
+            for x in providers.keys
+        ),
+        *(
+            (x.holder or "unknown", "certificate authority", x.fingerprint.hex())
+            for x in authorities
+        ),
+    ]
+    rows.sort(key=lambda row: (not row[0].startswith("provider-"), len(row[0]), row[0]))
+    summary = f"{counted(len(membership.members), 'node')}."
+    if powers is not None:
+        rows += (_issuer_row(providers, each, supplies.get(each.unit)) for each in powers.units)
+        summary += (
+            f" {counted(len(powers.operators), 'operator')}, of whom {powers.quorum} must sign."
+        )
+    return Report(
+        data,
+        f"{summary} The next provider to join gets the number {next_id}.",
+        [("warning", each) for each in warnings],
+        Table(("holder", "power", "which"), rows),
+    )
+
+
+def describe_issuers(providers: Providers) -> str:
+    """Returns the first units with their issuers, or "" if there are none."""
+    units = () if providers.powers is None else providers.powers.units
+    name = providers.opened.book.principal_name
+    shown = [f"{each.symbol} by {name(each.issuer)}" for each in units[:_NAMED_UNITS]]
+    return join_names(shown + ["others"] * (len(units) > _NAMED_UNITS))
+
+
+def _supplies(providers: Providers) -> dict[UnitId, int]:
+    """Returns how much of each unit exists, in minor units. Only an AUDIT key can read that."""
+    units = [each.unit for each in (() if providers.powers is None else providers.powers.units)]
+    try:
+        rows = (
+            providers.opened.client.accounts.get_many([*map(issuance_account, units)])
+            if units
+            else []
+        )
+    except AccessDenied:
+        return {}
+    return {unit: -row.balance for unit, row in zip(units, rows, strict=True) if row is not None}
+
+
+def _issuer_row(providers: Providers, unit: UnitRow, supply: int | None) -> tuple[str, str, str]:
+    power = f"issuer of {unit.symbol}"
+    if supply is not None:
+        power += f", of which {format_amount(supply, unit.symbol, unit.exponent)} exist"
+    return providers.opened.book.principal_name(unit.issuer), power, unit.issuer.hex()
+
+
+def _node_data(providers: Providers, node: Member) -> dict[str, object]:
+    operator = providers.operator_of.get(node.raft_id)
+    return {
+        "raft_id": node.raft_id,
+        "role": node.role.name.lower(),
+        "address": node.client_address,
+        "operator": operator and operator.hex(),
+    }
+
+
+def _warnings(providers: Providers, authorities: list[ListedAuthority]) -> Iterator[str]:
+    if providers.powers is None:
+        yield _INCOMPLETE
+    else:
+        yield from _key_warnings(providers, providers.powers)
+    holders = join_names([each.holder or "an unknown holder" for each in authorities])
+    yield f"A certificate authority can impersonate nodes to clients alone: {holders}."
+
+
+def _key_warnings(providers: Providers, powers: Powers) -> Iterator[str]:
+    yield from quorum_warnings(len(powers.operators), powers.quorum)
+    for each in powers.keys:
+        if each.principal not in powers.operators:
+            yield (
+                f"{providers.name(each.principal)} is no longer an operator, but its "
+                f"{each.scope.name} key still works. Run `tallystick key revoke {each.key.hex()}`."
+            )
+    if issuers := describe_issuers(providers):
+        yield f"An issuer alone can issue any amount, and its unit is a claim on it: {issuers}."
+    if len(powers.units) >= MAX_PAGE_RECORDS:
+        yield f"Only the first {MAX_PAGE_RECORDS:,} units are listed."
+    if any(each.scope is Scope.AUDIT for each in powers.keys):
+        yield "Each AUDIT key alone reads every balance and payment, as does each node."
+    yield "Each OPERATE or REGISTER key alone can register principals, and units with free symbols."

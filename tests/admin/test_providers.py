@@ -1,0 +1,247 @@
+"""Providers join, leave and replace keys on a real node, also when somebody cheats or gives up."""
+
+import json
+import shutil
+import time
+from dataclasses import replace
+
+import pytest
+from tests.admin.founders import Founders, founded
+from tests.cluster.nodes import until
+
+from tallystick import Client, SigningKey
+from tallystick.cli.support.provider_proofs import ProviderProof, save_proofs
+from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick_admin import pki
+from tallystick_admin.bundles import prove_provider
+from tallystick_admin.commands import install
+from tallystick_ledger.records import Quorum
+from tallystick_node.admin.join import JoinFile
+from tallystick_node.peers.identity import NodeIdentity
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+LOWER_QUORUM = Quorum(1).encode(b"n" * Quorum(1).nonce_bytes)
+
+
+@pytest.fixture
+def founders(tmp_path, monkeypatch):
+    with founded(tmp_path, monkeypatch) as made:
+        yield made
+
+
+def read(founders: Founders, file: str) -> JoinFile:
+    return JoinFile.parse((founders.directory / "a" / file).read_text())
+
+
+def write(founders: Founders, content: JoinFile) -> str:
+    (founders.directory / "altered.json").write_text(content.text)
+    return "../altered.json"
+
+
+def join(founders: Founders, party: str, raft_id: int) -> str:
+    """Admits a provider whose node never starts, and returns its operator key."""
+    file, fingerprint = founders.request(party, raft_id)
+    for each in "ba":
+        founders.run(each, f"node admit {file} {fingerprint}")
+    founders.give_profile(party)
+    return founders.public_key(f"{party}/operator.key")
+
+
+def test_a_request_cannot_be_altered_on_its_way_to_the_operators(founders):
+    file, fingerprint = founders.request("d", 2)
+    genuine, thief = read(founders, file), read(founders, founders.request("thief", 2)[0])
+    for order in (thief.operator_order, b""):
+        altered = write(founders, replace(genuine, operator_order=order))
+        assert "does not match" in founders.error_of("a", f"node admit {altered} {fingerprint}")
+    cheating = replace(genuine, operator_order=LOWER_QUORUM)
+    line = f"node admit {write(founders, cheating)} {cheating.fingerprint}"
+    assert "does not add a new operator" in founders.error_of("a", line)
+    rival = next(x for x in founders.run("b", "provider list")["keys"])["principal"]
+    framing = replace(genuine.operator, principal=bytes.fromhex(rival)).encode()
+    cheating = replace(genuine, operator_order=framing)
+    line = f"node admit {write(founders, cheating)} {cheating.fingerprint}"
+    assert "does not add a new operator" in founders.error_of("a", line)
+    assert founders.run("b", "proposal list")["orders"] == []
+
+
+def test_a_join_needs_the_quorum_and_a_ca_in_any_order(founders, monkeypatch):
+    file, fingerprint = founders.request("d", 2)
+    key, admit = founders.public_key("d/operator.key"), f"node admit {file} {fingerprint}"
+    for _ in range(2):
+        assert founders.run("b", admit)["missing_signatures"] == 1
+    assert f"make {key} an operator" in founders.stderr
+    assert len(founders.run("c", "proposal list")["orders"]) == 2
+    assert key not in founders.scopes()
+    assert founders.run("c", admit)["missing_signatures"] == 0
+    assert founders.scopes()[key] == "operate"
+    early = f"node install {file} node --fingerprint {read(founders, file).approval_fingerprint}"
+    assert "no certificate yet" in founders.error_of("d", early)
+
+    line = f"node install {file} node --fingerprint {founders.run('a', admit)['fingerprint']}"
+    approved = read(founders, file)
+    other_ca = pki.make_ca(now_ns=0).certificate_pem
+    altered = write(founders, replace(approved, authorities=approved.authorities + other_ca))
+    assert "not confirmed" in founders.error_of("d", line.replace(file, altered))
+    founders.request("e", 2)
+    assert "another request" in founders.error_of("e", line)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(install, "write_joining_profile", lambda *_: 1 / 0)
+        assert founders._invoke("d", line).exit_code == 1
+    shutil.copy(founders.directory / "a" / file, founders.directory / "sent.json")
+    profile = founders.run("d", line)["profile"]
+    assert NodeIdentity.load(founders.directory / "d/node", 2).ca_pem == approved.authorities
+    assert "already installed" in founders.error_of("d", line.replace(file, "../sent.json"))
+    listed = founders.run("d", f"provider list -p {profile}")
+    assert {x["public_key"]: x["holder"] for x in listed["keys"]}[key] == "provider-2"
+
+
+def test_a_removal_ends_every_key_and_asks_about_the_others(founders):
+    key = join(founders, "d", 2)
+    for number in range(16):  # more than one operator may propose at once
+        founders.run("d", f"key add key-{number} --scope {'register' if number else 'audit'}")
+    founders.sign_all("b")
+    borrowed = founders.run("b", "key add borrowed --scope audit")["public_key"]
+    founders.sign_all("c")
+    assert "its own removal" in founders.error_of("d", "provider remove 2")
+    founders.run("d", "principal new lab -k key-1")
+    assert "may not read the complete list" in founders.error_of("d", "provider remove 2 -k lab")
+    assert not founders.run("d", "provider list -k lab")["complete"]
+
+    # C did not admit D, so only the ledger says which operator it is.
+    first = founders.run("c", "provider remove 2")
+    assert (first["missing_signatures"], first["deferred"]) == (1, 2)
+    assert any(borrowed in each and "--holds" in each for each in first["warnings"])
+    assert any("Only the order" in each for each in first["warnings"])
+    assert key in founders.scopes()
+    for party in "acb":
+        founders.run(party, f"provider remove provider-2 --holds {borrowed}")
+    assert [*founders.scopes().values()] == ["operate"] * 3
+    assert founders.run("a", "provider remove 2")["changes"] == []
+    assert "revoked" in founders.error_of("d", "backup copy -k key-0")
+
+
+def test_a_founder_whose_operator_is_unknown_is_not_guessed(founders):
+    rival = founders.run("b", "provider list")["keys"][0]["principal"]
+    founders.run("b", f"principal add provider-1 {rival}")  # as an imported address book could
+    # A proof needs the node's own key, and both signatures.
+    made_up = ProviderProof.sign(1, SigningKey(b"1" * 32), founders.key("c/operator.key"))
+    genuine = prove_provider(
+        1, founders.directory / "node-1", founders.directory / "a/keys/operator.key"
+    )
+    framing = replace(genuine, operator_key=made_up.operator_key)
+    save_proofs(founders.directory / "b", [made_up, framing])
+    for options in ("", f"--holds {'ab' * 32}"):
+        asked = founders.error_of("b", f"provider remove 1 {options}")
+        assert all(each in asked for each in (*founders.scopes(), "--holds"))
+    both = (founders.public_key(each) for each in ("a/keys/operator.key", "c/operator.key"))
+    refused = founders.error_of("b", f"provider remove 1 --holds {' --holds '.join(both)}")
+    assert "nobody could reach the quorum of 2 or restore" in refused
+    assert "does not record" in founders.error_of("b", "provider remove 1"), "a guess was saved"
+    assert "Unknown provider" in founders.error_of("b", "provider remove 7")
+    assert founders.run("b", "proposal list")["orders"] == []
+
+
+def test_revoking_an_operator_key_says_what_follows(founders):
+    auditor = founders.run("a", "key add auditor --scope audit")["public_key"]
+    founders.sign_all("b")
+    assert auditor in json.dumps(founders.run("a", "key registered"))
+    founders.run("c", f"key revoke {founders.public_key('a/keys/operator.key')}")
+    for words in (f"keeps the AUDIT key {auditor}", "none is spare", "must keep it"):
+        assert words in founders.stderr
+    founders.sign_all("b")
+    assert "none is spare" in founders.stderr
+    assert any(auditor in each for each in founders.run("b", "provider list")["warnings"])
+    for party in "bc":
+        founders.run(party, f"key revoke {auditor}")
+    assert auditor not in founders.scopes()
+
+    # With no operator to spare, the old key is revoked only once the new one is in force.
+    old, new = founders.public_key("b/operator.key"), founders.run("b", "key new new.key")
+    (operator,) = (x for x in founders.run("b", "provider list")["keys"] if x["public_key"] == old)
+    made = founders.run("b", f"provider request-key new.key --replaces {operator['holder']}")
+    approve = f"provider approve-key ../b/{made['file']} {made['fingerprint']}"
+    assert founders.run("c", approve)["missing_signatures"] == 1
+    assert founders.run("b", f"{approve} -k operator.key")["deferred"] == 1
+    assert [founders.run(each, approve)["missing_signatures"] for each in "cbb"] == [1, 0, 0]
+    assert new["public_key"] in founders.scopes()
+    assert old not in founders.scopes()
+
+
+def test_an_operator_without_a_node_keeps_its_key(founders):
+    founders.give_profile("notary", key=None)
+    key = founders.run("notary", "key new operator.key")["public_key"]
+    made = founders.run("notary", "provider request-key operator.key")
+    file, fingerprint = f"../notary/{made['file']}", made["fingerprint"]
+    assert "does not match" in founders.error_of("a", f"provider approve-key {file} {'0' * 16}")
+    content = json.loads((founders.directory / "a" / file).read_text())
+    for change, words in (
+        ({"record": LOWER_QUORUM.hex()}, "is not a request"),
+        ({"ledger": "00" * 32}, "another ledger"),
+    ):
+        (founders.directory / "altered.json").write_text(json.dumps(content | change))
+        assert words in founders.error_of(
+            "a", f"provider approve-key ../altered.json {fingerprint}"
+        )
+    for party in "ab":
+        founders.run(party, f"provider approve-key {file} {fingerprint}")
+    assert founders.scopes()[key] == "operate"
+    founders.run("notary", "principal new customer")
+
+
+def test_all_commands_follow_a_ca_that_was_replaced_by_signing_proposals(founders):
+    first_day = (founders.directory / "a/ca.pem").read_bytes()
+    planted = pki.make_ca(now_ns=time.time_ns()).certificate_pem
+    (founders.directory / "planted.pem").write_bytes(planted)
+    (founders.directory / "b/ca.pem").write_bytes(first_day + planted)
+    for line in ("add ../planted.pem", f"add ../planted.pem {'0' * 16}"):
+        assert "not confirmed" in founders.error_of("c", f"authority {line}")
+    assert "No such file" in founders.error_of("c", "authority add mistyped.pem")
+    assert "does not list" in founders.error_of("b", "authority end ../planted.pem")
+    assert founders.run("b", "authority add authority")["missing_signatures"] == 1
+    assert len(founders.run("c", "proposal list")["orders"]) == 2
+    founders.sign_all("c")
+    founders.run("b", "authority renew")
+    assert len(founders.run("b", "provider list")["authorities"]) == 2
+    (founders.directory / "old.pem").write_bytes(first_day)
+    assert founders.run("b", "authority end ../old.pem")["missing_signatures"] == 1
+    founders.sign_all("c")
+    until(lambda: len(founders.run("c", "provider list")["authorities"]) == 1, "the change's proof")
+    assert (founders.directory / "c/ca.pem").read_bytes() == first_day
+
+    new = (founders.directory / "b/authority/ca.pem").read_text()
+    founders.run("c", "node invite invitation.json")
+    assert new in read(founders, "../c/invitation.json").authorities.decode()
+    founders.run("c", "principal invite acme")
+    assert new in json.loads((founders.directory / "c/acme.invitation.json").read_text())["ca"]
+    file, fingerprint = founders.request("d", 2)
+    admit = f"node admit {file} {fingerprint}"
+    assert "fingerprint" not in founders.run("a", admit)
+    assert "does not trust" in founders.error_of("a", f"{admit} --authority authority")
+    assert "fingerprint" in founders.run("b", admit)
+
+
+def test_a_proof_overrules_the_order_in_which_a_cheat_completes_two_joins(founders):
+    requests = [founders.request(party, raft_id) for party, raft_id in (("d", 2), ("e", 3))]
+    for file, fingerprint in requests:
+        founders.run("b", f"node admit {file} {fingerprint}")
+    second, third = (read(founders, file) for file, _ in requests)
+    with Client.from_profile(founders.directory / "a") as client:
+        draft = client.draft()
+        for each in (third.operator_order, second.order, second.operator_order, third.order):
+            draft.add_encoded(each)
+        client.submit(draft.seal()).require_ok()
+    _, revocation = founders.run("b", "provider remove 2")["changes"]
+    assert founders.public_key("d/operator.key") in revocation
+
+
+def test_proposals_can_be_made_with_only_the_ledgers_id(founders):
+    profile = founders.directory / "b/tallystick.toml"
+    key = founders.directory / "b/operator.key"
+    with Client.from_profile(profile) as client:
+        write_key_file(key, KeyFile(client.signer.key, client.principal), replace=True)
+        setting = f'ledger_id = "{client.ledger_id.hex()}"'
+    profile.write_text(profile.read_text().replace('genesis = "genesis.bin"', setting))
+    assert founders.run("b", "rules quorum 3")["receipt"]["missing_signatures"] == 1
+    assert "none is spare" in founders.stderr
