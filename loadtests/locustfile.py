@@ -53,7 +53,7 @@ from tallystick_loadtests.swarm.directory import (  # noqa: E402
 )
 from tallystick_loadtests.swarm.empty_runs import require_requests  # noqa: E402
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool  # noqa: E402
-from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify  # noqa: E402
+from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, refresh, verify  # noqa: E402
 from tallystick_loadtests.swarm.money import BalanceChanges  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0
@@ -66,7 +66,7 @@ class Load:
         self.directory = directory
         self.singles = single_pool(directory.population)
         self.bulks = bulk_pool(directory.population)
-        self.client = SwarmClient(directory.target, gevent.sleep)
+        self.client = SwarmClient(directory.target, gevent.sleep, partial(refresh, directory))
         self.acknowledged: list[bytes] = []
         self.movements = BalanceChanges()
         self.transfers = 0

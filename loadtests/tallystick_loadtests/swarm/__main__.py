@@ -114,8 +114,15 @@ def prepare_load(
 def verify(load: Annotated[Path, typer.Argument(help="The load directory.")]) -> None:
     """Check that the test accounts have exactly the balances that Locust's transfers explain."""
     with exit_on_error("locust"):
-        count = verify_balances(LoadDirectory.open(load))
+        count = verify_balances(LoadDirectory.open(load).refreshed())
     typer.echo(f"locust: all {count:,} balances match the acknowledged transfers", err=True)
+
+
+@app.command(hidden=True)
+def refresh(load: Path, endpoints: list[str]) -> None:
+    """Update a load directory's nodes and CAs, also from these further addresses."""
+    with exit_on_error("locust"):
+        LoadDirectory.open(load).refreshed(endpoints)
 
 
 _OwnDirectory = Annotated[Path, typer.Option("--dir", help="The cluster's directory.")]

@@ -5,6 +5,7 @@ hints, and resends the same bytes until it times out. All users in a process sha
 node. Import it only after gevent has patched the standard library and gRPC.
 """
 
+import math
 import time
 from collections.abc import Callable
 from typing import Final
@@ -18,6 +19,8 @@ from tallystick_loadtests.response_counts import refused_results
 from tallystick_proto.transport import wire
 
 PATIENCE_S: Final = 10.0
+# Each refresh starts a process, so a node that stays down must not cause one for each call.
+_REFRESH_EVERY_S: Final = 5.0
 
 
 class NotAcceptedError(Exception):
@@ -31,11 +34,33 @@ class NoAnswerError(NotAcceptedError):
 class SwarmClient:
     """Submits messages to the leader, following redirects and retrying failures."""
 
-    def __init__(self, target: TargetCluster, sleep: Callable[[float], None] = time.sleep) -> None:
-        self._leader = LeaderTracker(target)
+    def __init__(
+        self,
+        target: TargetCluster,
+        sleep: Callable[[float], None] = time.sleep,
+        refresh: Callable[[str], TargetCluster] | None = None,
+    ) -> None:
+        """`refresh` returns the present nodes and CAs, given the address of a further node."""
+        self._sleep, self._refresh = sleep, refresh
+        self._refreshed_s = -math.inf
+        self._last_hint = target.endpoints[0]
+        self._use(target)
+
+    def _use(self, target: TargetCluster) -> None:
+        self._target, self._leader = target, LeaderTracker(target)
         self._credentials = grpc.ssl_channel_credentials(target.ca_pem)
         self._submits: dict[str, Submit] = {}
-        self._sleep = sleep
+
+    def _follow_changes(self) -> None:
+        """Looks for new nodes and CAs. Only one user does, while the others keep retrying."""
+        if self._refresh is None or time.perf_counter() < self._refreshed_s + _REFRESH_EVERY_S:
+            return
+        self._refreshed_s = math.inf
+        try:
+            if (target := self._refresh(self._last_hint)) != self._target:
+                self._use(target)
+        finally:
+            self._refreshed_s = time.perf_counter()
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
         """Submits a message, retrying for up to `PATIENCE_S`, and returns the response.
@@ -56,10 +81,15 @@ class SwarmClient:
                 if code not in UNDECIDED:
                     return _require_accepted(answer)
                 reason, hint = code.name, answer.leader
+                self._last_hint = (hint and hint.address) or self._last_hint
             if time.perf_counter() > give_up_s:
                 raise NoAnswerError(reason)
             if self._leader.address == address:  # no other user has switched nodes yet
                 self._sleep(self._leader.on_failure(hint))
+            if hint is None:
+                began_s = time.perf_counter()
+                self._follow_changes()
+                give_up_s += time.perf_counter() - began_s
 
     def _stub_for(self, address: str) -> Submit:
         if address not in self._submits:

@@ -5,6 +5,7 @@
     DIR/load.json            endpoints and genesis
     DIR/ca.pem               certificates to trust
     DIR/population.json      the payers and their keys
+    DIR/members.json         the proof of the ledger's changes of nodes and CAs
     DIR/told-PID.json        one process's statistics: `WorkerStats`
     DIR/acknowledged-PID     SHA-256 of the header of each acknowledged envelope, 32 bytes each
     DIR/moved-ID.json        what one run of one process paid: `money.Movements`
@@ -14,10 +15,13 @@ A Locust worker on another machine needs only a copy of the first three.
 
 import json
 import os
-from dataclasses import asdict, dataclass
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
+from tallystick import Client
+from tallystick.texts.text_files import write_text
 from tallystick_cluster.funded_principals import Population
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_loadtests.connection import TargetCluster
@@ -27,6 +31,7 @@ from tallystick_loadtests.errors import LoadNotPreparedError
 DIRECTORY_VARIABLE: Final = "TALLYSTICK_LOAD_DIR"
 _LOAD: Final = "load.json"
 _CA: Final = "ca.pem"
+_MEMBERS: Final = "members.json"
 _POPULATION: Final = "population.json"
 
 
@@ -57,9 +62,7 @@ class LoadDirectory:
     def write(cls, path: Path, target: TargetCluster, population: Population) -> Self:
         """Creates a load directory that only its owner can access."""
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        content = {"endpoints": list(target.endpoints), "genesis": target.genesis.hex()}
-        (path / _LOAD).write_text(json.dumps(content, indent=1) + "\n")
-        (path / _CA).write_bytes(target.ca_pem)
+        _write_target(path, target)
         population.write(path / _POPULATION)
         return cls(path, target, population)
 
@@ -94,6 +97,18 @@ class LoadDirectory:
             )
         return cls.open(Path(path))
 
+    def refreshed(self, more_endpoints: Sequence[str] = ()) -> Self:
+        """Saves the ledger's present nodes and CAs, and returns the directory with them.
+
+        Do not call this under gevent, because it uses the SDK.
+        """
+        old, endpoints = self.target, (*more_endpoints, *self.target.endpoints)
+        with Client(endpoints, old.genesis, tls=old.ca_pem, members=self.path / _MEMBERS) as client:
+            ca_pem = client.proofs.authorities() or old.ca_pem
+            target = TargetCluster(client.endpoints, ca_pem, old.genesis)
+        _write_target(self.path, target)
+        return replace(self, target=target)
+
     def write_stats(self, told: WorkerStats, acknowledged: list[bytes]) -> None:
         """Writes this process's statistics and acknowledged header digests."""
         (self.path / f"told-{os.getpid()}.json").write_text(json.dumps(asdict(told)))
@@ -110,3 +125,9 @@ class LoadDirectory:
             content = path.read_bytes()
             digests += [content[at : at + HASH_BYTES] for at in range(0, len(content), HASH_BYTES)]
         return digests
+
+
+def _write_target(path: Path, target: TargetCluster) -> None:
+    content = {"endpoints": list(target.endpoints), "genesis": target.genesis.hex()}
+    write_text(path / _CA, target.ca_pem.decode())
+    write_text(path / _LOAD, json.dumps(content, indent=1) + "\n")

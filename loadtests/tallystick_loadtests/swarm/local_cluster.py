@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from tallystick_loadtests.connection import TargetCluster
 from tallystick_loadtests.errors import SetupFailedError
 from tallystick_loadtests.swarm.directory import LoadDirectory
 
@@ -69,6 +70,12 @@ class TemporaryLoad:
 def verify(load: LoadDirectory) -> int:
     """Checks the balances of a load directory's accounts, and returns the check's exit code."""
     return _command("verify", load.path)
+
+
+def refresh(load: LoadDirectory, address: str) -> TargetCluster:
+    """Returns the ledger's present nodes and CAs. `address` is a further node to ask."""
+    _command("refresh", load.path, address)
+    return LoadDirectory.open(load.path).target
 
 
 def _command(*arguments: str | Path) -> int:

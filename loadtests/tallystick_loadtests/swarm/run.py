@@ -19,7 +19,6 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.errors import TallystickError
-from tallystick.profile import load_profile
 from tallystick_cluster.funded_principals import plan_population
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
@@ -126,8 +125,8 @@ def prepare_ledger(
         SetupFailedError: The profile is unsuitable, or the accounts could not be created.
     """
     try:
-        ca_pem = load_profile(profile).trusted()
         with Client.from_profile(profile, key=key) as client:
+            ca_pem = client.proofs.authorities()
             if ca_pem is None or client.genesis is None:
                 raise SetupFailedError(f"the profile {profile} must set ca and genesis")
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
