@@ -77,6 +77,7 @@ nav:
       - guides/statements.md
       - guides/proofs.md
   - Operate:
+      - guides/first-year.md
       - operations/deploy.md
       - operations/shop.md
       - operations/gateway-database.md

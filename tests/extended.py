@@ -17,6 +17,7 @@ _FULL_SIZES: Final = (
     "cluster/test_dev.py::test_providers_are_paid",  # CI has cluster/test_hub_guide.py
     "cluster/test_dev.py::test_sample_traffic",
     "cluster/test_economy.py",
+    "cluster/test_first_year.py::*[ef-150]",
     "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
     "cluster/test_kills.py::test_sdk_receipts*[6-3]",
     "cluster/test_operator_campaign.py::test_backups_recovery_and_payments_work_after_every",

@@ -28,13 +28,16 @@ def publish(network, url):
 
 
 def add_node(guide, network, seller, host):
-    seller.succeed(guide.line("node invite"))
-    shutil.move(seller.shop / "invitation.json", host.home)
-    join = guide.line("node join").replace("node2.example.org", network.addresses[host.home.name])
-    joined = json.loads(host.succeed(f"{join} --json"))
-    shutil.copy(host.home / "node/joining.json", seller.shop)
-    seller.succeed(guide.line("node admit").replace("FINGERPRINT", joined["fingerprint"]))
-    shutil.copy(seller.shop / "joining.json", host.home / "node")
+    shutil.copy(seller.shop / "genesis.bin", host.home)
+    raft_id = json.loads(seller.succeed("provider list --json"))["next_raft_id"]
+    request = guide.line("node request").replace("--raft-id 2", f"--raft-id {raft_id}")
+    request = request.replace("node2.example.org", network.addresses[host.home.name])
+    joined = json.loads(host.succeed(f"{request} --json"))
+    shutil.copy(host.home / "node/request.json", seller.shop)
+    admit = guide.line("node admit").replace("FINGERPRINT", joined["fingerprint"])
+    approved = json.loads(seller.succeed(f"{admit} --json"))
+    shutil.copy(seller.shop / "request.json", host.home)
+    host.succeed(guide.line("node install").replace("FINGERPRINT", approved["fingerprint"]))
     words = guide.line("node run").split()
     network.start(host.home.name, "env", "-C", host.home, TALLYSTICK, *words)
 
