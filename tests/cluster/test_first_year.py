@@ -104,11 +104,15 @@ class Group:
                     client.orders()
 
     def restore(self, backup: str, place: str = "") -> None:
-        """The last two providers decide, and each provider creates its node."""
+        """The last two providers decide, and each provider creates its node.
+
+        A rehearsal goes without the profile, through which the command would find the live nodes.
+        """
+        command = f"{'env -u TALLYSTICK_PROFILE ' if place else ''}tallystick restore {backup}"
         for name in self.present[-2:]:
-            self.parties[name].run(f"tallystick restore {backup} --decide --yes -k operator.key")
+            self.parties[name].run(f"{command} --decide --yes -k operator.key")
         for party in map(self.parties.__getitem__, self.present):
-            party.run(f"tallystick restore {backup} {place}{party.node.name} --keep keep")
+            party.run(f"{command} {place}{party.node.name} --keep keep")
 
 
 def keys_in(home: Path):
