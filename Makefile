@@ -27,7 +27,7 @@ export PYO3_PYTHON := $(CURDIR)/$(BIN)/python
 TOOLS_STAMP := $(VENV)/.stamp-tools
 CORE_STAMP := $(VENV)/.stamp-core-$(CARGO_PROFILE)
 BUILD_STAMP := $(VENV)/.stamp-build
-CORE_SOURCES := setup.py $(wildcard core/Cargo.*) $(shell find core/src -name '*.rs')
+CORE_SOURCES := setup.py $(wildcard core/Cargo.*) $(shell find core/src core/server -type f)
 
 # Same condition as in setup.py.
 QUICK_SIGNING = $(shell printf 'cargo 1.89\n%s\n' "$$(cargo --version)" | \
@@ -338,9 +338,10 @@ lint-python:
 
 .PHONY: lint-rust
 lint-rust:
-	@cd core && cargo fmt --check
+	@cd core && cargo fmt --all --check
 	@cd core && $(ALONE) cargo clippy --quiet --all-targets --no-default-features -- -D warnings
-	@cd core && $(ALONE) cargo clippy --quiet --features python$(QUICK_SIGNING) -- -D warnings
+	@cd core && $(ALONE) cargo clippy --quiet --workspace --features python$(QUICK_SIGNING) \
+		-- -D warnings
 
 .PHONY: check
 check: lint test
@@ -394,7 +395,7 @@ docs: build
 fmt: build
 	@$(BIN)/ruff format --quiet
 	@$(BIN)/ruff check --quiet --fix
-	@cd core && cargo fmt
+	@cd core && cargo fmt --all
 
 # Pins the newest versions that pyproject.toml allows.
 .PHONY: constraints

@@ -33,6 +33,7 @@ mod python {
         crate::admission::register(m)?;
         crate::kernel::register(m)?;
         crate::history::register(m)?;
+        tallystick_server::register(m)?;
         m.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
+from typing import Any, cast
 
 import structlog
 from grpc_health.v1 import health, health_pb2_grpc
@@ -35,7 +36,7 @@ from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.clients.changes_service import ChangesService
 from tallystick_node.clients.direct_connections import DirectConnections
-from tallystick_node.clients.grpc_server import create_client_server
+from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.clients.health import Health, LastBackup
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.idempotency_service import IdempotencyService
@@ -62,7 +63,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import NodeMetrics, serve_metrics
 from tallystick_node.peers.certificates import (
-    server_credentials,
+    client_port_certificate,
     trusted_authorities,
     watch_certificate,
 )
@@ -378,7 +379,7 @@ class Node:
 
     async def _serve(self) -> None:
         """Starts the client gRPC server, the direct TLS listener and the metrics server."""
-        self.server = create_client_server(self.connections, self.metrics.count_refusal)
+        self.server = ClientServer(self.connections, self.metrics.count_refusal)
         self.links = DirectConnections(self.identity, self.pipeline)
         self.authenticator = Authenticator(
             ledger_id=LedgerId(self.identity.ledger_id),
@@ -434,24 +435,23 @@ class Node:
             MonitoringService(*common, health=self.health),
         )
         self.server.add_generic_rpc_handlers(tuple(each.handler() for each in services))
-        health_pb2_grpc.add_HealthServicer_to_server(self.health, self.server)
+        health_pb2_grpc.add_HealthServicer_to_server(self.health, cast("Any", self.server))
         await self.health.start()
         if self.config.reflection:
             enable_reflection(self.server)
-        await self._listen()
+        self._listen()
 
-    async def _listen(self) -> None:
-        credentials = server_credentials(self.identity, require_client_auth=False)
+    def _listen(self) -> None:
+        certificate = client_port_certificate(self.identity)
         try:
-            self.server.add_secure_port(self.config.listen_client, credentials)
-        except RuntimeError as error:  # grpc has no specific exception for a failed bind
+            self.server.listen(self.config.listen_client, certificate)
+        except OSError as error:
             raise AddressTakenError("listen_client", self.config.listen_client) from error
         if self.config.direct_address:
             try:
                 self.links.open(self.config.direct_address)
             except OSError as error:
                 raise AddressTakenError("listen_links", self.config.direct_address) from error
-        await self.server.start()
         if self.config.listen_metrics is not None:
             serve_metrics(self.metrics, self.config.listen_metrics, self.health.check_from_thread)
             self.health.start_checks()

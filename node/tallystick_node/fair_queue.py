@@ -137,6 +137,11 @@ class _ReputationEntry:
     struck_s: float = 0.0
 
 
+def connection_name(host: str, port: int) -> str:
+    """Returns the name under which a client's connection is tracked, in gRPC's peer syntax."""
+    return f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"
+
+
 @lru_cache(maxsize=MAX_TRACKED_CONNECTIONS)
 def parse_host(connection: str) -> str:
     """Returns the host of a gRPC peer name. IPv6 addresses are grouped by /64.

@@ -297,11 +297,6 @@ GROUP_WAIT_ABOVE: Final = 3
 GROUP_WAIT_COMMITS: Final = 2
 GROUP_WAIT_S: Final = 0.005
 GROUP_WAIT_LONGEST_S: Final = 0.025
-# If this many connections make unary calls within one period, a block for each call would take most
-# of the leader's time. Groups then wait longer, for about 30 calls.
-MANY_UNARY_CALLERS: Final = 12
-UNARY_CALLERS_PERIOD_S: Final = 0.025
-UNARY_CALLERS_WAIT_S: Final = 0.012
 # Messages queued behind an uncommitted group are verified anyway after this time or size, so that
 # bad signatures are reported promptly and verification keeps ahead of bulk load.
 UNCOMMITTED_WAIT_S: Final = 0.05
@@ -422,44 +417,17 @@ CLIENT_KEEPALIVE_TIMEOUT_MS: Final = 20_000
 # Clients may ping this often, also between calls. Those that ping more are disconnected.
 CLIENT_PING_INTERVAL_MS: Final = 10_000
 # Call metadata. A read token takes a few hundred bytes.
-MAX_METADATA_BYTES: Final = 8 * _KIB
-# The flow control window of an unread stream. gRPC widens it for the message being read, so a
-# larger one only lets clients fill memory (measured: 16 MiB let 60 streams hold 940 MiB, at 1.2
-# GiB/s; this value reaches 2 GiB/s).
-UNREAD_STREAM_BYTES: Final = 64 * _KIB
-# New calls that wait inside gRPC for the event loop, each with at most one unread window. Beyond
-# this, gRPC cancels calls whoever sent them. Its default of 1,000 is below `MAX_OPEN_CALLS`, so one
-# host's burst would cancel other hosts' calls before its own quota applied.
+MAX_METADATA_BYTES: Final = 16 * _KIB
+# A Submit message plus overhead and headroom. A call buffers at most this much unread input.
+MAX_REQUEST_BYTES: Final = MAX_BLOCK_BODY_BYTES + 4 * _KIB
+# New calls that may wait for the event loop, which applies the quotas, and the bytes that are read
+# from a connection meanwhile. Beyond these, reading pauses. The number exceeds `MAX_OPEN_CALLS`, so
+# that one host's burst meets its own quota before it delays other hosts.
 MAX_PENDING_CALLS: Final = 8_192
-CLIENT_SERVER_OPTIONS: Final = (
-    # A Submit message plus overhead and headroom. gRPC's limit is only a backstop.
-    ("grpc.max_receive_message_length", MAX_BLOCK_BODY_BYTES + 4 * _KIB),
-    ("grpc.max_send_message_length", 16 * _MIB),
-    ("grpc.max_metadata_size", MAX_METADATA_BYTES),
-    ("grpc.absolute_max_metadata_size", 2 * MAX_METADATA_BYTES),
-    ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
-    ("grpc.max_concurrent_streams", MAX_CONNECTION_STREAMS),
-    # This feature also counts calls that just ended, and so resets legitimate ones. Per-connection
-    # quotas bound the cost of calls instead (clients/grpc_server.py).
-    ("grpc.http.overload_protection", 0),
-    ("grpc.server.max_pending_requests", MAX_PENDING_CALLS),
-    ("grpc.server.max_pending_requests_hard_limit", MAX_PENDING_CALLS),
-    ("grpc.server_handshake_timeout_ms", HANDSHAKE_TIMEOUT_MS),
-    ("grpc.max_connection_idle_ms", IDLE_CONNECTION_MS),
-    ("grpc.max_connection_age_ms", MAX_CONNECTION_AGE_MS),
-    ("grpc.max_connection_age_grace_ms", CONNECTION_GRACE_MS),
-    ("grpc.keepalive_time_ms", CLIENT_KEEPALIVE_MS),
-    ("grpc.keepalive_timeout_ms", CLIENT_KEEPALIVE_TIMEOUT_MS),
-    ("grpc.http2.ping_timeout_ms", CLIENT_KEEPALIVE_TIMEOUT_MS),  # the option that gRPC honors
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.min_ping_interval_without_data_ms", CLIENT_PING_INTERVAL_MS),
-    ("grpc.http2.max_frame_size", 1 * _MIB),
-    ("grpc.http2.lookahead_bytes", UNREAD_STREAM_BYTES),
-    ("grpc.http2.write_buffer_size", 1 * _MIB),
-    ("grpc.http2.bdp_probe", 0),
-    # Otherwise two processes could share the port, each getting half of the clients.
-    ("grpc.so_reuseport", 0),
-)
+MAX_PENDING_BYTES: Final = 64 * _KIB
+# A stream's handler waits for the client after writing this much. A small response counts for more.
+MAX_UNCONFIRMED_BYTES: Final = 64 * _KIB
+MIN_RESPONSE_CHARGE_BYTES: Final = 256
 # Close a direct connection whose client leaves this many bytes of responses unread.
 MAX_UNTAKEN_BYTES: Final = 256 * _KIB
 # Timeout for a request to arrive. Even a slow network delivers 1 MiB in this time.
@@ -575,8 +543,6 @@ MAX_TRACKED_CONNECTIONS: Final = 65_536
 MAX_OPEN_CALLS: Final = 2_048
 # Rejected calls that are read first, to respond with OVERLOADED. Each uses up to 1 MiB.
 MAX_TURNED_AWAY: Final = 64
-# gRPC's own limit on concurrent calls, with headroom for those about to be rejected.
-MAX_CONCURRENT_CALLS: Final = 8_192
 # End a stream whose client takes longer than this to read a response.
 ANSWER_WRITE_TIMEOUT_S: Final = 20.0
 

@@ -19,8 +19,14 @@ _ANY_HOST: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - as the opera
 class Listener:
     """Accepts TCP connections. Use only on the event loop."""
 
-    def __init__(self, take: Callable[[socket.socket, str], None]) -> None:
-        """Calls `take` with each accepted non-blocking socket and its remote host."""
+    def __init__(
+        self, take: Callable[[socket.socket, str], None], *, waits_for_data: bool = True
+    ) -> None:
+        """Calls `take` with each accepted non-blocking socket and its remote host.
+
+        With `waits_for_data`, the OS holds back a silent connection for a few seconds.
+        """
+        self._waits_for_data = waits_for_data
         self._take = take
         self._listening: list[socket.socket] = []
 
@@ -32,6 +38,8 @@ class Listener:
         """
         self._listening = listen(address)
         for each in self._listening:
+            if not self._waits_for_data:
+                each.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 0)
             self._start_accepting(each)
         port: int = self._listening[0].getsockname()[1]
         return port
@@ -41,6 +49,7 @@ class Listener:
         for each in self._listening:
             asyncio.get_running_loop().remove_reader(each)
             each.close()
+        self._listening = []
 
     def _start_accepting(self, listening: socket.socket) -> None:
         if listening.fileno() >= 0:

@@ -18,6 +18,11 @@ END_STREAM, ACK, END_HEADERS = 1, 1, 4
 INITIAL_WINDOW_SIZE: Final = 4
 FRAME_BYTES: Final = 16_384
 _HEAD: Final = struct.Struct(">BHBBI")
+# The shortest codes of RFC 7541, appendix B.
+_HUFFMAN: Final = {
+    **{each: f"{code:05b}" for code, each in enumerate("012aceiost")},
+    **{each: f"{code:06b}" for code, each in enumerate(" %-./3456789=A_bdfghlmnpru", 20)},
+}
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -29,6 +34,13 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
 def literal(name: str, value: str) -> bytes:
     """A header field as a literal without indexing (RFC 7541, section 6.2.2)."""
     return b"\x00" + bytes([len(name)]) + name.encode() + bytes([len(value)]) + value.encode()
+
+
+def huffman_prefix(text: str) -> bytes:
+    """Returns how a compressed header value that starts with `text` begins."""
+    bits = "".join(_HUFFMAN[each] for each in text)
+    size = len(bits) // 8
+    return int(bits[: 8 * size], 2).to_bytes(size)
 
 
 def grpc_message(content: bytes) -> bytes:
@@ -96,8 +108,8 @@ class RawConnection:
         """Sends raw bytes."""
         self.socket.sendall(content)
 
-    def call(self, stream: int, path: str) -> None:
-        """Opens a call by sending its headers, without a request body."""
+    def call(self, stream: int, path: str, *extra: tuple[str, str]) -> None:
+        """Opens a call by sending its headers, without a request body. `extra` adds to them."""
         fields = (
             (":method", "POST"),
             (":scheme", "https"),
@@ -106,7 +118,7 @@ class RawConnection:
             ("te", "trailers"),
             ("content-type", "application/grpc"),
         )
-        block = b"".join(literal(name, value) for name, value in fields)
+        block = b"".join(literal(*field) for field in dict(fields + extra).items())
         self.send(frame(HEADERS, END_HEADERS, stream, block))
 
     def data(self, stream: int, content: bytes, *, patience_s: float) -> int:

@@ -9,12 +9,11 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from grpc import aio
 from tests.client.fake_node import make_genesis
 
 from tallystick_ledger.config.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
 from tallystick_node import metrics, process_setup
-from tallystick_node.clients.grpc_server import create_client_server
+from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
 from tallystick_node.fair_queue import ConnectionTable
@@ -290,10 +289,7 @@ def test_connection_limits_scale_with_open_file_limit(
     monkeypatch: pytest.MonkeyPatch, files: int, connections: int, links: int
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))
-    server_options: dict[str, object] = {}
-    monkeypatch.setattr(aio, "server", lambda **given: server_options.update(given["options"]))
-    create_client_server(ConnectionTable())
-    assert server_options["grpc.max_allowed_incoming_connections"] == connections
+    assert ClientServer(ConnectionTable())._max_connections == connections
     assert max_direct_connections() == links
 
 

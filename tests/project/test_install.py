@@ -132,7 +132,8 @@ def place(
     made.run(*made.pip, "install", "-q", "--no-compile", f"tallystick[{made.extras}] @ {source}")
     if request.param == "git":  # or cargo confuses the commit's core with the working tree's
         manifest = str(repository_root / "core/Cargo.toml")
-        made.run("cargo", "clean", "--manifest-path", manifest, "--package", "tallystick_core")
+        packages = "--package=tallystick_core", "--package=tallystick_server"
+        made.run("cargo", "clean", "--manifest-path", manifest, *packages)
     yield made
     made.run("tallystick", "cluster", "down")
 

@@ -182,6 +182,7 @@ def test_sdist_contains_the_rust_build_inputs(source: Path, build: Build, tmp_pa
     with tarfile.open(source / "dist" / built.stdout.splitlines()[-1]) as archive:
         held = {name.partition("/")[2] for name in archive.getnames()}
     rust = {str(path.relative_to(source)) for path in source.glob("core/src/**/*.rs")}
+    rust |= {"core/server/Cargo.toml", "core/server/src/lib.rs"}
     assert rust | {"core/Cargo.lock", "core/benches/kernel.rs", "setup.py"} <= held
 
 

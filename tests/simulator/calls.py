@@ -1,22 +1,32 @@
 """A gRPC client and server that communicate over the simulated network.
 
-`Server` replaces `grpc.aio.server` and runs a node's real handlers through its interceptor.
+`Server` is a node's real `ClientServer` on a simulated transport.
 `Channel` replaces the SDK's channel. They exchange serialised messages, so both ends encode and
 decode as usual. A call fails when the node's process exits. A call whose messages are lost gets no
 response and ends at its deadline.
 """
 
 import asyncio
+import itertools
+from base64 import b64encode
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextvars import Context, copy_context
-from dataclasses import dataclass
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 import grpc
 import grpc.aio
 from tests.simulator.network import CLIENT, Network
 from tests.simulator.virtual_loop import Process
+
+from tallystick_node.clients.grpc_server import (
+    CLOSED,
+    END_OF_INPUT,
+    MESSAGE,
+    OPENED,
+    WRITTEN,
+    ClientServer,
+)
 
 EOF: Final = grpc.aio.EOF
 Status = tuple[grpc.StatusCode, str, Any]
@@ -27,16 +37,6 @@ def rpc_error(code: grpc.StatusCode, details: str, trailing: Any = ()) -> grpc.a
     """Builds an error as gRPC would raise it."""
     metadata = grpc.aio.Metadata(*trailing)
     return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), metadata, details)
-
-
-class _AbortError(grpc.aio.AbortError):
-    """Unwinds a handler after it has set its call's status."""
-
-
-@dataclass(frozen=True)
-class _Details:
-    method: str
-    invocation_metadata: Any = ()
 
 
 class _Inbox:
@@ -109,7 +109,7 @@ class Call:
     def send(self, request: Any) -> None:
         if (served := self._there) is not None:
             message = self._encode(request)
-            self._way.carry(lambda: served.requests.put(message), served.context)
+            self._way.carry(lambda: served.receive(MESSAGE, message), served.context)
 
     async def write(self, request: Any) -> None:
         if self.done():
@@ -118,7 +118,7 @@ class Call:
 
     async def done_writing(self) -> None:
         if (served := self._there) is not None:
-            self._way.carry(lambda: served.requests.end(_OK), served.context)
+            self._way.carry(lambda: served.receive(END_OF_INPUT), served.context)
 
     async def initial_metadata(self) -> Any:
         return self._inbox.metadata
@@ -178,132 +178,112 @@ class _Answered:
 
 
 class _Served:
-    """The node's side of a call, which also serves as the servicer context."""
+    """The node's side of a call, which reports the client's actions as the transport's events."""
 
     def __init__(
         self, server: "Server", path: str, metadata: Any, answers: _Inbox, client: Context
     ) -> None:
         self._server = server
         self._path = path
-        self._metadata = tuple(metadata or ())
+        self._headers = [(name, b64encode(value)) for name, value in metadata or ()]
         self._answers = answers
         self._client = client
         self._way = server.network.way(server.place, CLIENT)
-        self._task: asyncio.Task[None] | None = None
-        self.requests = _Inbox()
         self.context = server.process.context
-        server.calls[self] = False  # it may fail before it reaches the node
+        self.number = next(server.numbers)
+        server.calls[self.number] = self  # it may fail before it reaches the node
 
     def begin(self) -> None:
-        self._server.calls[self] = True
-        self._task = asyncio.get_running_loop().create_task(self._run())
+        if self._server.serves:
+            self.receive(OPENED, ("ipv4:192.0.2.1:5000", self._path, self._headers))
+        else:
+            self.end((grpc.StatusCode.UNAVAILABLE, "the server is stopping", ()))
+
+    def receive(self, kind: int, value: object = None) -> None:
+        self._server.dispatch([(kind, self.number, value)])
 
     def cancel(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        self._server.calls.pop(self.number, None)
+        self.receive(CLOSED, 0)
+
+    def send_headers(self, metadata: Any) -> None:
+        self._way.carry(lambda: setattr(self._answers, "metadata", metadata), self._client)
+
+    def send(self, message: bytes) -> None:
+        self._way.carry(lambda: self._answers.put(message), self._client)
 
     def end(self, status: Status) -> None:
         """Sends the call's final status to the client."""
-        self._server.calls.pop(self, None)
+        self._server.calls.pop(self.number, None)
         self._way.carry(lambda: self._answers.end(status), self._client)
 
-    def break_off(self) -> None:
-        """Fails the call because the node's process has exited."""
-        self.end((grpc.StatusCode.UNAVAILABLE, "connection reset", ()))
 
-    async def _run(self) -> None:
-        status: Status = _OK
-        try:
-            handler = await self._server.handler(_Details(self._path, self._metadata))
-            if handler is None:
-                await self.abort(grpc.StatusCode.UNIMPLEMENTED, "no such method")
-            self._encode = handler.response_serializer or bytes
-            self._decode = handler.request_deserializer or bytes
-            if handler.response_streaming:
-                await handler.stream_stream(None, self)
-            else:
-                await self.write(await handler.stream_unary(None, self))
-        except _AbortError as error:
-            status = error.args[0]
-        except asyncio.CancelledError:
-            status = (grpc.StatusCode.CANCELLED, "cancelled", ())
-        self.end(status)
+class _Transport:
+    """Stands in for `GrpcTransport`, without flow control."""
 
-    # -- as gRPC's ServicerContext -----------------------------------------------------------------
+    def __init__(self, calls: dict[int, _Served]) -> None:
+        self._calls = calls
 
-    def peer(self) -> str:
-        return "ipv4:192.0.2.1:5000"
+    def read(self, call: int) -> None:
+        """Does nothing, because each message is delivered as it arrives."""
 
-    def invocation_metadata(self) -> tuple[tuple[str, Any], ...]:
-        return self._metadata
+    def send_headers(self, call: int, metadata: Any) -> None:
+        if served := self._calls.get(call):
+            served.send_headers(metadata)
 
-    async def read(self) -> Any:
-        message = await self.requests.get()
-        return EOF if message is None else self._decode(message)
+    def respond(self, call: int, message: bytes) -> None:
+        if served := self._calls.get(call):
+            served.send(message)
 
-    async def send_initial_metadata(self, metadata: Any) -> None:
-        self._way.carry(lambda: setattr(self._answers, "metadata", metadata), self._client)
+    def write(self, call: int, message: bytes, *, confirm: bool) -> None:
+        self.respond(call, message)
+        if confirm and (served := self._calls.get(call)):
+            asyncio.get_running_loop().call_soon(served.receive, WRITTEN)
 
-    async def write(self, response: Any) -> None:
-        message = self._encode(response)
-        self._way.carry(lambda: self._answers.put(message), self._client)
+    def finish(self, call: int, code: int, message: str, metadata: Any) -> None:
+        if served := self._calls.get(call):
+            status = next(each for each in grpc.StatusCode if each.value[0] == code)
+            served.end((status, message, metadata))
+            asyncio.get_running_loop().call_soon(served.cancel)
 
-    async def abort(self, code: grpc.StatusCode, details: str = "", trailing: Any = ()) -> NoReturn:
-        self.code = lambda: code
-        raise _AbortError((code, details, trailing))
+    def flush(self) -> None:
+        """Does nothing, because commands take effect at once."""
 
 
-class Server:
-    """Stands in for `grpc.aio.server`."""
+class Server(ClientServer):
+    """A client port on the simulated network."""
 
-    def __init__(self, network: Network, place: int, interceptors: Sequence[Any]) -> None:
+    def __init__(self, network: Network, place: int, *arguments: Any) -> None:
+        super().__init__(*arguments)
         self.network = network
         self.place = place
-        self._interceptors = interceptors
-        self._services: list[grpc.GenericRpcHandler[Any, Any]] = []
-        self.calls: dict[_Served, bool] = {}  # whether each has started here
+        self.numbers = itertools.count()
+        self.calls: dict[int, _Served] = {}
+        self._transport = _Transport(self.calls)
         process = Process.current()
         if process is None:
             raise RuntimeError("a server belongs to a process")
         self.process = process
         self.serves = False
 
-    def add_generic_rpc_handlers(self, handlers: Sequence[Any]) -> None:
-        self._services += handlers
-
-    def add_registered_method_handlers(self, name: str, handlers: object) -> None:
-        """Registers the same handlers again, as gRPC does for faster lookup."""
-
-    def add_secure_port(self, address: str, credentials: object) -> int:
-        del credentials
-        return int(address.rpartition(":")[2])
-
-    async def start(self) -> None:
+    def listen(self, *_: object) -> int:
         self.serves = True
+        return 0
 
-    async def stop(self, grace: float | None) -> None:
+    async def stop(self, grace_s: float) -> None:
         self.serves = False
-        if grace and any(self.calls.values()):
-            await asyncio.sleep(grace)
-        for call in list(self.calls):
+        if self._calls:
+            await asyncio.sleep(grace_s)
+        calls = list(self.calls.values())
+        self.break_off()
+        for call in calls:
             call.cancel()
 
     def break_off(self) -> None:
-        """Fails all open calls because the process has exited."""
+        """Fails all open calls because their connections have closed."""
         self.serves = False
-        for call in list(self.calls):
-            call.break_off()
-
-    async def handler(self, details: _Details) -> Any:
-        """Looks up a method's handler as gRPC does."""
-
-        async def find(details: Any) -> Any:
-            found = (service.service(details) for service in self._services)
-            return next((each for each in found if each is not None), None)
-
-        for interceptor in self._interceptors:
-            return await interceptor.intercept_service(find, details)
-        return await find(details)
+        for call in list(self.calls.values()):
+            call.end((grpc.StatusCode.UNAVAILABLE, "connection reset", ()))
 
 
 class Channel:

@@ -22,7 +22,6 @@ from types import SimpleNamespace
 from typing import Any, Final, NoReturn
 from unittest.mock import patch
 
-import grpc.aio
 from tests.simulator.archive import SimArchive
 from tests.simulator.calls import Channel, Server
 from tests.simulator.checks import Checks
@@ -241,8 +240,8 @@ class Simulation:
         self.seen["links"] += 1
         return link
 
-    def _serve(self, *, interceptors: Any = (), **_: object) -> Server:
-        return Server(self.network, self._current().raft_id, interceptors)
+    def _serve(self, *arguments: Any) -> Server:
+        return Server(self.network, self._current().raft_id, *arguments)
 
     # -- system calls of nodes ---------------------------------------------------------------------
 
@@ -282,7 +281,7 @@ class Simulation:
                 (fatal_errors, "os", system),
                 (fatal_errors, "sys", stderr),
                 (disk_space, "os", statvfs),
-                (grpc.aio, "server", self._serve),
+                (app, "ClientServer", self._serve),
                 (sdk_nodes, "dial", self._dial),
                 (sdk_nodes, "open_link", self._open_link),
                 (direct_connections, "Listener", Listener),
@@ -295,7 +294,7 @@ class Simulation:
                 (direct_connections, "start_tls", secure),
                 (old_log, "open_location", lambda *_: self.archive),
                 (table_file, "_CACHED_CHUNKS", 0),  # the nodes would share the cache
-                (app, "server_credentials", lambda *_, **__: None),
+                (app, "client_port_certificate", lambda _: None),
                 (app, "watch_certificate", lambda _: asyncio.Event().wait()),
             ):
                 stack.enter_context(patch.object(where, name, what))

@@ -33,6 +33,8 @@ from tallystick_core._sealing import Sealer as Sealer
 from tallystick_core._sealing import Sealing as Sealing
 from tallystick_core._sealing import SealingThread as SealingThread
 from tallystick_core._sealing import seal_all as seal_all
+from tallystick_core._server import GrpcTransport as GrpcTransport
+from tallystick_core._server import ServerCertificate as ServerCertificate
 from tallystick_core._tree import short_sha256 as short_sha256
 from tallystick_core._tree import tree_inclusion_paths as tree_inclusion_paths
 from tallystick_core._tree import tree_lanes as tree_lanes

@@ -27,7 +27,7 @@ from typing import Final
 import structlog
 
 from tallystick_node.clients.stream_window import StreamWindow
-from tallystick_node.fair_queue import SharedCapacity
+from tallystick_node.fair_queue import SharedCapacity, connection_name
 from tallystick_node.limits import (
     HANDSHAKE_TIMEOUT_MS,
     MAX_CONNECTION_AGE_MS,
@@ -108,7 +108,7 @@ class DirectConnections:
         except OSError:  # the client has already disconnected
             connection.close()
             return
-        name = f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"
+        name = connection_name(host, port)
         if not self._room.try_acquire(name, 1):
             connection.close()
             return

@@ -1,213 +1,309 @@
 """The client-facing gRPC server, with per-connection limits and timeouts.
 
-gRPC accepts a call once its headers arrive, and then waits indefinitely for the request. A client
-that sends nothing, sends very slowly or never reads responses could hold calls open forever.
-`CallLimits` therefore wraps every handler on the port, including health and any service added
-later:
+The transport (`core/server`) speaks TLS and HTTP/2 on a thread of its own. It enforces the limits
+in `TransportLimits`, deadlines and cancellation, and hands over its events in batches. This module
+accepts the connections, and runs each call's handler in a task. These rules apply to every handler,
+including health and any service added later:
 
-1. A call counts against its connection's share of `MAX_OPEN_CALLS` (fair_queue.py). Above the
-   share, Submit responds with OVERLOADED, which tells the client that nothing was proposed, so no
-   lookup is needed. That requires reading the request, so at most `MAX_TURNED_AWAY` calls get this
-   response at once. All others fail unread with RESOURCE_EXHAUSTED and a delay in
-   `grpc-retry-pushback-ms`.
+1. A call counts against its connection's share of `MAX_OPEN_CALLS` (fair_queue.py), until its
+   response has reached the socket. Above the share, Submit responds with OVERLOADED, which tells
+   the client that nothing was proposed, so no lookup is needed. That requires reading the request,
+   so at most `MAX_TURNED_AWAY` calls get this response at once. All others fail unread with
+   RESOURCE_EXHAUSTED and a delay in `grpc-retry-pushback-ms`.
 2. Calls on a blocked connection wait `BARRED_DELAY_S` and fail with PERMISSION_DENIED. Failing
    immediately would allow retries at full speed.
-3. A unary request must arrive within `REQUEST_TIMEOUT_S`. To enforce this, it is read here as a
-   stream of one message, which is identical on the wire. A malformed request is INVALID_ARGUMENT.
+3. A unary request must arrive within `REQUEST_TIMEOUT_S`. A malformed request is INVALID_ARGUMENT.
 4. The client must read each streamed response within `ANSWER_WRITE_TIMEOUT_S`, or the call ends
    after that response. No call outlives its connection, which lasts at most
    `MAX_CONNECTION_AGE_MS`.
+5. A handler's task is cancelled when its call is cancelled or expires.
 
 Client-streaming handlers read their own requests and apply their own idle timeouts.
 """
 
 import asyncio
 import inspect
-import time
-from collections.abc import Awaitable, Callable
+import socket
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Final, TypeAlias, cast
 
 import grpc
+import structlog
 from google.protobuf.message import DecodeError
 from grpc import aio
+from tallystick_core import GrpcTransport, ServerCertificate
 
 from tallystick_ledger.codes import Code
+from tallystick_node import limits
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.authentication import abort
-from tallystick_node.fair_queue import ConnectionTable
+from tallystick_node.clients.grpc_call import Call, CallAbortedError, Handler, Metadata
+from tallystick_node.fair_queue import ConnectionTable, connection_name
+from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import (
-    ANSWER_WRITE_TIMEOUT_S,
     BARRED_DELAY_S,
-    CLIENT_SERVER_OPTIONS,
-    MAX_CONCURRENT_CALLS,
     MAX_TURNED_AWAY,
     REQUEST_TIMEOUT_S,
     RETRY_AFTER_MS,
 )
+from tallystick_node.listener import Listener
 from tallystick_node.process_setup import max_client_connections
 from tallystick_node.writing.responses import reject_message
-from tallystick_proto.transport.wire import SUBMIT_METHOD, SubmitResponse, WireError
+from tallystick_proto.transport.wire import SUBMIT_METHOD, WireError
 
-Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Context: TypeAlias = "aio.ServicerContext[Any, Any]"
-Work = Callable[..., Any]
-"""An RPC handler, which returns an awaitable or an async generator."""
 OnRefused: TypeAlias = Callable[[grpc.StatusCode], None]
 """Called with the status of each call that the node ends with an error or turns away."""
 
 PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
-_CONNECTIONS_OPTION: Final = "grpc.max_allowed_incoming_connections"
+# The kinds of the transport's events.
+OPENED, MESSAGE, COMPRESSED_MESSAGE, END_OF_INPUT, WRITTEN, CLOSED, DISCONNECTED = range(7)
+_STATUS_CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
+
+_log = structlog.get_logger(__name__)
 
 
-def create_client_server(
-    connections: ConnectionTable, on_refused: OnRefused = lambda _: None
-) -> aio.Server:
-    """Creates the client-facing gRPC server, with call and connection limits.
+@dataclass(frozen=True)
+class TransportLimits:
+    """The limits that the transport enforces. `tallystick_core._server` describes them."""
 
-    `connections` is shared with the pipeline, which reports invalid signatures to it.
-    """
-    options = dict(CLIENT_SERVER_OPTIONS) | {_CONNECTIONS_OPTION: max_client_connections()}
-    return aio.server(
-        interceptors=(CallLimits(connections, on_refused),),
-        options=tuple(options.items()),
-        maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS,
-    )
+    max_streams: int = limits.MAX_CONNECTION_STREAMS
+    max_message_bytes: int = limits.MAX_REQUEST_BYTES
+    max_metadata_bytes: int = limits.MAX_METADATA_BYTES
+    max_pending_calls: int = limits.MAX_PENDING_CALLS
+    max_pending_bytes: int = limits.MAX_PENDING_BYTES
+    handshake_timeout: timedelta = timedelta(milliseconds=limits.HANDSHAKE_TIMEOUT_MS)
+    idle_timeout: timedelta = timedelta(milliseconds=limits.IDLE_CONNECTION_MS)
+    max_age: timedelta = timedelta(milliseconds=limits.MAX_CONNECTION_AGE_MS)
+    grace: timedelta = timedelta(milliseconds=limits.CONNECTION_GRACE_MS)
+    keepalive: timedelta = timedelta(milliseconds=limits.CLIENT_KEEPALIVE_MS)
+    keepalive_timeout: timedelta = timedelta(milliseconds=limits.CLIENT_KEEPALIVE_TIMEOUT_MS)
+    ping_interval: timedelta = timedelta(milliseconds=limits.CLIENT_PING_INTERVAL_MS)
+    write_timeout: timedelta = timedelta(seconds=limits.ANSWER_WRITE_TIMEOUT_S)
 
 
-class CallLimits(aio.ServerInterceptor):
-    """An interceptor that enforces per-connection call limits and I/O timeouts."""
+@dataclass(frozen=True)
+class _MethodName(grpc.HandlerCallDetails):
+    method: str
+    invocation_metadata: tuple[tuple[str, str | bytes], ...] = ()
 
-    def __init__(self, connections: ConnectionTable, on_refused: OnRefused) -> None:
-        self._on_refused = on_refused
+
+class ClientServer:
+    """Serves the RPCs that have an access rule. Use only on the event loop."""
+
+    _transport: GrpcTransport
+
+    def __init__(
+        self, connections: ConnectionTable, on_refused: OnRefused = lambda _: None
+    ) -> None:
+        """`connections` is shared with the pipeline, which reports invalid signatures to it."""
         self._connections = connections
-        self._turned_away = 0
-        self._wrapped_handlers: dict[str, Handler] = {}
+        self._on_refused = on_refused
+        self._max_connections = max_client_connections()
+        self._connection_count = 0
+        self._disconnected = asyncio.Event()
+        self._listener = Listener(self._accept, waits_for_data=False)
+        self._handlers: dict[str, Handler] = {}
+        self._calls: dict[int, Call] = {}
+        self._cancelled: set[asyncio.Task[None]] = set()
+        self._turned_away: set[int] = set()
+        self._is_flush_due = False
 
-    async def intercept_service(
+    # -- lifecycle -------------------------------------------------------------------------------
+
+    def add_generic_rpc_handlers(self, services: Iterable[grpc.GenericRpcHandler]) -> None:
+        """Adds the services' methods. One without an access rule stays UNIMPLEMENTED."""
+        for service in services:
+            for method in RULES:
+                if (handler := service.service(_MethodName(method))) is not None:
+                    self._handlers[method] = handler
+
+    def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Handler]) -> None:
+        """Does nothing. Generated code calls this with the handlers that it has just added."""
+
+    def listen(
         self,
-        continuation: "Callable[[grpc.HandlerCallDetails], Awaitable[Handler | None]]",
-        handler_call_details: grpc.HandlerCallDetails,
-    ) -> "Handler | None":
-        """Returns the method's handler wrapped with limits, or None if it has no rule.
+        address: str,
+        certificate: Callable[[], ServerCertificate],
+        transport_limits: TransportLimits | None = None,
+    ) -> int:
+        """Starts serving on HOST:PORT, and returns the bound port.
 
-        gRPC reports None as UNIMPLEMENTED, as for an unknown method.
+        `certificate` is called for each new connection.
+
+        Raises:
+            OSError: The address is in use or is not local.
         """
-        method = handler_call_details.method
-        wrapped = self._wrapped_handlers.get(method)
-        if wrapped is None:
-            handler = await continuation(handler_call_details)
-            if handler is None or method not in RULES:
-                return None
-            wrapped = self._wrap_with_limits(handler, answers=method == SUBMIT_METHOD)
-            self._wrapped_handlers[method] = wrapped
-        return wrapped
+        self._certificate = certificate
+        self._limits = transport_limits or TransportLimits()
+        port = self._listener.open(address)
+        self._transport = transport = GrpcTransport(self._limits)
+        loop = asyncio.get_running_loop()
+        loop.add_reader(transport.fileno(), lambda: self.dispatch(transport.take_events()))
+        return port
 
-    def _wrap_with_limits(self, handler: Handler, *, answers: bool) -> Handler:
-        reading, writing = handler.request_streaming, handler.response_streaming
-        kinds = (
-            handler.unary_unary,
-            handler.unary_stream,
-            handler.stream_unary,
-            handler.stream_stream,
-        )
-        work = cast("Work", next(each for each in kinds if each is not None))
-        decode = None if reading else handler.request_deserializer or _pass_through
+    async def stop(self, grace_s: float) -> None:
+        """Refuses new calls, and cancels those that have not ended after `grace_s`."""
+        self._listener.close()
+        self._commands().drain()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(grace_s):
+                while self._connection_count:
+                    self._disconnected.clear()
+                    await self._disconnected.wait()
+        asyncio.get_running_loop().remove_reader(self._transport.fileno())
+        self._transport.close()
+        self.dispatch(self._transport.take_events())
+        await asyncio.gather(*self._cancelled, return_exceptions=True)
 
-        async def run(requests: object, context: Context) -> Any:  # noqa: ANN401 - the handler's
-            connection = context.peer()
-            if not self._connections.begin_call(connection):
-                self._on_refused(grpc.StatusCode.RESOURCE_EXHAUSTED)
-                return await self._reject_call(context, decode if answers else None)
-            try:
-                await self._reject_if_blocked(connection, context)
-                request = requests if decode is None else decode(await _read(context))
-                outcome = work(request, context)
-                if not inspect.isasyncgen(outcome):
-                    return await outcome
-                async for response in outcome:
-                    await write(context, response)
-            except aio.AbortError:
-                self._on_refused(context.code())
-                raise
-            except (WireError, DecodeError) as error:
-                self._on_refused(grpc.StatusCode.INVALID_ARGUMENT)
-                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
-            finally:
-                self._connections.end_call(connection)
+    def _accept(self, connection: socket.socket, host: str) -> None:
+        # Closing does nothing once the transport has the socket. An error means the client is gone.
+        with connection, suppress(OSError):
+            if self._connection_count < self._max_connections:
+                name = connection_name(host, connection.getpeername()[1])
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                # Ends a connection whose client takes no data, which a ping could not overtake.
+                timeout_ms = self._limits.keepalive_timeout // timedelta(milliseconds=1)
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+                self._commands().adopt(connection, name, self._certificate())
+                self._connection_count += 1
 
-        make: Callable[..., Handler] = (
-            grpc.stream_stream_rpc_method_handler
-            if writing
-            else grpc.stream_unary_rpc_method_handler
-        )
-        return make(
-            run,
-            request_deserializer=handler.request_deserializer if reading else None,
-            response_serializer=handler.response_serializer,
-        )
+    # -- the transport's events and commands -----------------------------------------------------
 
-    async def _reject_call(
-        self, context: Context, decode: Callable[[bytes], bytes] | None
-    ) -> SubmitResponse:
-        """Rejects a call over the limit, with OVERLOADED for Submit or else a gRPC error.
+    def dispatch(self, events: list[tuple[int, int, Any]]) -> None:
+        """Handles a batch of the transport's events."""
+        for kind, number, value in events:
+            if kind == OPENED:
+                self._on_opened(number, *value)
+            elif kind == CLOSED:
+                self._on_closed(number, value)
+            elif kind == DISCONNECTED:
+                self._connection_count -= 1
+                self._disconnected.set()
+            elif (call := self._calls.get(number)) is None:
+                pass
+            elif kind == END_OF_INPUT:
+                call.on_end_of_input()
+            elif kind == WRITTEN:
+                call.on_written()
+            else:
+                call.on_message(value, is_compressed=kind == COMPRESSED_MESSAGE)
 
-        `decode` is the request decoder for a Submit call, and None for all other calls.
-        """
-        if decode is None or self._turned_away >= MAX_TURNED_AWAY:
-            await abort(
-                context,
-                grpc.StatusCode.RESOURCE_EXHAUSTED,
-                "too many concurrent calls on this connection",
-                ((PUSHBACK_KEY, str(RETRY_AFTER_MS)),),
-            )
-        self._turned_away += 1
+    def _commands(self) -> GrpcTransport:
+        """Returns the transport, which gets all commands of a loop iteration in one batch."""
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            asyncio.get_running_loop().call_soon(self._flush)
+        return self._transport
+
+    def _flush(self) -> None:
+        self._is_flush_due = False
+        self._transport.flush()
+
+    def _on_opened(
+        self, number: int, peer: str, method: str, headers: list[tuple[str, bytes]]
+    ) -> None:
+        handler = self._handlers.get(method)
+        if handler is None:
+            code = grpc.StatusCode.UNIMPLEMENTED
+            self._commands().finish(number, code.value[0], "Method not found!", ())
+            return
+        call = Call(number, peer, headers, handler, self._commands)
+        call.is_counted = self._connections.begin_call(peer)
+        if not call.is_counted:
+            self._on_refused(grpc.StatusCode.RESOURCE_EXHAUSTED)
+            if method != SUBMIT_METHOD or len(self._turned_away) >= MAX_TURNED_AWAY:
+                why = "too many concurrent calls on this connection"
+                pushback = ((PUSHBACK_KEY, str(RETRY_AFTER_MS)),)
+                call.finish(grpc.StatusCode.RESOURCE_EXHAUSTED, why, pushback)
+                return
+            self._turned_away.add(number)
+        self._calls[number] = call
+        call.task = asyncio.get_running_loop().create_task(self._run(call, handler))
+
+    def _on_closed(self, number: int, refusal: int) -> None:
+        if refusal:
+            self._on_refused(_STATUS_CODES[refusal])
+        call = self._calls.pop(number, None)
+        if call is None:
+            return
+        if call.is_counted:
+            self._connections.end_call(call.peer())
+        else:
+            self._turned_away.remove(number)
+        if call.task.cancel():
+            self._cancelled.add(call.task)
+            call.task.add_done_callback(self._cancelled.discard)
+        del call.task  # a cancelled task's traceback refers to the call
+
+    # -- handlers --------------------------------------------------------------------------------
+
+    async def _run(self, call: Call, handler: Handler) -> None:
+        """Runs a call's handler, and ends the call with the resulting status."""
         try:
-            return reject_message(decode(await _read(context)), Code.OVERLOADED)
-        except WireError as error:
-            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
-        finally:
-            self._turned_away -= 1
+            if call.is_counted:
+                await self._serve(call, handler)
+            else:
+                message = cast("bytes", await _read_request(call))
+                call.respond(reject_message(message, Code.OVERLOADED))
+        except CallAbortedError as error:
+            self._refuse(call, error.code, error.details, error.metadata)
+        except (WireError, DecodeError) as error:
+            self._refuse(call, grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
+        except BaseException as error:  # includes Rust panics
+            if not is_failure(error):
+                call.finish(grpc.StatusCode.CANCELLED)
+                raise
+            _log.exception("a call's handler failed")
+            call.finish(grpc.StatusCode.UNKNOWN, "the call failed: the node's log has the reason")
+        else:
+            call.finish(grpc.StatusCode.OK)
 
-    async def _reject_if_blocked(self, connection: str, context: Context) -> None:
-        if self._connections.is_blocked(connection):
+    def _refuse(self, call: Call, code: grpc.StatusCode, why: str, metadata: Metadata = ()) -> None:
+        if call.is_counted:  # otherwise it was reported when it was turned away
+            self._on_refused(code)
+        call.finish(code, why, metadata)
+
+    async def _serve(self, call: Call, handler: Handler) -> None:
+        if self._connections.is_blocked(call.peer()):
             await asyncio.sleep(BARRED_DELAY_S)
-            await context.abort(
+            raise CallAbortedError(
                 grpc.StatusCode.PERMISSION_DENIED,
                 "this connection is blocked because it sent too many invalid signatures",
             )
+        work = cast(
+            "Callable[[object, Call], Any]",
+            handler.unary_unary
+            or handler.unary_stream
+            or handler.stream_unary
+            or handler.stream_stream,
+        )
+        outcome = work(None if handler.request_streaming else await _read_request(call), call)
+        if not handler.response_streaming:
+            call.respond(await outcome)
+        elif inspect.isasyncgen(outcome):
+            async with aclosing(outcome):
+                async for response in outcome:
+                    await call.write(response)
+        else:
+            await outcome
 
 
-async def _read(context: Context) -> bytes:
+async def _read_request(call: Call) -> object:
     """Reads the call's single request, aborting if it is missing or too slow."""
-    try:
-        async with asyncio.timeout(REQUEST_TIMEOUT_S):
-            request: object = await context.read()
-    except TimeoutError:
-        await context.abort(
-            grpc.StatusCode.DEADLINE_EXCEEDED,
-            f"timed out after {REQUEST_TIMEOUT_S:.0f} s waiting for the request",
-        )
-    if not isinstance(request, bytes):  # the end of the stream
-        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "missing request message")
-    return request
-
-
-async def write(context: Context, response: object) -> None:
-    """Writes a response, then aborts the call if the client was too slow to read it.
-
-    The write itself has no timeout: gRPC cannot send a status while a response is in flight, and
-    cancelling the write would leak the call. The call waits, counted against its connection's
-    share, until the client reads the response or disconnects. `MAX_CONNECTION_AGE_MS` bounds the
-    wait.
-    """
-    started_s = time.monotonic()
-    await context.write(response)
-    if time.monotonic() - started_s > ANSWER_WRITE_TIMEOUT_S:
-        await context.abort(
-            grpc.StatusCode.DEADLINE_EXCEEDED,
-            f"the client did not read a response within {ANSWER_WRITE_TIMEOUT_S:.0f} s",
-        )
-
-
-def _pass_through(request: bytes) -> bytes:
+    if call.has_input:
+        request = await call.read()
+    else:
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                request = await call.read()
+        except TimeoutError:
+            raise CallAbortedError(
+                grpc.StatusCode.DEADLINE_EXCEEDED,
+                f"timed out after {REQUEST_TIMEOUT_S:.0f} s waiting for the request",
+            ) from None
+    if request is aio.EOF:
+        raise CallAbortedError(grpc.StatusCode.INVALID_ARGUMENT, "missing request message")
     return request

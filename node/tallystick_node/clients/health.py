@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import grpc
 from grpc_health.v1 import health, health_pb2
 
 from tallystick_ledger.governance.membership import Membership
@@ -146,6 +147,9 @@ class Health(health.aio.HealthServicer):
         if request.service == READINESS_SERVICE:
             return _response(is_ready=not await self.check())
         return await super().Check(request, context)
+
+    async def List(self, _: object, context: Context) -> None:  # noqa: N802 - the RPC's name
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not implemented!")
 
     async def Watch(  # noqa: N802 - the RPC's name
         self, request: health_pb2.HealthCheckRequest, context: Context

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterable, AsyncIterator
 from typing import Final, cast
 
 import grpc
-from grpc import aio
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection
 from grpc_reflection.v1alpha.reflection_pb2 import (
@@ -19,6 +18,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 
 from tallystick_node.clients.authentication import RawContext, abort
 from tallystick_node.clients.changes_service import ChangesService
+from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.clients.idempotency_service import IdempotencyService
 from tallystick_node.clients.monitoring_service import MonitoringService
 from tallystick_node.limits import REQUEST_TIMEOUT_S
@@ -37,7 +37,7 @@ _NAMES: Final = (
 )
 
 
-def enable_reflection(server: aio.Server) -> None:
+def enable_reflection(server: ClientServer) -> None:
     servicer = reflection.aio.ReflectionServicer(_NAMES)
 
     async def info(requests: object, context: RawContext) -> AsyncIterator[bytes]:

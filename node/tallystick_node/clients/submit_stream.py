@@ -12,7 +12,6 @@ import grpc
 from grpc import aio
 
 from tallystick_node.clients.authentication import abort
-from tallystick_node.clients.grpc_server import write
 from tallystick_node.clients.stream_window import StreamWindow
 from tallystick_node.limits import MAX_BLOCK_BODY_BYTES, STREAM_IDLE_S
 from tallystick_node.writing.pipeline import Pipeline
@@ -110,7 +109,7 @@ class SubmitStream:
         """Never awaits a reply: cancelling that wait would release a queued message's charge."""
         while self._replies or self._is_reading:
             if self._replies and self._replies[0].done():
-                await write(self._context, self._replies.popleft().result())
+                await self._context.write(self._replies.popleft().result())
                 self._window.remove_oldest()
                 self._may_read.set()
             else:

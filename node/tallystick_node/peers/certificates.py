@@ -25,6 +25,7 @@ import grpc
 import structlog
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from tallystick_core import ServerCertificate
 
 from tallystick_node.errors import WrongStoreError
 from tallystick_node.limits import CERTIFICATE_CHECK_S, CERTIFICATE_WARNING_DAYS
@@ -85,19 +86,31 @@ def _ca_expiry_s(certificate_pem: bytes, ca_pem: bytes) -> float:
     return max((each.not_valid_after_utc.timestamp() for each in issuers), default=0.0)
 
 
-def server_credentials(
-    identity: NodeIdentity, *, require_client_auth: bool
-) -> grpc.ServerCredentials:
-    """Returns gRPC server credentials that pick up renewed certificates and CAs.
+def client_port_certificate(identity: NodeIdentity) -> Callable[[], ServerCertificate]:
+    """Returns a function that returns the node's current certificate for the client port.
 
-    Set `require_client_auth` to accept only nodes of the cluster.
+    Raises:
+        WrongStoreError: The certificate or the key is corrupt.
+    """
+    load = lru_cache(1)(lambda pem: ServerCertificate(pem, identity.key_pem))
+    try:
+        load(current_certificate(identity))
+    except ValueError as error:
+        folder = identity.certificate_path.parent
+        raise WrongStoreError(f"a .pem file in {folder} is corrupt: {error}") from error
+    return lambda: load(current_certificate(identity))
+
+
+def server_credentials(identity: NodeIdentity) -> grpc.ServerCredentials:
+    """Returns gRPC credentials that accept only nodes of the cluster, and that pick up renewed
+    certificates and CAs.
     """
     served = current_certificate(identity), trusted_authorities(identity)
 
     def configuration() -> grpc.ServerCertificateConfiguration:
         return grpc.ssl_server_certificate_configuration(
             [(identity.key_pem, served[0])],
-            root_certificates=served[1] if require_client_auth else None,
+            root_certificates=served[1],
         )
 
     def changed() -> grpc.ServerCertificateConfiguration | None:
@@ -113,7 +126,7 @@ def server_credentials(
         configuration(),
         # the type stubs omit None
         cast("Callable[[], grpc.ServerCertificateConfiguration]", changed),
-        require_client_authentication=require_client_auth,
+        require_client_authentication=True,
     )
 
 

@@ -109,7 +109,7 @@ class PeerServer:
                 ),
             )
         )
-        credentials = server_credentials(self._identity, require_client_auth=True)
+        credentials = server_credentials(self._identity)
         grpc_port = server.add_secure_port("127.0.0.1:0", credentials)
         port = PeerPort(self._certificates, self._proofs, grpc_port, self._make_connection)
         found = await port.start(address)

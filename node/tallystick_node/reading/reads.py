@@ -52,7 +52,11 @@ class ReadTimeoutError(NodeError):
 
 class ReadIndexSource(Protocol):
     async def read_index(self) -> int:
-        """Returns the log index that must be applied before a linearizable read."""
+        """Returns the log index that must be applied before a linearizable read.
+
+        Raises:
+            NotLeaderError, NoQuorumError: No quorum has confirmed it within a few seconds.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +170,8 @@ class Reads:
         self._waiting_count += 1
         self.on_wait()
         try:
-            await asyncio.wait_for(future, timeout_s)
+            async with asyncio.timeout(timeout_s):
+                await future
         except TimeoutError as error:
             raise ReadTimeoutError(
                 f"timed out after {timeout_s} s waiting for this node to apply position {until}"
@@ -185,16 +190,10 @@ class Reads:
 
         Raises:
             NotLeaderError, NoQuorumError: A linearizable read could not be confirmed.
-            ReadTimeoutError: The wait exceeded ``timeout_s`` seconds.
+            ReadTimeoutError: Applying the log took more than ``timeout_s`` seconds.
         """
         if not stale:
-            try:
-                index = await asyncio.wait_for(self._source.read_index(), timeout_s)
-            except TimeoutError as error:
-                raise ReadTimeoutError(
-                    f"timed out after {timeout_s} s waiting for a quorum to confirm the read"
-                ) from error
-            await self.wait_for_index(index, timeout_s)
+            await self.wait_for_index(await self._source.read_index(), timeout_s)
         if at_least_sequence:
             await self.wait_for_sequence(at_least_sequence, timeout_s)
 

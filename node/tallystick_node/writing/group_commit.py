@@ -9,9 +9,6 @@ than ``GROUP_WAIT_ABOVE`` messages, the next one waits until either:
 - ``GROUP_WAIT_COMMITS`` times the commit latency has passed since the last commit. The wait adapts
   because a fixed one that suits a fast machine halves the throughput of a slow one.
 
-gRPC hands over unary calls one at a time, so their backlog is invisible, and their groups would
-stay small. While many connections make such calls, a group waits for a message from each of them.
-
 If even the fastest commits are slow, the nodes are far apart, and waiting for a commit would add a
 round trip to each payment. The next group then waits only for its share of the commit latency
 (`tallystick_proto.transport.pacing`), and several blocks are uncommitted at once.
@@ -27,9 +24,6 @@ from tallystick_node.limits import (
     GROUP_WAIT_COMMITS,
     GROUP_WAIT_LONGEST_S,
     GROUP_WAIT_S,
-    MANY_UNARY_CALLERS,
-    UNARY_CALLERS_PERIOD_S,
-    UNARY_CALLERS_WAIT_S,
     UNCOMMITTED_WAIT_S,
 )
 from tallystick_proto.transport.pacing import Pacer
@@ -62,8 +56,6 @@ class GroupCommit:
         self._last_group = 0
         self._may_leave = False
         self._commit_s = 0.0
-        self._unary_callers: set[str] | None = None  # in this period; None between periods
-        self._expected_callers = 0
         self.pacer = Pacer()
 
     @property
@@ -76,45 +68,25 @@ class GroupCommit:
         """Whether the last group had several messages, or a wait is in progress."""
         return self._last_group > 1 or self.is_collecting
 
-    @property
-    def _expected_messages(self) -> int:
-        return max(self._last_group, self._expected_callers)
-
-    def on_unary_call(self, connection: str) -> None:
-        if self._unary_callers is None:
-            self._unary_callers = set()
-            self._call_later(UNARY_CALLERS_PERIOD_S, self._count_unary_callers)
-        self._unary_callers.add(connection)
-
-    def _count_unary_callers(self) -> None:
-        """Ends a period, and starts the next at once if many connections have called."""
-        count = len(self._unary_callers or ())
-        if count < MANY_UNARY_CALLERS:
-            self._expected_callers, self._unary_callers = 0, None
-        else:
-            self._expected_callers, self._unary_callers = count, set()
-            self._call_later(UNARY_CALLERS_PERIOD_S, self._count_unary_callers)
-
     def on_proposed(self, messages: int) -> None:
         self._last_group = messages
         self._may_leave = False
         if self.pacer.depth > 1:
             self._wait(self.pacer.interval_s)
-        elif self._expected_messages > GROUP_WAIT_ABOVE:
+        elif self._last_group > GROUP_WAIT_ABOVE:
             self._wait(UNCOMMITTED_WAIT_S)
 
     def on_committed(self, took_s: float) -> None:
         """Records that all proposals have committed, the last after `took_s` seconds."""
         self._may_leave = True
         self._commit_s += (took_s - self._commit_s) / SMOOTHING
-        if self._expected_messages > GROUP_WAIT_ABOVE and self.pacer.depth == 1:
+        if self._last_group > GROUP_WAIT_ABOVE and self.pacer.depth == 1:
             wait_s = GROUP_WAIT_COMMITS * self._commit_s
-            shortest_s = UNARY_CALLERS_WAIT_S if self._expected_callers else GROUP_WAIT_S
-            self._wait(min(max(wait_s, shortest_s), GROUP_WAIT_LONGEST_S))
+            self._wait(min(max(wait_s, GROUP_WAIT_S), GROUP_WAIT_LONGEST_S))
 
     def on_arrival(self, messages: int) -> None:
         """Ends the wait early if as many messages are queued as expected."""
-        if self.is_collecting and self._may_leave and messages >= self._expected_messages:
+        if self.is_collecting and self._may_leave and messages >= self._last_group:
             self._complete()
 
     def on_proposal_dropped(self) -> None:

@@ -172,8 +172,6 @@ class Pipeline:
         taken = self.enqueue(message, connection)
         if isinstance(taken, SubmitResponse):
             return taken
-        if connection and self.connections.reputation(connection) is Reputation.KNOWN:
-            self._group_commit.on_unary_call(connection)
         try:
             return await asyncio.shield(taken.reply)
         except asyncio.CancelledError:

@@ -1,153 +1,502 @@
-"""Tests the client port's server, without a ledger, with clients that read no responses."""
+"""The protections of the client port, tested without a ledger, with real and raw clients."""
 
 import asyncio
-import contextlib
+import gzip
+import ssl
+import struct
 import time
-from collections.abc import AsyncIterator
-from typing import Any, Final
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
 
 import grpc
 import pytest
 from grpc import aio
-from tests.hostile.http2 import ACK, DATA, GOAWAY, HEADERS, PING, RawConnection, frame, grpc_message
+from tests.hostile.http2 import (
+    ACK,
+    DATA,
+    END_STREAM,
+    GOAWAY,
+    HEADERS,
+    PING,
+    RST_STREAM,
+    WINDOW_UPDATE,
+    RawConnection,
+    frame,
+    grpc_message,
+)
+from tests.node.client_port import CA_PEM, ClientPort, serving
 
-from tallystick_node.clients import grpc_server as client_port
+from tallystick_node import limits
+from tallystick_node.clients import grpc_server
 from tallystick_node.clients.access import RULES
-from tallystick_node.fair_queue import ConnectionTable
-from tallystick_node.limits import CLIENT_SERVER_OPTIONS, MAX_CONNECTION_STREAMS, MAX_OPEN_CALLS
+from tallystick_node.fair_queue import ConnectionTable, parse_host
 
-METHOD: Final = "/a.B/Echo"
-
-
-class Watched(ConnectionTable):
-    """A connection table that signals when the last open call ends."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.emptied = asyncio.Event()
-
-    def end_call(self, connection: str) -> None:
-        super().end_call(connection)
-        if not self.open_calls:
-            self.emptied.set()
+ECHO, STREAM, WAIT, FLOOD, LARGE = (
+    f"/a.B/{x}" for x in ("Echo", "Stream", "Wait", "Flood", "Large")
+)
+MIB = 1 << 20
+Status = grpc.StatusCode
 
 
-async def _echo(_: object, context: "aio.ServicerContext[bytes, bytes]") -> None:
-    while isinstance(message := await context.read(), bytes):
-        await client_port.write(context, message)
+@dataclass
+class Service:
+    """The test's handlers, and what they have seen."""
+
+    connections: ConnectionTable = field(default_factory=ConnectionTable)
+    refusals: list[Status] = field(default_factory=list)
+    release: asyncio.Event = field(default_factory=asyncio.Event)
+    waiting: int = 0
+    flooded_bytes: int = 0
+    peer: str = ""
+    metadata: dict = field(default_factory=dict)
+
+    async def echo(self, request, context):
+        self.peer, self.metadata = context.peer(), dict(context.invocation_metadata())
+        if request == b"abort":
+            await context.abort(Status.NOT_FOUND, "100 % über\nalles", (("why", "because"),))
+        return request if request != b"fail" else 1 // 0
+
+    async def stream(self, _, context):
+        while isinstance(message := await context.read(), bytes):
+            yield message
+
+    async def wait(self, *_):
+        """Reads nothing, and waits."""
+        self.waiting += 1
+        try:
+            await self.release.wait()
+        finally:
+            self.waiting -= 1
+        yield b"released"
+
+    async def flood(self, *_):
+        while True:
+            self.flooded_bytes += 1_000
+            yield bytes(1_000)
+
+    async def large(self, *_):
+        return bytes(3 * MIB)
 
 
-@contextlib.asynccontextmanager
-async def echoing(
-    monkeypatch: pytest.MonkeyPatch, *options: tuple[str, int]
-) -> AsyncIterator[tuple[str, Watched]]:
-    """Runs a client port that echoes each message of a stream."""
-    monkeypatch.setitem(RULES, METHOD, RULES["/grpc.health.v1.Health/Check"])
-    changed = (dict(CLIENT_SERVER_OPTIONS) | dict(options)).items()
-    monkeypatch.setattr(client_port, "CLIENT_SERVER_OPTIONS", tuple(changed))
-    monkeypatch.setattr(client_port, "ANSWER_WRITE_TIMEOUT_S", 0.2)
-    book = Watched()
-    server = client_port.create_client_server(book)
-    handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(_echo)
-    server.add_generic_rpc_handlers(
-        (grpc.method_handlers_generic_handler("a.B", {"Echo": handler}),)
-    )
-    port = server.add_insecure_port("localhost:0")
-    await server.start()
-    try:
-        yield f"localhost:{port}", book
-    finally:
-        await server.stop(None)
+@pytest.fixture
+def service() -> Service:
+    return Service()
 
 
-def _deaf(address: str) -> RawConnection:
-    """Opens a call with a zero window, so the server cannot send its response."""
-    connection = RawConnection(address, None, window_bytes=0)
-    connection.call(1, METHOD)
-    connection.data(1, grpc_message(b"hello"), patience_s=5)
-    return connection
+@pytest.fixture
+def serve(service, monkeypatch):
+    for method in (ECHO, STREAM, WAIT, FLOOD, LARGE):
+        monkeypatch.setitem(RULES, method, RULES["/grpc.health.v1.Health/Check"])
+    handlers = {
+        "Echo": grpc.unary_unary_rpc_method_handler(service.echo),
+        "Stream": grpc.stream_stream_rpc_method_handler(service.stream),
+        "Wait": grpc.stream_stream_rpc_method_handler(service.wait),
+        "Flood": grpc.stream_stream_rpc_method_handler(service.flood),
+        "Large": grpc.unary_unary_rpc_method_handler(service.large),
+    }
+
+    @asynccontextmanager
+    async def start(host="127.0.0.1", **timeouts_s) -> AsyncIterator[ClientPort]:
+        server = grpc_server.ClientServer(service.connections, service.refusals.append)
+        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("a.B", handlers),))
+        async with serving(server, host, **timeouts_s) as port:
+            yield port
+        await until(lambda: not service.connections.open_calls)
+
+    return start
 
 
-def _trailers(connection: RawConnection, patience_s: float) -> bytes:
-    """Returns the call's trailers, or empty bytes on timeout."""
-    for _ in range(int(patience_s / 0.05)):
-        if connection.has_ended(1) or not connection.pump(0.05):
-            break
-    return b"".join(payload for kind, *_, payload in connection.seen if kind == HEADERS)
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110 - nothing signals these conditions
+            await asyncio.sleep(0.01)
 
 
-async def test_client_reading_response_too_late_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with echoing(monkeypatch) as (address, book):
-        with await asyncio.to_thread(_deaf, address) as connection:
-            # Wait twice the write timeout. A longer wait does no harm.
-            assert b"did not read" not in await asyncio.to_thread(_trailers, connection, 0.5)
+async def receives(connection: RawConnection, condition: Callable[[], object]) -> None:
+    await until(lambda: (connection.pump(0.001), condition())[1])
+
+
+async def is_closed(connection: RawConnection) -> None:
+    await until(lambda: not connection.pump(0.001))
+
+
+def frames(connection: RawConnection, kind: int) -> list[bytes]:
+    return [payload for each, _, _, payload in connection.seen if each == kind]
+
+
+def ask(connection: RawConnection, stream: int, method: str, body: bytes, *headers) -> None:
+    connection.call(stream, method, *headers)
+    connection.send(frame(DATA, END_STREAM, stream, body))
+
+
+async def error_of(call) -> aio.AioRpcError:
+    with pytest.raises(aio.AioRpcError) as caught:
+        await call
+    return caught.value
+
+
+# --- messages, metadata and statuses --------------------------------------------------------------
+
+
+@pytest.mark.parametrize("compression", list(grpc.Compression))
+async def test_messages_up_to_the_limit_pass(serve, compression):
+    async with serve() as port, port.channel() as channel:
+        echo = channel.unary_unary(ECHO)
+        for size in (0, 1, 70_000, limits.MAX_REQUEST_BYTES):
+            assert await echo(b"x" * size, compression=compression, timeout=30) == b"x" * size
+        error = await error_of(echo(bytes(limits.MAX_REQUEST_BYTES + 1), compression=compression))
+        assert error.code() is Status.RESOURCE_EXHAUSTED
+        assert "message larger than max" in error.details()
+
+
+async def test_a_stream_keeps_the_order_of_messages_of_any_size(serve):
+    sizes = [0, 300_000, limits.MAX_REQUEST_BYTES, *range(500), 5, limits.MAX_REQUEST_BYTES, 0]
+    messages = [bytes([number % 256]) * size for number, size in enumerate(sizes)]
+    async with serve() as port, port.channel() as channel:
+        call = channel.stream_stream(STREAM)(iter(messages), timeout=60)
+        assert [each async for each in call] == messages
+
+
+async def test_metadata_and_statuses_arrive_unchanged(serve, service):
+    async with serve() as port, port.channel() as channel:
+        echo = channel.unary_unary(ECHO)
+        for value in (b"", b"\xff", b"\0\1", bytes(range(256))):
+            await echo(b"", metadata=(("a-bin", value), ("b", "c d")))
+            assert (service.metadata["a-bin"], service.metadata["b"]) == (value, "c d")
+        error = await error_of(echo(b"abort"))
+        assert (error.code(), error.details()) == (Status.NOT_FOUND, "100 % über\nalles")
+        assert error.trailing_metadata()["why"] == "because"
+        assert service.refusals == [Status.NOT_FOUND]
+        assert (await error_of(echo(b"fail"))).code() is Status.UNKNOWN
+        large = (("a", "b" * limits.MAX_METADATA_BYTES * 2),)
+        assert (await error_of(echo(b"", metadata=large))).code() is Status.RESOURCE_EXHAUSTED
+        assert await echo(b"on") == b"on"
+
+
+TRUNCATED = gzip.compress(b"hello", mtime=0)[:-9]
+
+
+def compressed(content: bytes) -> bytes:
+    return b"\1" + grpc_message(content)[1:]
+
+
+@pytest.mark.parametrize(
+    ("body", "headers", "code"),
+    [
+        (b"", (), Status.INVALID_ARGUMENT),
+        (grpc_message(b"hello")[:-1], (), Status.INVALID_ARGUMENT),
+        (b"\2" + grpc_message(b"hello")[1:], (), Status.INTERNAL),
+        (b"\0\xff\xff\xff\xff", (), Status.RESOURCE_EXHAUSTED),
+        (compressed(b"hello"), (), Status.INTERNAL),
+        (compressed(b"hello"), (("grpc-encoding", "gzip"),), Status.INTERNAL),
+        (compressed(TRUNCATED), (("grpc-encoding", "gzip"),), Status.INTERNAL),
+        (compressed(b"hello"), (("grpc-encoding", "snappy"),), Status.UNIMPLEMENTED),
+        (grpc_message(b""), ((":method", "PUT"),), Status.INTERNAL),
+    ],
+    ids=["none", "cut", "flag", "huge", "identity", "not gzip", "cut gzip", "snappy", "PUT"],
+)
+async def test_a_malformed_call_fails_alone(serve, service, body, headers, code):
+    async with serve() as port:
+        with await port.raw() as connection:
+            ask(connection, 1, ECHO, body, *headers)
+            ask(connection, 3, ECHO, grpc_message(b"on"))
+            await receives(connection, lambda: connection.has_ended(1) and connection.has_ended(3))
+            assert frames(connection, DATA) == [grpc_message(b"on")]
+        await until(lambda: service.refusals)
+        assert service.refusals == [code]
+
+
+async def test_malformed_headers_are_ignored(serve, service):
+    headers = ("grpc-timeout", "soon"), ("a-bin", "A"), ("content-type", "text/html")
+    async with serve() as port:
+        with await port.raw() as connection:
+            ask(connection, 1, ECHO, grpc_message(b"on"), *headers)
+            await receives(connection, lambda: frames(connection, DATA))
+    assert service.metadata == {"a-bin": b""}
+
+
+@pytest.mark.parametrize(
+    ("host", "name"), [("127.0.0.1", "ipv4:127.0.0.1"), ("[::1]", "ipv6:0000")]
+)
+async def test_a_call_knows_its_clients_host(serve, service, host, name):
+    async with serve(host) as port, port.channel() as channel:
+        await channel.unary_unary(ECHO)(b"", timeout=30)
+    assert parse_host(service.peer).startswith(name)
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_both_versions_of_tls_are_served(serve, version):
+    context = ssl.create_default_context(cadata=CA_PEM.decode())
+    context.minimum_version = context.maximum_version = version
+    context.set_alpn_protocols(["h2"])
+    async with serve() as port:
+        _, writer = await asyncio.open_connection(*port.address.split(":"), ssl=context)
+        assert writer.get_extra_info("ssl_object").selected_alpn_protocol() == "h2"
+        writer.transport.abort()
+
+
+# --- deadlines and cancellation -------------------------------------------------------------------
+
+
+async def test_the_server_enforces_a_deadline_that_its_client_ignores(serve, service):
+    async with serve() as port:
+        with await port.raw() as connection:
+            connection.call(1, WAIT, ("grpc-timeout", "200m"))
+            connection.call(3, WAIT, ("grpc-timeout", "99999999H"))
+            await receives(connection, lambda: connection.has_ended(1))
+            await until(lambda: service.waiting == service.connections.open_calls == 1)
+            assert not connection.has_ended(3)
+
+
+async def test_cancelling_or_disconnecting_ends_the_handler(serve, service):
+    async with serve() as port:
+        with await port.raw() as connection:
+            for stream in (1, 3):
+                connection.call(stream, WAIT)
+            await until(lambda: service.waiting == 2)
+            connection.send(frame(RST_STREAM, 0, 1, struct.pack(">I", 8)))
+            await until(lambda: service.waiting == service.connections.open_calls == 1)
+        await until(lambda: service.waiting == service.connections.open_calls == 0)
+
+
+async def test_many_cancelled_calls_leave_nothing_behind(serve, service):
+    async with serve() as port, port.channel() as channel:
+        tasks = len(asyncio.all_tasks())
+        for _ in range(10):
+            calls = [channel.unary_stream(WAIT)(b"") for _ in range(50)]
+            await until(lambda: service.waiting >= 25)
+            for call in calls:
+                call.cancel()
+        assert await channel.unary_unary(ECHO)(b"on", timeout=30) == b"on"
+        await until(lambda: not service.connections.open_calls and not service.waiting)
+        await until(lambda: len(asyncio.all_tasks()) <= tasks)
+
+
+async def test_a_request_must_arrive_in_time(serve, service, monkeypatch):
+    monkeypatch.setattr(grpc_server, "REQUEST_TIMEOUT_S", 0.1)
+    async with serve() as port:
+        with await port.raw() as connection:
+            connection.call(1, ECHO)
+            await receives(connection, lambda: connection.has_ended(1))
+    assert service.refusals == [Status.DEADLINE_EXCEEDED]
+
+
+# --- backpressure ---------------------------------------------------------------------------------
+
+
+async def test_an_unread_stream_takes_one_window_and_blocks_no_other(serve):
+    async with serve() as port:
+        with await port.raw() as connection:
+            connection.call(1, WAIT)
+            body = grpc_message(bytes(1_000)) * 4_000
+            taken = await asyncio.to_thread(connection.data, 1, body, patience_s=0.3)
+            assert taken <= len(grpc_message(bytes(limits.MAX_REQUEST_BYTES)))
+            ask(connection, 3, ECHO, grpc_message(b"on"))
+            await receives(connection, lambda: frames(connection, DATA))
+
+
+@pytest.mark.parametrize("window_bytes", [0, 1 << 30])
+async def test_a_handler_waits_for_a_client_that_does_not_read(serve, service, window_bytes):
+    """Either flow control or the socket holds the responses back."""
+    async with serve() as port:
+        with await port.raw(window_bytes=window_bytes) as connection:
+            connection.send(frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30)))
+            connection.call(1, FLOOD)
+            before = 0
+            while not before or service.flooded_bytes != before:
+                before = service.flooded_bytes
+                assert before < (16 * MIB if window_bytes else MIB)
+                await asyncio.sleep(0.2)
+
+
+async def test_an_unread_unary_response_counts_against_the_quota(serve, service):
+    async with serve() as port:
+        with await port.raw(window_bytes=0) as connection:
+            for stream, method in ((1, LARGE), (3, ECHO)):
+                ask(connection, stream, method, grpc_message(b""))
+            await receives(connection, lambda: len(frames(connection, HEADERS)) == 2)
+            assert service.connections.open_calls == 2
+            connection.open_window(3, 100)
+            await until(lambda: service.connections.open_calls == 1)
+
+
+async def test_client_reading_response_too_late_is_cut_off(serve, service):
+    async with serve(write_timeout=0.2) as port:
+        with await port.raw(window_bytes=0) as connection:
+            connection.call(1, STREAM)
+            connection.send(frame(DATA, 0, 1, grpc_message(b"hello")))
+            await receives(connection, lambda: frames(connection, HEADERS))
+            await asyncio.sleep(0.5)  # twice the timeout; longer does no harm
+            assert connection.pump(0.01)
             assert not connection.has_ended(1)
-            assert book.open_calls == 1
+            assert service.connections.open_calls == 1
             connection.open_window(1, 1_000)
-            assert b"did not read a response within" in await asyncio.to_thread(
-                _trailers, connection, 10
-            )
-            assert connection.has_ended(1)
-        await asyncio.wait_for(book.emptied.wait(), 20)
+            await receives(connection, lambda: connection.has_ended(1))
+            assert frames(connection, DATA) == [grpc_message(b"hello")]
+        await until(lambda: service.refusals)
+    assert service.refusals == [Status.DEADLINE_EXCEEDED]
 
 
-async def test_non_reading_client_is_dropped_at_max_connection_age(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """The client still answers pings, so only the maximum connection age closes it."""
-    age = ("grpc.max_connection_age_ms", 500), ("grpc.max_connection_age_grace_ms", 200)
-    async with echoing(monkeypatch, *age) as (address, book):
-        with await asyncio.to_thread(_deaf, address):
-            await asyncio.wait_for(book.emptied.wait(), 20)
-
-
-async def test_calls_over_connection_limit_are_queued(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with echoing(monkeypatch) as (address, _), aio.insecure_channel(address) as channel:
-        ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(METHOD)
+async def test_calls_over_connection_limit_are_queued(serve):
+    async with serve() as port, port.channel() as channel:
 
         async def caller() -> None:
             for _ in range(3):
-                assert await ask(b"hello", timeout=30) == b"hello"
+                assert await channel.unary_unary(ECHO)(b"hello", timeout=30) == b"hello"
 
-        await asyncio.gather(*(caller() for _ in range(3 * MAX_CONNECTION_STREAMS)))
-
-
-async def test_a_connection_without_calls_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with echoing(monkeypatch, ("grpc.max_connection_idle_ms", 300)) as (address, _):
-        with await asyncio.to_thread(RawConnection, address, None) as connection:
-            assert await asyncio.to_thread(_is_told_to_go, connection)
-        with await asyncio.to_thread(_deaf, address) as busy:
-            # A connection with an open call is never idle.
-            assert not await asyncio.to_thread(_is_told_to_go, busy, patience_s=1.5)
+        await asyncio.gather(*(caller() for _ in range(3 * limits.MAX_CONNECTION_STREAMS)))
 
 
-def _is_told_to_go(connection: RawConnection, *, patience_s: float = 20) -> bool:
-    until_s = time.monotonic() + patience_s
-    while time.monotonic() < until_s and connection.pump(0.05):
-        pass
-    return any(kind == GOAWAY for kind, *_ in connection.seen)
+async def test_a_burst_of_calls_at_a_busy_node_cancels_no_call_of_another_host(serve):
+    """The calls wait in the transport, because this test blocks the event loop to send them."""
 
-
-async def test_a_burst_of_calls_at_a_busy_node_cancels_no_call_of_another_host(monkeypatch):
-    """The calls wait inside gRPC, because this test blocks the event loop while it sends them."""
-
-    def open_calls(source: str, count: int) -> RawConnection:
-        connection = stack.enter_context(RawConnection(address, None, source=source))
+    def open_calls(connection: RawConnection, count: int) -> None:
         for number in range(count):
-            connection.call(2 * number + 1, METHOD)
+            connection.call(2 * number + 1, STREAM)
         connection.send(frame(PING, 0, 0, bytes(8)))
         while not any(kind == PING and flags & ACK for kind, flags, *_ in connection.seen):
             assert connection.pump(0.002)
-        return connection
 
-    async with echoing(monkeypatch) as (address, _):
-        with contextlib.ExitStack() as stack:
-            for _ in range(MAX_OPEN_CALLS // MAX_CONNECTION_STREAMS + 1):
-                open_calls("127.0.0.2", MAX_CONNECTION_STREAMS)
-            payer, streams = open_calls("127.0.0.1", 20), range(1, 40, 2)
+    async with serve() as port:
+        with ExitStack() as stack:
+            count = limits.MAX_OPEN_CALLS // limits.MAX_CONNECTION_STREAMS + 1
+            others = [stack.enter_context(await port.raw(source="127.0.0.2")) for _ in range(count)]
+            payer, streams = stack.enter_context(await port.raw()), range(1, 40, 2)
+            for connection in others:
+                open_calls(connection, limits.MAX_CONNECTION_STREAMS)
+            open_calls(payer, len(streams))
             for stream in streams:
                 payer.data(stream, grpc_message(b"hello"), patience_s=30)
-            await asyncio.to_thread(payer.wait_for, DATA, len(streams))
-            assert {stream for kind, _, stream, _ in payer.seen if kind == DATA} == set(streams)
+            await receives(payer, lambda: len(frames(payer, DATA)) == len(streams))
+
+
+async def test_a_busy_node_stops_reading_calls_that_no_quota_covers_yet(serve, service):
+    """This test blocks the event loop. Afterwards, the paused connection is read on."""
+    async with serve() as port:
+        with await port.raw() as connection:
+            await receives(connection, lambda: frames(connection, WINDOW_UPDATE))
+            connection.call(1, WAIT)
+            part = frame(DATA, 0, 1, bytes(16_000))
+            connection.send(part * 25 + frame(PING, 0, 0, bytes(8)))
+            connection.pump(0.5)
+            assert not frames(connection, PING)
+            await receives(connection, lambda: frames(connection, PING) and service.waiting)
+
+
+# --- connections ----------------------------------------------------------------------------------
+
+
+async def test_connections_over_the_limit_are_closed_until_one_ends(serve, monkeypatch):
+    async def connects() -> bool:
+        with suppress(OSError), await port.raw():
+            return True
+        return False
+
+    monkeypatch.setattr(grpc_server, "max_client_connections", lambda: 2)
+    async with serve() as port:
+        with await port.raw():
+            with await port.raw():
+                assert not await connects()
+            async with asyncio.timeout(30):
+                while not await connects():  # noqa: ASYNC110 - nothing signals the free slot
+                    await asyncio.sleep(0.01)
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+async def test_an_unfinished_handshake_times_out(serve, has_tls):
+    context = ssl.create_default_context(cadata=CA_PEM.decode())
+    context.set_alpn_protocols(["h2"])
+    async with serve(handshake_timeout=0.5) as port, asyncio.timeout(30):
+        with suppress(ConnectionError):
+            place = port.address.split(":")
+            reader, writer = await asyncio.open_connection(*place, ssl=context if has_tls else None)
+            await reader.read()
+            writer.transport.abort()
+
+
+async def test_non_reading_client_is_dropped_at_max_connection_age(serve, service):
+    async with serve(max_age=0.5, grace=0.2) as port:
+        with await port.raw(window_bytes=0) as connection:
+            connection.call(1, FLOOD)
+            await is_closed(connection)
+            assert frames(connection, GOAWAY)
+            await until(lambda: not service.connections.open_calls)
+
+
+async def test_calls_succeed_while_connections_reach_their_age(serve, service):
+    peers = set()
+    async with serve(max_age=0.1) as port, port.channel() as channel, asyncio.timeout(60):
+        while len(peers) < 4:
+            assert await channel.unary_unary(ECHO)(b"on") == b"on"
+            peers.add(service.peer)
+
+
+async def test_only_a_connection_without_calls_is_idle(serve, service):
+    async with serve(idle_timeout=1) as port:
+        with await port.raw() as busy:
+            busy.call(1, WAIT)
+            with await port.raw() as idle:
+                await receives(idle, lambda: frames(idle, GOAWAY))
+            assert busy.pump(0.05)
+            assert not frames(busy, GOAWAY)
+            service.release.set()
+            await receives(busy, lambda: frames(busy, GOAWAY))
+
+
+async def test_a_silent_client_is_pinged_and_then_dropped(serve):
+    async with serve(keepalive=0.1, keepalive_timeout=1.5) as port:
+        with await port.raw() as connection:
+            connection.call(1, WAIT)
+            for count in (1, 2):
+                await receives(connection, lambda n=count: len(frames(connection, PING)) >= n)
+                connection.send(frame(PING, ACK, 0, frames(connection, PING)[-1]))
+            await is_closed(connection)
+            assert len(frames(connection, PING)) == 3
+
+
+async def test_a_client_may_ping_after_responses_but_not_constantly(serve):
+    ping = frame(PING, 0, 0, bytes(8))
+    async with serve() as port:
+        with await port.raw() as connection:
+            for stream in range(1, 20, 2):
+                ask(connection, stream, ECHO, grpc_message(b""))
+                await receives(connection, lambda x=stream: connection.has_ended(x))
+                connection.send(ping)
+            assert not frames(connection, GOAWAY)
+            connection.send(ping * 100)
+            await is_closed(connection)
+            assert b"too_many_pings" in frames(connection, GOAWAY)[0]
+
+
+async def test_a_client_may_ping_at_the_permitted_interval(serve):
+    async with serve(ping_interval=0.02) as port:
+        with await port.raw() as connection:
+            for count in range(1, 8):
+                connection.send(frame(PING, 0, 0, bytes(8)))
+                await receives(connection, lambda n=count: len(frames(connection, PING)) >= n)
+                await asyncio.sleep(0.03)
+            assert not frames(connection, GOAWAY)
+
+
+async def test_stopping_lets_open_calls_finish_and_refuses_new_ones(serve, service):
+    async with serve() as port, port.channel() as channel:
+        call = channel.unary_stream(WAIT)(b"")
+        await until(lambda: service.waiting)
+        started_s, stopping = time.monotonic(), asyncio.create_task(port.server.stop(60))
+        await asyncio.sleep(0)
+        async with port.channel() as other:
+            assert (await error_of(other.unary_unary(ECHO)(b""))).code() is Status.UNAVAILABLE
+        service.release.set()
+        assert [each async for each in call] == [b"released"]
+        await stopping
+        assert time.monotonic() - started_s < 50
+
+
+async def test_stopping_cancels_calls_after_the_grace_period(serve, service):
+    async with serve() as port, port.channel() as channel:
+        call = channel.unary_stream(WAIT)(b"")
+        await until(lambda: service.waiting)
+        await port.server.stop(0.1)
+        assert await call.code() is Status.UNAVAILABLE
+        await until(lambda: not service.waiting)

@@ -1,5 +1,6 @@
 """Submits above a connection's open call limit get a response, not just a gRPC status."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -7,6 +8,7 @@ import grpc
 import pytest
 import pytest_asyncio
 from grpc import aio
+from tests.node.client_port import serving
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
@@ -67,17 +69,12 @@ async def port() -> AsyncIterator[Port]:
         request_deserializer=wire.decode_submit_request,
         response_serializer=wire.encode_submit_response,
     )
-    server = client_port.create_client_server(book)
+    server = client_port.ClientServer(book)
     server.add_generic_rpc_handlers(
         (grpc.method_handlers_generic_handler(wire.SERVICE, {"Submit": handler}),)
     )
-    number = server.add_insecure_port("localhost:0")
-    await server.start()
-    try:
-        async with aio.insecure_channel(f"localhost:{number}") as channel:
-            yield Port(channel, book, taken)
-    finally:
-        await server.stop(None)
+    async with serving(server) as served, served.channel() as channel:
+        yield Port(channel, book, taken)
 
 
 async def test_submit_over_quota_gets_rejection_per_envelope(port: Port) -> None:
@@ -90,7 +87,9 @@ async def test_submit_over_quota_gets_rejection_per_envelope(port: Port) -> None
     port.book.is_full = False
     assert await port.submit(request) == ORDERED
     assert port.taken == [MESSAGE]
-    assert port.book.open_calls == 0
+    async with asyncio.timeout(20):
+        while port.book.open_calls:  # noqa: ASYNC110 - the response can overtake the call's end
+            await asyncio.sleep(0.01)
 
 
 async def test_excess_over_quota_submits_get_resource_exhausted(

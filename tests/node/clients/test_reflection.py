@@ -12,10 +12,11 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
     ServerReflectionRequest,
     ServerReflectionResponse,
 )
+from tests.node.client_port import serving
 
 from tallystick_node.clients import reflection
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.grpc_server import create_client_server
+from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.fair_queue import ConnectionTable
 
 PATH = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
@@ -24,13 +25,10 @@ Call = aio.StreamStreamCall[bytes, bytes]
 
 @pytest_asyncio.fixture
 async def channel() -> AsyncIterator[aio.Channel]:
-    server = create_client_server(ConnectionTable())
+    server = ClientServer(ConnectionTable())
     reflection.enable_reflection(server)
-    port = server.add_insecure_port("localhost:0")
-    await server.start()
-    async with aio.insecure_channel(f"localhost:{port}") as opened:
+    async with serving(server) as port, port.channel() as opened:
         yield opened
-    await server.stop(None)
 
 
 def start(channel: aio.Channel) -> Call:

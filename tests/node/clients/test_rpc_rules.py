@@ -7,10 +7,11 @@ import pytest
 from grpc import aio
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2
+from tests.node.client_port import serving
 
 from tallystick_node.app import Node
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.grpc_server import create_client_server
+from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.clients.read_service import ReadService
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2, peer_pb2
@@ -52,20 +53,15 @@ async def test_a_method_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyP
         del context
         return request
 
-    server = create_client_server(ConnectionTable())
+    server = ClientServer(ConnectionTable())
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_unary_rpc_method_handler(echo)
     methods = {"Ruled": handler, "Forgotten": handler}
-    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("a.B", methods),))
     monkeypatch.setitem(RULES, "/a.B/Ruled", RULES["/grpc.health.v1.Health/Check"])
-    port = server.add_insecure_port("localhost:0")
-    await server.start()
-    try:
-        async with aio.insecure_channel(f"localhost:{port}") as channel:
-            ruled: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/a.B/Ruled")
-            assert await ruled(b"hello", timeout=10) == b"hello"
-            other: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/a.B/Forgotten")
-            with pytest.raises(aio.AioRpcError) as caught:
-                await other(b"hello", timeout=10)
-            assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
-    finally:
-        await server.stop(None)
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("a.B", methods),))
+    async with serving(server) as port, port.channel() as channel:
+        ruled: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/a.B/Ruled")
+        assert await ruled(b"hello", timeout=10) == b"hello"
+        other: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/a.B/Forgotten")
+        with pytest.raises(aio.AioRpcError) as caught:
+            await other(b"hello", timeout=10)
+        assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED

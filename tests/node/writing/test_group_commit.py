@@ -7,7 +7,6 @@ from tallystick_node.limits import (
     GROUP_WAIT_COMMITS,
     GROUP_WAIT_LONGEST_S,
     GROUP_WAIT_S,
-    MANY_UNARY_CALLERS,
     UNCOMMITTED_WAIT_S,
 )
 from tallystick_node.writing.group_commit import GroupCommit, Timer
@@ -46,27 +45,6 @@ def test_group_commit_does_not_wait_at_low_concurrency(timers: FakeTimers) -> No
         timers.company.on_proposed(messages)
         timers.company.on_committed(0.003)
         assert not timers.company.is_collecting
-
-
-@pytest.mark.parametrize("connections", [MANY_UNARY_CALLERS - 1, MANY_UNARY_CALLERS])
-def test_a_small_group_waits_only_while_many_connections_make_unary_calls(
-    timers: FakeTimers, connections: int
-) -> None:
-    group_commit = timers.company
-    for call in range(100):
-        group_commit.on_unary_call(f"c{call % connections}")
-    end_period = timers.ring
-    end_period()
-    group_commit.on_proposed(1)
-    group_commit.on_committed(0.003)
-    group_commit.on_arrival(connections - 1)
-    assert group_commit.is_collecting == (connections == MANY_UNARY_CALLERS)
-    group_commit.on_arrival(connections)
-    assert not group_commit.is_collecting
-    end_period()
-    group_commit.on_proposed(1)
-    group_commit.on_committed(0.003)
-    assert not group_commit.is_collecting
 
 
 def test_group_completes_at_size_of_previous_group(timers: FakeTimers) -> None:
