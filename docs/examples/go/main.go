@@ -228,9 +228,9 @@ func (c *client) verify(receipt string, envelope []byte, sequence uint64) (uint1
 
 // balance returns what an account has received, less what it has paid (section 10, table 6).
 func (c *client) balance(account []byte) (*big.Int, error) {
-	var response pb.GetAccountsResponse
+	var response pb.GetRowsResponse
 	err := c.retry(func(node *grpc.ClientConn) error {
-		return c.call(node, "GetAccounts", &pb.GetAccountsRequest{Ids: account}, &response)
+		return c.call(node, "GetRows", &pb.GetRowsRequest{Table: 6, Keys: account}, &response)
 	})
 	if err != nil {
 		return nil, err

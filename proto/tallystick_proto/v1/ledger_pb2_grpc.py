@@ -219,16 +219,15 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetRows(self, request, context):
-        """Returns the rows of any state table that the caller may read, either by key or as a paginated
-        list for one principal, unit or account. The following RPCs, up to GetClaims, are older ways to
-        read the same rows.
+        """Returns the rows of any state table that the caller may read, by key or as one owner's list.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetAccounts(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Deprecated: use GetRows.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -240,20 +239,21 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetChannels(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Deprecated: use GetRows.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetDisputes(self, request, context):
-        """Lists the disputes of payments that a principal made or received.
+        """Deprecated: use GetRows. Lists the disputes of payments that a principal made or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetGrants(self, request, context):
-        """Lists the grants that a principal gave or received.
+        """Deprecated: use GetRows. Lists the grants that a principal gave or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -313,14 +313,14 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetMandates(self, request, context):
-        """Lists the mandates that a principal gave or received.
+        """Deprecated: use GetRows. Lists the mandates that a principal gave or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetClaims(self, request, context):
-        """Lists the claims that a principal owes or is owed.
+        """Deprecated: use GetRows. Lists the claims that a principal owes or is owed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -341,7 +341,7 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """Streams an account's history from a sequence number on, as this node applies it.
+        """Deprecated: use WatchChanges in changes.proto. Streams an account's history as it is applied.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
