@@ -86,6 +86,11 @@ _NO_ROOM: Final = (
     "The nodes did not accept the envelope in time: they are overloaded, or the signer's "
     "principal has reached the ledger's limit on recent envelopes."
 )
+_ID_LIMIT: Final = "The signer's principal has reached the ledger's limit on recent envelopes."
+_ID_LIMIT_ADVICE: Final = (
+    "Put more records into each envelope, or spread the load over more principals. An envelope "
+    "stops counting after the ledger's maximum envelope lifetime, by default ten minutes."
+)
 _UNKNOWN_ADVICE: Final = "Use a key that is registered and active, and check this machine's clock."
 # gRPC's text for an oversized message, on either side. Another node would fail the same way.
 _TOO_LARGE: Final = "message larger than max"
@@ -116,6 +121,7 @@ class PendingEnvelope(Generic[Outcome]):
         cause: A description of the last problem.
         advice: A suggested fix, if known.
         full_answers: The number of consecutive disk-full responses.
+        is_at_id_limit: Whether the last rejection was for the limit on recent envelopes.
         suspected: An unconfirmed rejection code, pending an attempt on another node.
         is_lone: Whether there is only one node, which is then trusted.
     """
@@ -131,6 +137,7 @@ class PendingEnvelope(Generic[Outcome]):
     full_answers: int = 0
     suspected: Code = Code.OK
     is_lone: bool = False
+    is_at_id_limit: bool = False
 
     def succeed(self, receipt: Outcome) -> None:
         if not self.future.done():
@@ -150,7 +157,9 @@ class PendingEnvelope(Generic[Outcome]):
     def add_overload_cause(self, error: TallystickError) -> TallystickError:
         """If overload caused an envelope to expire, adds that cause to its `TooLate` error."""
         if isinstance(error, TooLate) and self.refusal is Code.OVERLOADED:
-            error.message = error.details = f"{error.details} {_NO_ROOM}"
+            cause = _ID_LIMIT if self.is_at_id_limit else _NO_ROOM
+            error.message = error.details = f"{error.details} {cause}"
+            error.advice = _ID_LIMIT_ADVICE if self.is_at_id_limit else error.advice
         return error
 
     def mark_unconfirmed(self, error: Refused, step: "Step") -> None:
@@ -175,6 +184,11 @@ class PendingEnvelope(Generic[Outcome]):
             self.fail(outcome_unknown(stored, cause))
         elif self.full_answers:
             self.refuse(_storage_full(stored.envelope_id))
+        elif self.refusal is Code.OVERLOADED and self.is_at_id_limit:
+            envelope_id = stored.envelope_id
+            self.refuse(
+                Overloaded(self.refusal, envelope_id, message=_ID_LIMIT, advice=_ID_LIMIT_ADVICE)
+            )
         elif self.refusal:
             self.refuse(refused(self.refusal, stored.envelope_id))
         else:
@@ -339,7 +353,9 @@ def _handle_rejection(
         waiting.refuse(_storage_full(waiting.stored.envelope_id))
     elif code in ELSEWHERE:
         waiting.refusal = code
-        waiting.cause = code.meaning
+        # Every other cause of OVERLOADED comes with a delay.
+        waiting.is_at_id_limit = code == Code.OVERLOADED and not step.retry_after_s
+        waiting.cause = _ID_LIMIT if waiting.is_at_id_limit else code.meaning
         if code == Code.UNAVAILABLE:
             waiting.doubt = True
             step.node_failed = True
