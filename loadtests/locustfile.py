@@ -1,4 +1,4 @@
-"""Locust load test that submits pre-signed transfers to a cluster.
+"""Locust load test with pre-signed transfers, and with consumers that use the SDK.
 
 Usage:
 
@@ -11,17 +11,20 @@ required for multiple processes. A single process checks all balances at the end
 
 `TransferUser` submits single-transfer envelopes back to back, or at `--user-rate`. `BulkUser`
 submits one envelope of 8,190 transfers per second. Envelopes are signed before the first user
-starts. `--steps 8,16,32` increases the number of users in steps. See loadtests/README.md for
-running on several machines.
+starts. `ConsumerUser` reserves, captures real usage, and reads its balance and history.
+`--steps 8,16,32` increases the number of users in steps. See loadtests/README.md for running on
+several machines.
 
-All users in a process share one gRPC channel. gRPC runs on gevent here, so do not use asyncio.
+In each process, the consumers share one SDK client, and the other users one gRPC channel. gRPC runs
+on gevent here, so do not use asyncio.
 """
 
 import math
 import os
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -46,6 +49,7 @@ from tallystick_loadtests.swarm.client import (  # noqa: E402
     NotAcceptedError,
     SwarmClient,
 )
+from tallystick_loadtests.swarm.consumer import Consumers  # noqa: E402
 from tallystick_loadtests.swarm.directory import (  # noqa: E402
     DIRECTORY_VARIABLE,
     LoadDirectory,
@@ -57,6 +61,7 @@ from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, refresh, ver
 from tallystick_loadtests.swarm.money import BalanceChanges  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0
+USERS_PER_CONSUMER = 8
 
 
 class Load:
@@ -69,6 +74,7 @@ class Load:
         self.client = SwarmClient(directory.target, gevent.sleep, partial(refresh, directory))
         self.acknowledged: list[bytes] = []
         self.movements = BalanceChanges()
+        self.consumers = Consumers(directory, self.movements)
         self.transfers = 0
         self.started_at: float | None = None  # Unix time, once the envelopes are signed
         self._started_s = self._cpu_s = 0.0
@@ -96,6 +102,7 @@ class Load:
 
     def stop(self) -> None:
         """Writes the worker's statistics and acknowledged envelopes to the load directory."""
+        self.consumers.close()
         pools = (self.singles, self.bulks)
         late = sum(pool.signed_late for pool in pools)
         told = WorkerStats(
@@ -115,45 +122,12 @@ def _yield_to_gevent() -> None:
 
 class LedgerUser(User):
     abstract = True
-    request_name = ""
-
-    def pool(self) -> Pool:
-        raise NotImplementedError
+    pace: Callable[[Any], float] | None = None
 
     @property
     def load(self) -> Load:
         load: Load = self.environment.load
         return load
-
-    @task
-    def submit(self) -> None:
-        """Submits one envelope and reports its latency to Locust."""
-        message = self.pool().take()
-        problem: Exception | None = None
-        length = 0
-        started_s = time.perf_counter()
-        try:
-            length = self.load.submit(message)
-        except NotAcceptedError as error:
-            problem = error
-        self.environment.events.request.fire(
-            request_type="grpc",
-            name=self.request_name,
-            response_time=(time.perf_counter() - started_s) * 1000,
-            response_length=length,
-            exception=problem,
-            context={},
-        )
-
-
-class TransferUser(LedgerUser):
-    """A Locust user that sends one transfer per envelope."""
-
-    request_name = "transfer"
-    pace: Callable[[Any], float] | None = None
-
-    def pool(self) -> Pool:
-        return self.load.singles
 
     def wait_time(self) -> float:
         """Returns the delay needed to keep to `--user-rate`, or 0 if it is not set."""
@@ -164,8 +138,64 @@ class TransferUser(LedgerUser):
             self.pace = constant_throughput(rate)
         return self.pace(self)
 
+    def report(self, name: str, started_s: float, length: int, problem: Exception | None) -> None:
+        self.environment.events.request.fire(
+            request_type="grpc",
+            name=name,
+            response_time=(time.perf_counter() - started_s) * 1000,
+            response_length=length,
+            exception=problem,
+            context={},
+        )
 
-class BulkUser(LedgerUser):
+
+class PresignedUser(LedgerUser):
+    abstract = True
+    request_name = ""
+
+    def pool(self) -> Pool:
+        raise NotImplementedError
+
+    @task
+    def submit(self) -> None:
+        """Submits one envelope and reports its latency to Locust."""
+        message = self.pool().take()
+        started_s = time.perf_counter()
+        try:
+            self.report(self.request_name, started_s, self.load.submit(message), None)
+        except NotAcceptedError as error:
+            self.report(self.request_name, started_s, 0, error)
+
+
+class TransferUser(PresignedUser):
+    """A Locust user that sends one transfer per envelope."""
+
+    request_name = "transfer"
+
+    def pool(self) -> Pool:
+        return self.load.singles
+
+
+class ConsumerUser(LedgerUser):
+    """A Locust user that pays for requests with holds, and reads its account, through the SDK."""
+
+    @task
+    def consume(self) -> None:
+        self.load.consumers.consume(self._timed)
+
+    @contextmanager
+    def _timed(self, name: str) -> Iterator[None]:
+        started_s = time.perf_counter()
+        try:
+            yield
+        except Exception as error:
+            self.report(name, started_s, 0, error)
+            raise
+        self.load.transfers += name == "capture"
+        self.report(name, started_s, 0, None)
+
+
+class BulkUser(PresignedUser):
     """A Locust user that sends one envelope of 8,190 transfers per second."""
 
     request_name = "bulk"
@@ -220,22 +250,38 @@ def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
         help="Number of users that send bulk envelopes. Default: 1, or 0 with -H.",
     )
     group.add_argument(
-        "--user-rate", type=float, default=0, help="Transfers per second per user; 0 for no limit."
+        "--consumers",
+        type=int,
+        help="Number of users that reserve, capture and read. Default: an eighth of --users.",
+    )
+    group.add_argument(
+        "--user-rate", type=float, default=0, help="Payments per second per user; 0 for no limit."
     )
     group.add_argument("--steps", default="", help="Number of users in each step, such as 8,16,32.")
     group.add_argument("--step-s", type=float, default=10, help="Length of a step in seconds.")
 
 
-def count_bulk_users(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Applies `--bulk-users`, which the web UI may have changed. The UI sends it as text."""
+def count_users(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
+    """Applies `--bulk-users` and `--consumers`, which the web UI may have changed."""
     options = environment.parsed_options
-    given = "" if options.bulk_users is None else str(options.bulk_users)
-    if given and not given.isdecimal():
-        raise StopTest(f"invalid --bulk-users: {given}; expected 0 or more")
     # A bulk user adds 1 MiB a second to the log for ever, so a running ledger gets none unasked.
     is_wanted = not environment.profile_host or BulkUser.__name__ in options.user_classes
+    consumers = (options.num_users or 0) // USERS_PER_CONSUMER
+    if ConsumerUser.__name__ in options.user_classes:
+        consumers = max(consumers, 1)
+    if options.user_classes == [ConsumerUser.__name__]:
+        consumers = options.num_users or 1
     # Locust falls back on the weight if the count is 0.
-    BulkUser.fixed_count = BulkUser.weight = int(given or is_wanted)
+    BulkUser.fixed_count = BulkUser.weight = _count("--bulk-users", options.bulk_users, is_wanted)
+    ConsumerUser.fixed_count = _count("--consumers", options.consumers, consumers)
+    ConsumerUser.weight = ConsumerUser.fixed_count
+
+
+def _count(name: str, value: object, default: int) -> int:
+    given = "" if value is None else str(value)  # the web UI sends text
+    if given and not given.isdecimal():
+        raise StopTest(f"invalid {name}: {given}; expected 0 or more")
+    return int(given or default)
 
 
 def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
@@ -316,6 +362,6 @@ def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
 events.init_command_line_parser.add_listener(add_options)
 events.init.add_listener(find_load)
 events.init.add_listener(require_requests)
-events.test_start.add_listener(count_bulk_users)
+events.test_start.add_listener(count_users)
 events.test_start.add_listener(start_load)
 events.test_stop.add_listener(stop_load)

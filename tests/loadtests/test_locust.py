@@ -37,11 +37,18 @@ def test_swarm_command_starts_and_load_tests_its_own_cluster(tmp_path: Path) -> 
     assert done.returncode == 0, done.stderr
     figures = json.loads(done.stdout)
     assert figures["nodes"] == 3
-    assert set(figures["by_name"]) == {"transfer", "bulk"}
+    assert set(figures["by_name"]) == {
+        "transfer",
+        "bulk",
+        "reserve",
+        "capture",
+        "balance",
+        "history",
+    }
     sent = {name: each["requests"] for name, each in figures["by_name"].items()}
     assert sent["transfer"] > 10
     assert sent["bulk"] >= 1
-    assert figures["acknowledged"] == sum(sent.values())
+    assert figures["acknowledged"] == sent["transfer"] + sent["bulk"]
     assert figures["lost"] == figures["signed_late"] == 0
     assert all(each["failures"] == 0 for each in figures["by_name"].values())
     assert 0 < figures["locust_busy"] < 1.5

@@ -15,7 +15,7 @@ from tallystick_loadtests.errors import WrongMoneyError
 from tallystick_loadtests.swarm import charges
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.envelope_pool import single_pool
-from tallystick_loadtests.swarm.money import BalanceChanges, verify_balances
+from tallystick_loadtests.swarm.money import BalanceChanges, Capture, verify_balances
 from tallystick_loadtests.swarm.run import prepare_ledger
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -63,7 +63,18 @@ def test_the_host_is_a_profile_and_the_rate_excludes_signing(
             "    print(environment.stats.total.start_time >= environment.load.started_at)\n"
         )
         files = f"locustfile.py,{tmp_path}/clock.py"
-        options = ("-H", profile, "--singles", 1_000, "--bulks", 2, "--bulk-users", 1)
+        options = (
+            "-H",
+            profile,
+            "--singles",
+            1_000,
+            "--bulks",
+            2,
+            "--bulk-users",
+            1,
+            "--consumers",
+            1,
+        )
         done = _locust(tmp_path, files, *options)
         assert done.returncode == 0, done.stderr
         assert done.stdout.splitlines()[0] == "True"
@@ -95,7 +106,20 @@ def test_a_payment_that_no_user_made_fails_the_run(
     done = _locust(tmp_path, "locustfile.py", *options, **{DIRECTORY_VARIABLE: str(load.path)})
     assert done.returncode == 1
     assert "2 of 3 balances differ" in done.stderr
-    assert '{"BulkUser": 0, "TransferUser": 3}' in done.stderr
+    assert '{"BulkUser": 0, "ConsumerUser": 0, "TransferUser": 3}' in done.stderr
+
+
+def test_a_hold_decides_a_capture_without_an_outcome(
+    ledger: testing.DevLedger, tmp_path: Path
+) -> None:
+    load = prepare_ledger(ledger.directory, None, tmp_path / "load", payers=1, accounts_each=2)
+    (party,) = load.population.parties
+    signer, accounts = Signer(SigningKey(party.seed), party.principal), party.account_ids
+    with ledger.client() as client:
+        holds = [client.holds.reserve(*accounts, 10, signer=signer, payee=signer) for _ in "ab"]
+        holds[0].capture(7, final=True)
+        BalanceChanges(captures={each.id: Capture(*accounts, 7) for each in holds}).write(load.path)
+        assert verify_balances(load) == 2
 
 
 def test_a_running_ledger_gets_no_bulk_user_and_a_run_without_requests_fails(
@@ -106,7 +130,7 @@ def test_a_running_ledger_gets_no_bulk_user_and_a_run_without_requests_fails(
     )
     options = ("-H", ledger.directory, "--singles", 0, "--bulks", 0)
     done = _locust(tmp_path, f"locustfile.py,{tmp_path}/idle.py", *options)
-    assert '{"BulkUser": 0, "TransferUser": 3}' in done.stderr
+    assert '{"BulkUser": 0, "ConsumerUser": 0, "TransferUser": 3}' in done.stderr
     assert done.returncode == 1
     assert "no request was completed" in done.stderr
     assert not list(tmp_path.glob("tallystick-locust-*"))

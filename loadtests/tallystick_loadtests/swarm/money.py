@@ -1,4 +1,4 @@
-"""Checks the balances of a load test's accounts against the transfers that were acknowledged.
+"""Checks the balances of a load test's accounts against the payments that were acknowledged.
 
 Each account starts with `FUNDS`. Every run adds a file with its net payments to the load directory,
 so a directory can be used again as long as no process was killed before it wrote its file.
@@ -10,11 +10,12 @@ import uuid
 from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from tallystick import Client, SigningKey
 from tallystick.errors import Refused, TallystickError
 from tallystick_cluster.funded_principals import FUNDS
+from tallystick_ledger.ids import HoldId
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
 from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
 from tallystick_loadtests.swarm.directory import LoadDirectory
@@ -24,13 +25,27 @@ _TRANSFER: Final = struct.Struct("<8x16s16sQ80x")
 _RESEND_DEADLINE_S: Final = 30.0
 
 
+class Capture(NamedTuple):
+    debit: bytes
+    credit: bytes
+    amount: int
+
+
 @dataclass(slots=True)
 class BalanceChanges:
-    """Each account's net change by acknowledged envelopes, and the envelopes without an outcome."""
+    """Each account's net change by acknowledged payments, and the envelopes and the captures (by
+    hold) without an outcome.
+    """
 
     net: Counter[bytes] = field(default_factory=Counter)
     undecided: set[bytes] = field(default_factory=set)
     name: str = field(default_factory=lambda: f"moved-{uuid.uuid4().hex}.json")
+    captures: dict[HoldId, Capture] = field(default_factory=dict)
+
+    def captured(self, hold: HoldId, amount: int) -> None:
+        debit, credit, _ = self.captures.pop(hold)
+        self.net[debit] -= amount
+        self.net[credit] += amount
 
     def paid(self, envelope: bytes) -> None:
         self.undecided.discard(envelope)
@@ -40,20 +55,32 @@ class BalanceChanges:
 
     def write(self, directory: Path) -> None:
         net = {account.hex(): amount for account, amount in self.net.items()}
-        content = {"net": net, "undecided": [each.hex() for each in self.undecided]}
+        captures = [
+            [hold.hex(), each.debit.hex(), each.credit.hex(), each.amount]
+            for hold, each in self.captures.items()
+        ]
+        undecided = [each.hex() for each in self.undecided]
+        content = {"net": net, "undecided": undecided, "captures": captures}
         (directory / self.name).write_text(json.dumps(content))
 
     @classmethod
     def read(cls, path: Path) -> "BalanceChanges":
         content = json.loads(path.read_text())
         net = Counter({bytes.fromhex(each): amount for each, amount in content["net"].items()})
-        return cls(net, set(map(bytes.fromhex, content["undecided"])), path.name)
+        captures = {
+            HoldId(bytes.fromhex(hold)): Capture(
+                bytes.fromhex(debit), bytes.fromhex(credit), amount
+            )
+            for hold, debit, credit, amount in content.get("captures", ())
+        }
+        return cls(net, set(map(bytes.fromhex, content["undecided"])), path.name, captures)
 
 
 def verify_balances(load: LoadDirectory) -> int:
     """Checks each test account's balance, and returns the number of accounts.
 
-    Envelopes without an outcome are sent again first, which executes each at most once.
+    Envelopes without an outcome are sent again first, which executes each at most once. For a
+    capture without an outcome, its hold says whether it took effect.
 
     Raises:
         WrongMoneyError: A balance differs from what the acknowledged transfers explain.
@@ -64,8 +91,9 @@ def verify_balances(load: LoadDirectory) -> int:
         with Client(target.endpoints, target.genesis, tls=target.ca_pem) as client:
             for path in load.path.glob("moved-*.json"):
                 movements = BalanceChanges.read(path)
-                if movements.undecided:
+                if movements.undecided or movements.captures:
                     _resolve_unknown(client, movements)
+                    _resolve_captures(client, load, movements)
                     movements.write(load.path)
                 net.update(movements.net)
             for party in load.population.parties:
@@ -93,3 +121,10 @@ def _resolve_unknown(client: Client, movements: BalanceChanges) -> None:
         except Refused:
             continue
     movements.undecided.clear()
+
+
+def _resolve_captures(client: Client, load: LoadDirectory, movements: BalanceChanges) -> None:
+    for hold, capture in list(movements.captures.items()):
+        payer = next(x for x in load.population.parties if capture.debit in x.account_ids)
+        (row,) = client.holds.get([hold], signer=SigningKey(payer.seed))
+        movements.captured(hold, capture.amount if row is not None and row.captured else 0)
