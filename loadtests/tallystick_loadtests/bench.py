@@ -88,6 +88,9 @@ def bench(
       clients  64 direct connections, each with its own signer and one transfer
       clients-stream  the same over 64 gRPC streams
       clients-unary   the same with a gRPC call for each transfer
+      balances 64 connections, each with one read of a balance at a time
+      history  the same with pages of 100 records
+      watches  clients-unary, while 100 watchers follow 4,000 idle accounts
 
     Exits with 1 if anything is lost, or if more than 1 % is rejected.
     """

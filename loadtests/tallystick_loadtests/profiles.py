@@ -23,6 +23,11 @@ HELD_RECORDS: Final = (MAX_ENVELOPE_BYTES - 2 * ENVELOPE_PREFIX_BYTES) // (2 * R
 # A METER of two meters takes a head and two CONTs.
 METER_RECORDS: Final = 3
 CLIENT_COUNT: Final = 64
+# The records in a page of history.
+PAGE_RECORDS: Final = 100
+# The idle watchers, and the accounts that each of them follows.
+WATCHERS: Final = 100
+WATCHED_ACCOUNTS: Final = 40
 
 
 class Profile(StrEnum):
@@ -37,10 +42,21 @@ class Profile(StrEnum):
     CLIENTS = "clients"
     CLIENTS_STREAM = "clients-stream"
     CLIENTS_UNARY = "clients-unary"
+    BALANCES = "balances"
+    HISTORY = "history"
+    WATCHES = "watches"
 
 
-# The same load over the SDK's direct connections, gRPC streams and unary gRPC calls.
-CLIENT_PROFILES: Final = (Profile.CLIENTS, Profile.CLIENTS_STREAM, Profile.CLIENTS_UNARY)
+# The same load over the SDK's direct connections, gRPC streams and unary gRPC calls, and
+# the last of these beside idle watchers.
+CLIENT_PROFILES: Final = (
+    Profile.CLIENTS,
+    Profile.CLIENTS_STREAM,
+    Profile.CLIENTS_UNARY,
+    Profile.WATCHES,
+)
+# These count a read where the others count a transfer.
+READ_PROFILES: Final = (Profile.BALANCES, Profile.HISTORY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +65,7 @@ class Shape:
 
     Attributes:
         parties: Number of principals. All pay, except the last `PAYEES` in the vouchers, holds and
-            usage profiles.
+            usage profiles, and the last `WATCHERS` in the watches profile.
         accounts_each: Number of accounts per principal.
         transfers_per_message: Records per message, the unit in which latency is measured.
         window: Maximum number of messages in flight in a closed loop.
@@ -86,5 +102,13 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.USAGE: Shape(PAYERS + PAYEES, PAYEES, MAX_RECORDS, 3, 8, 60, METER_RECORDS),
     Profile.CLIENTS: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 20_000),
     Profile.CLIENTS_STREAM: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 12_000),
-    Profile.CLIENTS_UNARY: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 8_000),
+    Profile.CLIENTS_UNARY: Shape(CLIENT_COUNT, 16, 1, CLIENT_COUNT, 0, 12_000),
+    Profile.BALANCES: Shape(CLIENT_COUNT, 1, 1, CLIENT_COUNT, 0, 0),
+    Profile.HISTORY: Shape(CLIENT_COUNT, 1, 1, CLIENT_COUNT, 0, 0),
+    Profile.WATCHES: Shape(CLIENT_COUNT + WATCHERS, WATCHED_ACCOUNTS, 1, CLIENT_COUNT, 0, 12_000),
 }
+
+
+def operation_of(profile: str) -> str:
+    """Returns what a profile's rates count."""
+    return "read" if profile in READ_PROFILES else "transfer"

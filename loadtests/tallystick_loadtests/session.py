@@ -16,7 +16,7 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Self
 
@@ -35,19 +35,28 @@ from tallystick_loadtests.distance.network import Network
 from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
 from tallystick_loadtests.drivers.clients import ClientsDriver
+from tallystick_loadtests.drivers.reads import ReadsDriver, WatchedDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
 from tallystick_loadtests.drivers.unary import UnaryDriver
 from tallystick_loadtests.durability_check import AcknowledgedEnvelopes, read_stored
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.hardware_probes import Machine, probe, require_disk
-from tallystick_loadtests.profiles import CLIENT_PROFILES, PAYEES, SHAPES, Profile
+from tallystick_loadtests.profiles import (
+    CLIENT_COUNT,
+    CLIENT_PROFILES,
+    PAGE_RECORDS,
+    PAYEES,
+    READ_PROFILES,
+    SHAPES,
+    Profile,
+)
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.rate_card_setup import with_cards
 from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Backlog, Pacer
-from tallystick_loadtests.setup import apply_plan, cluster_target, submit_plan
-from tallystick_loadtests.signing import Signers
+from tallystick_loadtests.setup import apply_plan, cluster_target, submit_messages, submit_plan
+from tallystick_loadtests.signing import Signers, single_messages
 
 # The node whose store is checked at the end. All stores are equal by then.
 READ_NODE: Final = 1
@@ -58,6 +67,7 @@ _STREAMED: Final = frozenset(Profile) - {
     Profile.CALLERS,
     Profile.LONE,
     *CLIENT_PROFILES,
+    *READ_PROFILES,
 }
 
 
@@ -194,6 +204,12 @@ class Session:
                 if profile is Profile.USAGE:
                     plan = with_cards(plan, PAYEES)
                 submit_plan(layout, plan)
+                if profile is Profile.HISTORY:  # each block has a payment of every account
+                    blocks = (
+                        single_messages(seed, plan.population, CLIENT_COUNT, in_turn=True)
+                        for seed in range(PAGE_RECORDS)
+                    )
+                    submit_messages(layout, map(b"".join, blocks))
             with Signers() as signers:
                 yield cls(layout, profile, plan.population, signers, screen)
 
@@ -263,8 +279,11 @@ class Session:
             return []
         first, count = self._prepared, max(1, count)
         self._prepared += count
+        payers = self.population
+        if self.profile is Profile.WATCHES:
+            payers = replace(payers, parties=payers.parties[:CLIENT_COUNT])
         with self.screen.progress("signing", count) as update:
-            return self.signers.prepare(self.profile, self.population, count, update, first=first)
+            return self.signers.prepare(self.profile, payers, count, update, first=first)
 
     def _wait_for_prices(self) -> None:
         offers = self.population.offers
@@ -284,7 +303,13 @@ class Session:
         if self.profile in _STREAMED:
             return StreamDriver(target, messages, window)
         if self.profile in CLIENT_PROFILES:
-            return ClientsDriver(target, messages, self.profile, on_connected)
+            clients = ClientsDriver(target, messages, self.profile, on_connected)
+            watchers = self.population.parties[CLIENT_COUNT:]
+            return (
+                WatchedDriver(target, self.population, watchers, clients) if watchers else clients
+            )
+        if self.profile in READ_PROFILES:
+            return ReadsDriver(target, self.population, self.profile, on_connected)
         if self.profile is Profile.UNARY:
             return UnaryDriver(target, messages, window)
         generator = random.Random()  # noqa: S311 - not a secret
@@ -292,7 +317,8 @@ class Session:
 
     def _drive(self, driver: Driver, pacer: Pacer, seconds: float) -> Outcome:
         # With a socket for each client, the event loop is much of the load tool's cost.
-        loop_factory = uvloop.new_event_loop if self.profile in CLIENT_PROFILES else None
+        has_sockets = self.profile in (*CLIENT_PROFILES, *READ_PROFILES)
+        loop_factory = uvloop.new_event_loop if has_sockets else None
         with self.screen.clock("settling", seconds):
             run_interruptible(driver.run(pacer), loop_factory)
         self._answered_at_s = time.perf_counter()

@@ -172,6 +172,15 @@ def test_separate_clients_pay_over_each_transport(tmp_path: Path) -> None:
         assert session.count_lost() == 0
 
 
+@pytest.mark.parametrize("profile", ["balances", "history", "watches"])
+def test_the_profiles_of_reads_get_complete_responses(run: Run, profile: str) -> None:
+    ran = run("--nodes", "1", "--profile", profile, "--seconds", "0.5", "--json")
+    assert ran.exit_code == 0, ran.stderr
+    figures = json.loads(ran.stdout)
+    assert figures["transfers_per_s"] > 0
+    assert figures["refused"] == figures["lost"] == 0
+
+
 def test_payments_at_a_fixed_rate_wait_for_the_round_trip(run: Run) -> None:
     ran = run("--profile", "callers", "--seconds", "1", "--rate", "20", "--rtt-ms", "60", "--json")
     assert ran.exit_code == 0, ran.stderr

@@ -22,7 +22,7 @@ from tallystick_loadtests.baselines.etcd import Etcd
 from tallystick_loadtests.baselines.postgres import Postgres
 from tallystick_loadtests.errors import BenchError, InvalidRunError, UnsupportedProfileError
 from tallystick_loadtests.hardware_probes import Machine, git_commit, processor
-from tallystick_loadtests.profiles import Profile
+from tallystick_loadtests.profiles import Profile, operation_of
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import Report
 from tallystick_loadtests.run import run
@@ -191,7 +191,7 @@ def _run_pair(
         figures = peer.measure(settings, Path(place))
     pair = BaselineComparison(report, figures)
     screen.print_line(
-        f"{settings.profile}: {pair.ledger_results.transfers_per_s:,.0f} transfers/s, "
-        f"{peer.title} {figures.transfers_per_s:,.0f}"
+        f"{settings.profile}: {pair.ledger_results.transfers_per_s:,.0f} "
+        f"{operation_of(settings.profile)}s/s, {peer.title} {figures.transfers_per_s:,.0f}"
     )
     return pair

@@ -1,14 +1,15 @@
 """Benchmarks a local etcd cluster with etcd's own `benchmark` tool.
 
-One put of 256 bytes stands for one transfer. The tool takes a number of puts instead of a duration,
-so a short warm-up run estimates how many are needed.
+One put of 256 bytes stands for one transfer, a linearizable get for a balance, and a range for a
+page of history. The tool takes a number of requests instead of a duration, so a short warm-up run
+estimates how many are needed.
 """
 
 import math
 import re
 import shutil
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -16,6 +17,7 @@ from typing import Final, Self
 
 from tallystick_cluster.layout import free_addresses
 from tallystick_loadtests.baselines.baseline_interface import RunStatistics, parse_version
+from tallystick_loadtests.baselines.etcd_api import idle_watches, numbered_key, put_keys
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,
@@ -24,7 +26,13 @@ from tallystick_loadtests.baselines.programs import (
 )
 from tallystick_loadtests.distance.proxy import DelayingProxy
 from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
-from tallystick_loadtests.profiles import CLIENT_PROFILES, SHAPES, Profile
+from tallystick_loadtests.profiles import (
+    CLIENT_PROFILES,
+    PAGE_RECORDS,
+    READ_PROFILES,
+    SHAPES,
+    Profile,
+)
 from tallystick_loadtests.session import Settings
 
 SERVER: Final = "etcd"
@@ -38,6 +46,11 @@ WARM_UP_S: Final = 0.5
 HEALTH_TIMEOUT_S: Final = 1.0
 MS_PER_S: Final = 1_000
 
+_PUT: Final = ("put", f"--val-size={VALUE_BYTES}", f"--key-space-size={KEYS}")
+_REQUESTS: Final = {
+    Profile.BALANCES: ("range", numbered_key(0), "--consistency=l"),
+    Profile.HISTORY: ("range", numbered_key(0), numbered_key(PAGE_RECORDS), "--consistency=l"),
+}
 _FIGURES: Final = (
     re.compile(r"^\s*Requests/sec:\s*(\S+)$", re.MULTILINE),
     re.compile(r"^\s*50% in (\S+) secs", re.MULTILINE),
@@ -49,7 +62,7 @@ _ERRORS: Final = re.compile(r"^Error distribution:\s*(.*)", re.MULTILINE | re.DO
 class Etcd:
     """The etcd baseline, in which one put stands for one transfer."""
 
-    profiles = (Profile.LONE, Profile.CALLERS, *CLIENT_PROFILES)
+    profiles = (Profile.LONE, Profile.CALLERS, *CLIENT_PROFILES, *READ_PROFILES)
 
     def __init__(self, server: str, load_tool: str, version: str) -> None:
         self.title = f"etcd {version}"
@@ -71,17 +84,24 @@ class Etcd:
         return cls(server, load_tool, parse_version(programs.run(server, "--version")))
 
     def measure(self, settings: Settings, directory: Path) -> RunStatistics:
-        """Starts a cluster, warms it up and measures puts for about the ledger's duration."""
+        """Starts a cluster, warms it up and measures it for about the ledger's duration."""
         programs = Programs(directory, environment_without("ETCD_"))
-        with self._cluster(programs, settings.nodes, settings.rtt_ms) as endpoints:
-            put = partial(self._put, programs, endpoints, settings)
+        with ExitStack() as stack:
+            endpoints = stack.enter_context(
+                self._cluster(programs, settings.nodes, settings.rtt_ms)
+            )
+            if settings.profile in READ_PROFILES:
+                put_keys(endpoints[0], PAGE_RECORDS, VALUE_BYTES)
+            if settings.profile is Profile.WATCHES:
+                stack.enter_context(idle_watches(_leader(endpoints)))
+            load = partial(self._load, programs, endpoints, settings)
             count = FIRST_PUTS
-            warm = put(count)
+            warm = load(count)
             while count < warm.transfers_per_s * min(WARM_UP_S, settings.seconds):
                 count *= 4
-                warm = put(count)
+                warm = load(count)
             per_s = settings.transfers_per_s or warm.transfers_per_s
-            return put(max(FIRST_PUTS, round(per_s * settings.seconds)))
+            return load(max(FIRST_PUTS, round(per_s * settings.seconds)))
 
     @contextmanager
     def _cluster(self, programs: Programs, members: int, rtt_ms: int) -> Iterator[list[str]]:
@@ -114,12 +134,14 @@ class Etcd:
             wait_until(lambda: all(map(_is_healthy, clients)), servers)
             yield clients
 
-    def _put(
+    def _load(
         self, programs: Programs, endpoints: list[str], settings: Settings, count: int
     ) -> RunStatistics:
         shape, rate = SHAPES[settings.profile], round(settings.transfers_per_s or 0)
         clients = shape.open_window if rate else shape.window
-        sharing = 1 if settings.profile in CLIENT_PROFILES else CLIENTS_PER_CONNECTION
+        sharing = (
+            1 if settings.profile in (*CLIENT_PROFILES, *READ_PROFILES) else CLIENTS_PER_CONNECTION
+        )
         rounds = math.ceil(count / clients)
         if not rate:  # at a distance, a partly filled last round would lower etcd's rate
             count = rounds * clients
@@ -127,19 +149,26 @@ class Etcd:
         return parse(
             programs.run(
                 self._load_tool,
-                "put",
+                *_REQUESTS.get(settings.profile, _PUT),
                 f"--endpoints={','.join(endpoints)}",
                 "--target-leader",
                 f"--clients={clients}",
                 f"--conns={max(1, shape.window // sharing)}",
                 f"--rate={rate}",
                 f"--total={count}",
-                f"--val-size={VALUE_BYTES}",
-                f"--key-space-size={KEYS}",
                 "--precise",
                 timeout_s=10 * settings.seconds + waiting_s + ANSWER_TIMEOUT_S,
             )
         )
+
+
+def _leader(endpoints: list[str]) -> str:
+    for address in endpoints:
+        with closing(HTTPConnection(address, timeout=ANSWER_TIMEOUT_S)) as connection:
+            connection.request("GET", "/metrics")
+            if b"\netcd_server_is_leader 1" in connection.getresponse().read():
+                return address
+    raise PeerFailedError("etcd has no leader")
 
 
 def _is_healthy(address: str) -> bool:

@@ -9,11 +9,15 @@ from rich.table import Table
 from tallystick_loadtests.baselines.baseline_interface import RunStatistics
 from tallystick_loadtests.baselines.comparison import Comparisons
 from tallystick_loadtests.hardware_probes import processor
+from tallystick_loadtests.profiles import operation_of
 
 
 def print_comparisons(found: Comparisons, console: Console) -> None:
     table = Table("profile", "system", box=box.MARKDOWN)
-    for name in ("transfers/s", "p50 ms", "p99 ms"):
+    operations = " or ".join(
+        dict.fromkeys(operation_of(x.profile) + "s" for x in found.comparisons)
+    )
+    for name in (f"{operations}/s", "p50 ms", "p99 ms"):
         table.add_column(name, justify="right")
     for each in found.comparisons:
         figures = each.medians
@@ -33,8 +37,8 @@ def print_comparisons(found: Comparisons, console: Console) -> None:
     for each in found.comparisons:
         if each.leader_cpu_us is not None:
             console.print(
-                f"{each.profile}: a transfer takes {each.leader_cpu_us:,.1f} µs of the leader's "
-                "processor time.",
+                f"{each.profile}: a {operation_of(each.profile)} takes {each.leader_cpu_us:,.1f} "
+                "µs of the leader's processor time.",
                 highlight=False,
             )
         if each.per_verification is not None:

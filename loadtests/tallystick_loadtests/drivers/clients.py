@@ -63,7 +63,7 @@ class ClientsDriver:
                 direct = await open_link(leader, port, ca_pem, "")
                 stack.callback(direct.end)
                 return partial(direct.send, timeout_s=TIMEOUT_S)
-            is_unary = self.profile is Profile.CLIENTS_UNARY
+            is_unary = self.profile is not Profile.CLIENTS_STREAM
             connection = await GrpcConnection.open(leader, ca_pem, is_unary=is_unary)
             stack.callback(connection.end)
             return connection.send

@@ -1,4 +1,4 @@
-"""A minimal gRPC client that submits one small message at a time.
+"""A minimal gRPC client that sends one small request at a time.
 
 The gRPC library for Python costs a client about as much as the whole call costs the leader, and the
 load tool shares the nodes' processors. This client sends ordinary gRPC over TLS for a fraction of
@@ -7,49 +7,66 @@ that. It does not track the server's flow-control windows, which one small messa
 
 import asyncio
 import ssl
-from typing import Final, Self
+from base64 import b64encode
+from collections.abc import Callable
+from typing import Any, Final, Self, TypeVar
 
 from tallystick.transport import http2
+from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
 from tallystick_proto.transport.tls import SecureTransport
 
-# Enough for 25 million responses on each connection, so the window is never refilled.
+# Enough for 25 million payments or 40,000 pages on each connection, so it is never refilled.
 _WINDOW_BYTES: Final = 1 << 30
+# The start of a header that is not indexed, and whose value has 127 to 254 bytes (RFC 7541).
+_TOKEN_HEADER: Final = bytes((0, len(METADATA_KEY), *METADATA_KEY.encode(), 127))
+
+_Response = TypeVar("_Response")
 
 
 class GrpcConnection(asyncio.Protocol):
-    """Sends each message in a Submit call, or all of them in one SubmitStream call."""
+    """Sends each request in a unary call, or all of them in one streaming call."""
 
-    def __init__(self, ca_pem: bytes, host: str, *, is_unary: bool) -> None:
+    is_closed = False
+
+    def __init__(self, ca_pem: bytes, host: str, *, is_unary: bool, method: str = "") -> None:
+        """`method` defaults to Submit or SubmitStream."""
         context = ssl.create_default_context(cadata=ca_pem.decode("ascii"))
         context.set_alpn_protocols(["h2"])
         self._transport = SecureTransport(self, context, host, None)
         self._is_unary = is_unary
-        method = wire.SUBMIT_METHOD if is_unary else wire.SUBMIT_STREAM_METHOD
+        method = method or (wire.SUBMIT_METHOD if is_unary else wire.SUBMIT_STREAM_METHOD)
         self._headers, self._later_headers = http2.encode_headers(method)
         self._stream = http2.FIRST_CALL
         self._unread = self._body = b""
         self._loop = asyncio.get_running_loop()
-        self._response: asyncio.Future[wire.SubmitResponse] | None = None
+        self._response: asyncio.Future[Any] | None = None
+        self._decode: Callable[[bytes], object] = bytes
 
     @classmethod
-    async def open(cls, address: str, ca_pem: bytes, *, is_unary: bool) -> Self:
+    async def open(cls, address: str, ca_pem: bytes, *, is_unary: bool, method: str = "") -> Self:
         """Connects to a node's gRPC port, or raises `OSError`."""
         host, _, port = address.rpartition(":")
-        self = cls(ca_pem, host, is_unary=is_unary)
+        self = cls(ca_pem, host, is_unary=is_unary, method=method)
         await self._loop.create_connection(lambda: self._transport, host, int(port))
         await self._transport.handshake()
         return self
 
     def send(self, message: bytes) -> asyncio.Future[wire.SubmitResponse]:
-        """Returns a future for the response, which fails with `ConnectionError`."""
-        self._response = self._loop.create_future()
+        """Submits envelopes, like `call`."""
+        return self.call(wire.encode_submit_request(message), wire.decode_submit_response)
+
+    def call(
+        self, request: bytes, decode: Callable[[bytes], _Response], token: bytes = b""
+    ) -> asyncio.Future[_Response]:
+        """Returns a future for the next response, which fails with `ConnectionError`."""
+        self._response, self._decode = self._loop.create_future(), decode
         flags = http2.END_STREAM if self._is_unary else 0
-        frames = http2.encode_message(flags, self._stream, wire.encode_submit_request(message))
-        if self._headers:
-            start = http2.encode_frame(
-                http2.HEADERS, http2.END_HEADERS, self._stream, self._headers
-            )
+        frames = http2.encode_message(flags, self._stream, request)
+        if headers := self._headers:
+            if value := b64encode(token):
+                headers += _TOKEN_HEADER + bytes((len(value) - 127,)) + value
+            start = http2.encode_frame(http2.HEADERS, http2.END_HEADERS, self._stream, headers)
             frames = start + frames
             self._headers = self._later_headers if self._is_unary else b""
         self._transport.write(frames)
@@ -62,6 +79,7 @@ class GrpcConnection(asyncio.Protocol):
         self._transport.write(http2.encode_preface(_WINDOW_BYTES))
 
     def connection_lost(self, _: Exception | None) -> None:
+        self.is_closed = True
         if self._response is not None and not self._response.done():
             self._response.set_exception(ConnectionError("the call ended without a response"))
 
@@ -99,5 +117,5 @@ class GrpcConnection(asyncio.Protocol):
             return False
         self._body = b""
         if self._response is not None and not self._response.done():
-            self._response.set_result(wire.decode_submit_response(message))
+            self._response.set_result(self._decode(message))
         return True
