@@ -126,7 +126,8 @@ class HistoryService(ReadService):
                         started_s = loop.time()
                         page = await _read_change(change, position, caller, read)
                         read_s, is_all = loop.time() - started_s, page.position is None
-                        position = page.position or max(position, change.end)
+                        end = max(position, change.end)
+                        position = end if page.position is None else page.position
                         if page.records or change.is_progress_due or subscription.is_progress_due:
                             yield page, position
                     if change.accounts:  # a watch searches for at most half of the time

@@ -118,6 +118,17 @@ async def test_a_failure_of_the_dispatcher_ends_its_watches_but_not_later_ones(l
         assert await sequences(responses, 1) == market.histories["alice"][-1:]
 
 
+async def test_a_watch_from_the_start_survives_a_page_without_progress(ledger, monkeypatch):
+    """A page can use up its time before it has found where its accounts begin."""
+    node, client, market = ledger
+    openings = iter([None])
+    monkeypatch.setattr(node.history_reads, "_first_opening", lambda *x: next(openings, x[1]))
+    request = ListChangesRequest(accounts=market.accounts["alice"])
+    responses = client._connection.reader.stream(WATCH_CHANGES, request, market.alice.key)
+    async with aclosing(responses), asyncio.timeout(30):
+        assert (await sequences(responses, 1))[0] == market.histories["alice"][0]
+
+
 async def test_readers_verify_a_block_once(ledger, monkeypatch):
     node, client, market = ledger
     await pay(client, market, 3)
