@@ -425,6 +425,10 @@ MAX_REQUEST_BYTES: Final = MAX_BLOCK_BODY_BYTES + 4 * _KIB
 # that one host's burst meets its own quota before it delays other hosts.
 MAX_PENDING_CALLS: Final = 8_192
 MAX_PENDING_BYTES: Final = 64 * _KIB
+# Requests that handlers take per event loop iteration, which is a few tens of milliseconds of work
+# at most. A compressed request counts once more for each of these sizes that it could inflate to.
+REQUESTS_AT_ONCE: Final = 128
+INFLATED_BYTES_PER_REQUEST: Final = 16 * _KIB
 # A stream's handler waits for the client after writing this much. A small response counts for more.
 MAX_UNCONFIRMED_BYTES: Final = 64 * _KIB
 MIN_RESPONSE_CHARGE_BYTES: Final = 256

@@ -15,7 +15,7 @@ from typing import Final, Self
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
-INITIAL_WINDOW_SIZE: Final = 4
+HEADER_TABLE_SIZE, INITIAL_WINDOW_SIZE = 1, 4
 FRAME_BYTES: Final = 16_384
 _HEAD: Final = struct.Struct(">BHBBI")
 # The shortest codes of RFC 7541, appendix B.
@@ -36,11 +36,11 @@ def literal(name: str, value: str) -> bytes:
     return b"\x00" + bytes([len(name)]) + name.encode() + bytes([len(value)]) + value.encode()
 
 
-def huffman_prefix(text: str) -> bytes:
-    """Returns how a compressed header value that starts with `text` begins."""
+def huffman(text: str) -> bytes:
+    """Compresses a header's name or value. The last byte is padded."""
     bits = "".join(_HUFFMAN[each] for each in text)
-    size = len(bits) // 8
-    return int(bits[: 8 * size], 2).to_bytes(size)
+    bits += "1" * (-len(bits) % 8)
+    return int(bits, 2).to_bytes(len(bits) // 8)
 
 
 def grpc_message(content: bytes) -> bytes:
@@ -90,7 +90,8 @@ class RawConnection:
         self._stream_window = 65_535
         self._sent: dict[int, int] = {}
         self._granted: dict[int, int] = {0: 65_535}
-        settings = struct.pack(">HI", INITIAL_WINDOW_SIZE, window_bytes)
+        # Without a table of headers, `status` can read each block by itself.
+        settings = struct.pack(">HIHI", INITIAL_WINDOW_SIZE, window_bytes, HEADER_TABLE_SIZE, 0)
         self.send(PREFACE + frame(SETTINGS, 0, 0, settings))
 
     def __enter__(self) -> Self:
@@ -152,6 +153,13 @@ class RawConnection:
             or (on == stream and (kind == RST_STREAM or (kind == HEADERS and flags & END_STREAM)))
             for kind, flags, on, _ in self.seen
         )
+
+    def status(self, stream: int) -> int | None:
+        """Returns the gRPC status code that the node has sent for a call."""
+        blocks = b"".join(each[3] for each in self.seen if (each[0], each[2]) == (HEADERS, stream))
+        _, _, rest = blocks.partition(huffman("grpc-status"))
+        value = rest[1 : 1 + (rest[0] & 0x7F)] if rest else None
+        return next((x for x in range(17) if value in (huffman(str(x)), b"%d" % x)), None)
 
     def pump(self, wait_s: float) -> bool:
         """Reads incoming frames until the timeout. Returns False once the node has closed."""

@@ -25,7 +25,7 @@ from tests.hostile.http2 import (
     RawConnection,
     frame,
     grpc_message,
-    huffman_prefix,
+    huffman,
 )
 
 from tallystick_node import limits
@@ -232,7 +232,7 @@ async def test_slow_and_non_reading_clients_are_disconnected(arena: Arena) -> No
     assert heard.sent < 40 * MIB
     # With a zero window the client cannot receive even the trailers until it opens the window.
     assert not heard.ended_early
-    assert huffman_prefix("the client did not read a response") in heard.told
+    assert huffman("the client did not read a response")[:-1] in heard.told
     assert hello.result() < 2 * limits.HANDSHAKE_TIMEOUT_MS / 1_000
     assert held_mib - before < 200
     assert at_the_end - before < 150

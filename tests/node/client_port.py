@@ -15,6 +15,7 @@ from tests.hostile.http2 import RawConnection
 
 from tallystick_admin.pki import issue_node_certificate, make_ca
 from tallystick_node.clients.grpc_server import ClientServer, TransportLimits
+from tallystick_node.limits import MAX_PENDING_CALLS
 
 CREDENTIALS: Final = issue_node_certificate(
     make_ca(now_ns=time.time_ns()),
@@ -41,11 +42,15 @@ class ClientPort:
 
 @asynccontextmanager
 async def serving(
-    server: ClientServer, host: str = "127.0.0.1", **timeouts_s: float
+    server: ClientServer,
+    host: str = "127.0.0.1",
+    max_pending_calls: int = MAX_PENDING_CALLS,
+    **timeouts_s: float,
 ) -> AsyncIterator[ClientPort]:
     """Runs a server. `timeouts_s` replace those of `TransportLimits`."""
     certificate = ServerCertificate(CREDENTIALS.certificate_pem, CREDENTIALS.key_pem)
-    limits = TransportLimits(**{name: timedelta(seconds=x) for name, x in timeouts_s.items()})
+    timeouts = {name: timedelta(seconds=each) for name, each in timeouts_s.items()}
+    limits = TransportLimits(max_pending_calls=max_pending_calls, **timeouts)
     port = server.listen(f"{host}:0", lambda: certificate, limits)
     try:
         yield ClientPort(server, f"{host}:{port}")

@@ -227,6 +227,9 @@ class _Transport:
     def read(self, call: int) -> None:
         """Does nothing, because each message is delivered as it arrives."""
 
+    def discard_input(self, call: int) -> None:
+        """Does nothing, because the SDK sends nothing after a single request."""
+
     def send_headers(self, call: int, metadata: Any) -> None:
         if served := self._calls.get(call):
             served.send_headers(metadata)

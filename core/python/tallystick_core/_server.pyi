@@ -29,7 +29,7 @@ class TransportLimits(Protocol):
     def max_pending_bytes(self) -> int:
         """Bytes that are read from a connection while one of its calls waits for `take_events`.
 
-        Up to 128 KiB more are read before the call is posted.
+        Up to 64 KiB more are read with the call's headers.
         """
 
     @property
@@ -92,7 +92,7 @@ class GrpcTransport:
         |---|---|---|
         | 0 | a call began | the peer, the method, and the metadata as (str, bytes) pairs |
         | 1, 2 | a message, or a compressed one | its bytes |
-        | 3 | the client will send no more messages | None |
+        | 3 | there are no more messages | None, or a status code and text if the next is invalid |
         | 4 | a write with `confirm` is complete | None |
         | 5 | the call is over | the status code if the transport refused the call, else 0 |
         | 6 | a connection has closed; the number is not a call's | None |
@@ -105,6 +105,9 @@ class GrpcTransport:
 
     def read(self, call: int) -> None:
         """Asks for at least one more event of the kinds 1 to 3."""
+
+    def discard_input(self, call: int) -> None:
+        """Drops the call's unread input, and all that follows."""
 
     def send_headers(self, call: int, metadata: Sequence[tuple[str, str]]) -> None:
         """Sends the initial metadata. The first message otherwise sends it, without entries."""

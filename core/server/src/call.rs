@@ -57,15 +57,17 @@ struct Call {
     input: BytesMut,
     is_input_complete: bool,
     wants_input: bool,
+    discards_input: bool,
     /// Bytes that Python has got, and that still count against the window.
     delivered_bytes: usize,
     respond: SendResponse<Bytes>,
     /// The response's body, once its headers are sent.
     stream: Option<SendStream<Bytes>>,
     output: VecDeque<Output>,
-    /// How much of the first message in `output` is sent, and since when the rest has waited.
+    /// How much of the first message in `output` is sent.
     sent_bytes: usize,
-    blocked_since: Option<Instant>,
+    /// Runs while a streamed message waits for the client.
+    write_timer: Option<Pin<Box<Sleep>>>,
     refusal: u8,
     is_response_queued: bool,
 }
@@ -78,7 +80,6 @@ pub async fn serve(
     let (head, body) = request.into_parts();
     let mut deadline = pin!(protocol::timeout(&head.headers).map(sleep));
     let checked = check_head(&head, &connection.shared.limits);
-    connection.shared.mailbox.count_call(connection.id);
     connection.open_calls.set(connection.open_calls.get() + 1);
     let mut call = Call {
         id: connection.shared.next_call_id(),
@@ -88,12 +89,13 @@ pub async fn serve(
         input: BytesMut::new(),
         is_input_complete: false,
         wants_input: true,
+        discards_input: false,
         delivered_bytes: 0,
         respond,
         stream: None,
         output: VecDeque::new(),
         sent_bytes: 0,
-        blocked_since: None,
+        write_timer: None,
         refusal: OK,
         is_response_queued: false,
     };
@@ -146,12 +148,13 @@ impl Call {
                     self.body.flow_control().release_capacity(delivered_bytes)?;
                     self.wants_input = true;
                 }
+                CallCommand::DiscardInput => self.discard_input(),
                 CallCommand::Send(output) => self.output.push_back(output),
             }
         }
         self.receive(cx)?;
-        if self.wants_input {
-            self.deliver()?;
+        if self.wants_input && !self.discards_input {
+            self.deliver();
         }
         self.send(cx)?;
         match deadline.as_pin_mut().map(|deadline| deadline.poll(cx)) {
@@ -160,9 +163,15 @@ impl Call {
         }
     }
 
+    fn discard_input(&mut self) {
+        self.discards_input = true;
+        self.input = BytesMut::new();
+    }
+
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
         while !self.is_input_complete {
             match self.body.poll_data(cx) {
+                Poll::Ready(Some(data)) if self.discards_input => drop(data?),
                 Poll::Ready(Some(data)) => self.input.extend_from_slice(&data?),
                 Poll::Ready(None) => self.is_input_complete = true,
                 Poll::Pending => {
@@ -176,8 +185,8 @@ impl Call {
     }
 
     /// Posts the complete messages, after the call itself if Python does not know it yet.
-    fn deliver(&mut self) -> Result<(), End> {
-        let shared = &self.connection.shared;
+    fn deliver(&mut self) {
+        let shared = Rc::clone(&self.connection.shared);
         let max_bytes = shared.limits.max_message_bytes as usize;
         let mut events = Vec::new();
         while events.len() < MESSAGES_AT_ONCE && self.delivered_bytes < BYTES_AT_ONCE {
@@ -186,14 +195,20 @@ impl Call {
                     self.delivered_bytes += PREFIX_BYTES + message.content.len();
                     events.push(Event::Message(message));
                 }
-                Ok(None) => break,
-                Err(status) if events.is_empty() => return Err(End::Refused(status)),
-                Err(_) => break, // the next read finds it again
+                Ok(None) => {
+                    // As in gRPC's own servers, an incomplete last message is ignored.
+                    events.extend(self.is_input_complete.then_some(Event::EndOfInput(None)));
+                    break;
+                }
+                Err(status) => {
+                    events.push(Event::EndOfInput(Some(Box::new(status))));
+                    self.discard_input();
+                    break;
+                }
             }
         }
-        // As in gRPC's own servers, an incomplete last message is ignored.
-        if self.is_input_complete && (self.input.is_empty() || events.is_empty()) {
-            events.push(Event::EndOfInput);
+        if self.head.is_some() {
+            shared.mailbox.keep_counting(self.connection.id);
         }
         self.wants_input = events.is_empty() && self.head.is_none();
         let peer = &self.connection.peer;
@@ -201,7 +216,6 @@ impl Call {
         let opened = opened.map(|head| Event::Opened(Arc::clone(peer), head));
         let events = opened.into_iter().chain(events);
         shared.mailbox.post(events.map(|event| (self.id, event)));
-        Ok(())
     }
 
     fn send(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
@@ -214,15 +228,25 @@ impl Call {
                 }
                 Output::Streamed { ref message, .. } | Output::Unary(ref message) => message,
             };
+            let timeout = self.connection.shared.limits.write_timeout;
             if self.poll_send(cx, message)?.is_pending() {
-                self.blocked_since.get_or_insert_with(Instant::now);
+                if matches!(output, Output::Streamed { .. }) {
+                    let timer = self
+                        .write_timer
+                        .get_or_insert_with(|| Box::pin(sleep(timeout)));
+                    if timer.as_mut().poll(cx).is_ready() {
+                        self.discard_input(); // the call ends after this message
+                    }
+                }
                 self.output.push_front(output);
                 break;
             }
-            let blocked_since = self.blocked_since.take();
             if let Output::Streamed { confirm, .. } = output {
-                let timeout = self.connection.shared.limits.write_timeout;
-                if blocked_since.is_some_and(|since| since.elapsed() > timeout) {
+                if self
+                    .write_timer
+                    .take()
+                    .is_some_and(|timer| timer.is_elapsed())
+                {
                     let seconds = timeout.as_secs();
                     let why = format!("the client did not read a response within {seconds} s");
                     return Err(End::Refused(Status::new(DEADLINE_EXCEEDED, why)));
@@ -267,7 +291,7 @@ impl Call {
     }
 
     fn end(&mut self, http_status: StatusCode, end: End) {
-        let is_finished = matches!(end, End::Finished(_));
+        let is_expired = matches!(end, End::Expired);
         let status = match end {
             End::Finished(status) => status,
             End::Refused(status) => {
@@ -277,9 +301,10 @@ impl Call {
             End::Expired => Status::new(DEADLINE_EXCEEDED, "Deadline Exceeded"),
             End::Cancelled => return,
         };
-        // Python must learn at once that the transport has ended a call. Its quota is then free, so
-        // the call must leave nothing in the buffers of a client that does not read.
-        if self.sent_bytes > 0 || (!is_finished && self.connection.is_write_blocked.get()) {
+        // An expired call's handler is cancelled at once, which frees its quota. The call must then
+        // leave no data in the buffers of a client that does not read.
+        let has_queued_data = self.stream.is_some() && self.connection.is_write_blocked.get();
+        if self.sent_bytes > 0 || (is_expired && has_queued_data) {
             self.respond.send_reset(Reason::CANCEL);
             return;
         }
@@ -292,7 +317,7 @@ impl Call {
                 self.respond.send_response(response, true).map(drop)
             }
         };
-        self.is_response_queued = is_finished && sent.is_ok();
+        self.is_response_queued = sent.is_ok() && !is_expired && self.head.is_none();
     }
 }
 
@@ -304,7 +329,10 @@ impl Drop for Call {
         connection.open_calls.set(connection.open_calls.get() - 1);
         connection.last_call_end.set(Instant::now());
         if self.is_response_queued {
-            connection.unflushed.borrow_mut().push(self.id);
+            connection
+                .unflushed
+                .borrow_mut()
+                .push((self.id, self.refusal));
         } else {
             let closed = (self.id, Event::Closed(self.refusal));
             connection.shared.mailbox.post([closed]);

@@ -23,7 +23,6 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::call;
 use crate::mailbox::Event;
-use crate::protocol::OK;
 use crate::runtime::{CallId, ConnectionId, Limits, Shared};
 use crate::socket::Socket;
 
@@ -31,9 +30,11 @@ use crate::socket::Socket;
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 /// The overhead of small DATA frames that `h2` buffers. Calls take them after each turn of reading.
 const SMALL_FRAME_BUDGET_BYTES: usize = 4 * 1024 * 1024;
-/// Calls that a client may cancel within one turn of reading, and ended calls whose late frames
-/// are ignored.
-const MAX_RESET_STREAMS: usize = 1024;
+/// Calls that a client may cancel within one turn of reading.
+const MAX_CANCELLED_AT_ONCE: usize = 1024;
+/// Frames for forgotten calls and other stream errors in a connection's life. An overload causes
+/// many of them. There must be a limit, because each queues a reset that the client may not read.
+const MAX_STREAM_ERRORS: usize = 16_384;
 /// `h2` rejects larger headers without a gRPC status, so its limit is this multiple of ours.
 const HEADER_LIMIT_FACTOR: u32 = 4;
 /// Connections end at this many ages, 1 % apart, so that their clients do not return together.
@@ -47,17 +48,19 @@ pub struct Connection {
     pub peer: Arc<str>,
     pub shared: Rc<Shared>,
     pub last_read: Cell<Instant>,
+    /// Bytes read since the connection's task last yielded.
+    pub turn_bytes: Cell<usize>,
     pub is_write_blocked: Cell<bool>,
     pub open_calls: Cell<usize>,
     pub last_call_end: Cell<Instant>,
-    /// Ended calls whose responses have not reached the socket.
-    pub unflushed: RefCell<Vec<CallId>>,
+    /// Ended calls whose responses have not reached the socket, each with its refusal.
+    pub unflushed: RefCell<Vec<(CallId, u8)>>,
 }
 
 impl Connection {
     fn report_flushed(&self) {
         let calls = self.unflushed.take().into_iter();
-        let events = calls.map(|call| (call, Event::Closed(OK)));
+        let events = calls.map(|(call, refusal)| (call, Event::Closed(refusal)));
         self.shared.mailbox.post(events);
     }
 }
@@ -84,6 +87,7 @@ pub async fn serve(
         peer,
         shared,
         last_read: Cell::new(now),
+        turn_bytes: Cell::new(0),
         is_write_blocked: Cell::new(false),
         open_calls: Cell::new(0),
         last_call_end: Cell::new(now),
@@ -131,8 +135,8 @@ fn builder(limits: &Limits) -> Builder {
         .max_header_list_size(limits.max_metadata_bytes * HEADER_LIMIT_FACTOR)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .data_frame_budget(SMALL_FRAME_BUDGET_BYTES)
-        .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
-        .max_concurrent_reset_streams(MAX_RESET_STREAMS);
+        .max_pending_accept_reset_streams(MAX_CANCELLED_AT_ONCE)
+        .max_local_error_reset_streams(Some(MAX_STREAM_ERRORS));
     builder
 }
 
@@ -145,6 +149,7 @@ async fn accept_calls(
     let mut timers = Timers::new(connection);
     let mut timer = pin!(sleep(std::time::Duration::ZERO));
     poll_fn(|cx| {
+        connection.turn_bytes.set(0);
         if timers.close_at.is_none() && drain.as_mut().poll(cx).is_ready() {
             timers.begin_grace(connection);
             http2.graceful_shutdown();
@@ -166,6 +171,7 @@ async fn accept_calls(
             let Some(Ok((request, respond))) = accepted else {
                 return Poll::Ready(());
             };
+            connection.shared.mailbox.count_call(connection.id);
             spawn_local(call::serve(request, respond, Rc::clone(connection)));
         }
         if !connection.is_write_blocked.get() {

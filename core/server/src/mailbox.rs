@@ -14,15 +14,15 @@ use std::task::{Context, Poll, Waker};
 use http::request::Parts;
 use parking_lot::Mutex;
 
-use crate::protocol::Message;
+use crate::protocol::{Message, Status};
 use crate::runtime::{CallId, ConnectionId, Limits};
 
 pub enum Event {
     /// A call began. It has the client's address, and the request's head.
     Opened(Arc<str>, Box<Parts>),
     Message(Message),
-    /// The client will send no more messages.
-    EndOfInput,
+    /// There are no more messages. It has a status if that is because the next one is invalid.
+    EndOfInput(Option<Box<Status>>),
     /// A write that asked for confirmation is complete.
     Written,
     /// The call is over. It has the status code if the transport itself refused the call, or 0.
@@ -86,6 +86,12 @@ impl Mailbox {
         let mut state = self.state.lock();
         state.calls += 1;
         state.backlogs.entry(connection).or_default().calls += 1;
+    }
+
+    /// Keeps counting a connection's bytes, even if Python has emptied the mailbox since
+    /// `count_call`.
+    pub fn keep_counting(&self, connection: ConnectionId) {
+        self.state.lock().backlogs.entry(connection).or_default();
     }
 
     /// Counts `read_bytes` more for a connection, and returns whether it may read on.

@@ -127,6 +127,11 @@ impl GrpcTransport {
         self.batch.lock().push(command);
     }
 
+    fn discard_input(&self, call: CallId) {
+        let command = Command::Call(call, CallCommand::DiscardInput);
+        self.batch.lock().push(command);
+    }
+
     fn send_headers(&self, call: CallId, metadata: Metadata) -> PyResult<()> {
         self.send(call, Output::Headers(header_map(metadata)?));
         Ok(())
@@ -195,7 +200,10 @@ fn event_value(py: Python<'_>, event: Event) -> PyResult<(u8, Bound<'_, PyAny>)>
             let content = PyBytes::new(py, &message.content).into_any();
             (1 + u8::from(message.is_compressed), content)
         }
-        Event::EndOfInput => (3, none()),
+        Event::EndOfInput(error) => {
+            let error = error.map(|status| (status.code, status.message));
+            (3, error.into_bound_py_any(py)?)
+        }
         Event::Written => (4, none()),
         Event::Closed(refusal) => (5, refusal.into_bound_py_any(py)?),
         Event::Disconnected => (6, none()),

@@ -57,6 +57,7 @@ pub enum Output {
 pub enum CallCommand {
     /// Asks for the next messages, or the end of the input.
     Read,
+    DiscardInput,
     Send(Output),
 }
 

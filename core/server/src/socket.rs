@@ -75,7 +75,6 @@ pub struct Socket {
     connection: Rc<Connection>,
     incoming: FrameScanner,
     outgoing: FrameScanner,
-    turn_bytes: usize,
     uncounted_bytes: usize,
     allowed_pings: u32,
     last_ping: Instant,
@@ -92,7 +91,6 @@ impl Socket {
                 ..FrameScanner::default()
             },
             outgoing: FrameScanner::default(),
-            turn_bytes: 0,
             uncounted_bytes: 0,
             allowed_pings: FREE_PINGS,
             last_ping: Instant::now(),
@@ -123,7 +121,8 @@ impl Socket {
     fn on_read(&mut self, bytes: &[u8]) {
         let (now, mut pings) = (Instant::now(), 0);
         self.connection.last_read.set(now);
-        self.turn_bytes += bytes.len();
+        let turn_bytes = &self.connection.turn_bytes;
+        turn_bytes.set(turn_bytes.get() + bytes.len());
         self.uncounted_bytes += bytes.len();
         self.incoming.scan(bytes, |kind, flags| {
             pings += u32::from(kind == PING && flags & ACK == 0);
@@ -162,8 +161,7 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.turn_bytes >= READ_TURN_BYTES {
-            this.turn_bytes = 0;
+        if this.connection.turn_bytes.get() >= READ_TURN_BYTES {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

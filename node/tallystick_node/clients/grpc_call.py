@@ -15,7 +15,9 @@ import grpc
 from grpc import aio
 from tallystick_core import GrpcTransport
 
+from tallystick_node.clients.read_turns import ReadTurns
 from tallystick_node.limits import (
+    INFLATED_BYTES_PER_REQUEST,
     MAX_REQUEST_BYTES,
     MAX_UNCONFIRMED_BYTES,
     MIN_RESPONSE_CHARGE_BYTES,
@@ -24,6 +26,7 @@ from tallystick_node.limits import (
 Metadata: TypeAlias = Sequence[tuple[str, str]]
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 
+_MAX_DEFLATE_RATIO: Final = 1_032
 _ZLIB_FORMATS: Final = {b"deflate": zlib.MAX_WBITS, b"gzip": 16 + zlib.MAX_WBITS}
 
 
@@ -52,6 +55,7 @@ class Call:
         headers: list[tuple[str, bytes]],
         handler: Handler,
         commands: Callable[[], GrpcTransport],
+        turns: ReadTurns,
     ) -> None:
         """`commands` returns the transport, and has it flushed soon."""
         self._number = number
@@ -60,6 +64,8 @@ class Call:
         self._decode = handler.request_deserializer
         self._encode = handler.response_serializer
         self._commands = commands
+        self._turns = turns
+        self._input_error: tuple[grpc.StatusCode, str] | None = None
         self._messages: deque[tuple[bytes, bool]] = deque()
         self._is_input_complete = False
         self._is_read_pending = False
@@ -89,10 +95,12 @@ class Call:
         """Returns the next request, or `aio.EOF` after the last one.
 
         Raises:
-            CallAbortedError: The message cannot be decompressed.
+            CallAbortedError: The message is too large, badly framed or cannot be decompressed.
             WireError, DecodeError: The request is malformed.
         """
         while not self._messages:
+            if self._input_error is not None:
+                raise CallAbortedError(*self._input_error)
             if self._is_input_complete:
                 return aio.EOF
             if not self._is_read_pending:
@@ -100,9 +108,11 @@ class Call:
                 self._commands().read(self._number)
             self._reader = asyncio.get_running_loop().create_future()
             await self._reader
-        message, is_compressed = self._messages.popleft()
+        message, is_compressed = self._messages[0]
+        inflated_bytes = min(len(message) * _MAX_DEFLATE_RATIO, MAX_REQUEST_BYTES) * is_compressed
+        await self._turns.take(self._peer, 1 + inflated_bytes // INFLATED_BYTES_PER_REQUEST)
+        self._messages.popleft()
         if is_compressed:
-            await asyncio.sleep(0)  # a few bytes can take milliseconds, so let others go first
             message = _decompress(message, dict(self._headers).get("grpc-encoding", b"identity"))
         return message if self._decode is None else self._decode(message)
 
@@ -128,6 +138,12 @@ class Call:
 
     # -- for the server --------------------------------------------------------------------------
 
+    def discard_input(self) -> None:
+        """Drops whatever the client sends after its single request."""
+        self._messages.clear()
+        if not self._is_input_complete:
+            self._commands().discard_input(self._number)
+
     def respond(self, response: object) -> None:
         """Sends the response of a unary call."""
         self._commands().respond(self._number, self._serialize(response))
@@ -141,7 +157,8 @@ class Call:
         self._is_read_pending = False
         _wake(self._reader)
 
-    def on_end_of_input(self) -> None:
+    def on_end_of_input(self, error: tuple[grpc.StatusCode, str] | None) -> None:
+        self._input_error = error
         self._is_input_complete = True
         _wake(self._reader)
 

@@ -17,6 +17,7 @@ including health and any service added later:
    after that response. No call outlives its connection, which lasts at most
    `MAX_CONNECTION_AGE_MS`.
 5. A handler's task is cancelled when its call is cancelled or expires.
+6. Handlers take only so many requests in one iteration of the event loop (read_turns.py).
 
 Client-streaming handlers read their own requests and apply their own idle timeouts.
 """
@@ -40,6 +41,7 @@ from tallystick_ledger.codes import Code
 from tallystick_node import limits
 from tallystick_node.clients.access import RULES
 from tallystick_node.clients.grpc_call import Call, CallAbortedError, Handler, Metadata
+from tallystick_node.clients.read_turns import ReadTurns
 from tallystick_node.fair_queue import ConnectionTable, connection_name
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import (
@@ -109,6 +111,7 @@ class ClientServer:
         self._calls: dict[int, Call] = {}
         self._cancelled: set[asyncio.Task[None]] = set()
         self._turned_away: set[int] = set()
+        self._turns = ReadTurns()
         self._is_flush_due = False
 
     # -- lifecycle -------------------------------------------------------------------------------
@@ -185,11 +188,13 @@ class ClientServer:
             elif (call := self._calls.get(number)) is None:
                 pass
             elif kind == END_OF_INPUT:
-                call.on_end_of_input()
+                call.on_end_of_input(value and (_STATUS_CODES[value[0]], value[1]))
             elif kind == WRITTEN:
                 call.on_written()
             else:
                 call.on_message(value, is_compressed=kind == COMPRESSED_MESSAGE)
+        if self._is_flush_due:  # the transport reads a refused call until it learns of the refusal
+            self._transport.flush()
 
     def _commands(self) -> GrpcTransport:
         """Returns the transport, which gets all commands of a loop iteration in one batch."""
@@ -210,7 +215,7 @@ class ClientServer:
             code = grpc.StatusCode.UNIMPLEMENTED
             self._commands().finish(number, code.value[0], "Method not found!", ())
             return
-        call = Call(number, peer, headers, handler, self._commands)
+        call = Call(number, peer, headers, handler, self._commands, self._turns)
         call.is_counted = self._connections.begin_call(peer)
         if not call.is_counted:
             self._on_refused(grpc.StatusCode.RESOURCE_EXHAUSTED)
@@ -306,4 +311,5 @@ async def _read_request(call: Call) -> object:
             ) from None
     if request is aio.EOF:
         raise CallAbortedError(grpc.StatusCode.INVALID_ARGUMENT, "missing request message")
+    call.discard_input()
     return request

@@ -46,15 +46,19 @@ class SubmitStream:
         self._is_blocked = False
 
     async def serve(self) -> None:
-        """Runs until the stream ends or goes idle. Raises WireError for a malformed request."""
+        """Runs until the stream ends or goes idle.
+
+        Raises:
+            WireError, AbortError: A request is malformed.
+        """
         writer = asyncio.create_task(self._write_responses())
         writer.add_done_callback(lambda _: self._may_read.set())
-        malformed: WireError | None = None
+        malformed: WireError | aio.AbortError | None = None
         try:
             try:
                 with suppress(TimeoutError):
                     await self._read_requests(writer)
-            except WireError as error:
+            except (WireError, aio.AbortError) as error:
                 malformed = error
             self._is_reading = False
             self._may_write.set()

@@ -8,13 +8,16 @@ import grpc
 import pytest
 import pytest_asyncio
 from tallystick_core import HistoryPageError
+from tests.hostile.http2 import DATA, RawConnection, grpc_message
 from tests.node.access_tools import Refused, world_in
+from tests.node.clients.echo_service import ask, frames, receives
 
 from tallystick_ledger.codes import Code
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.indexes import must_rebuild
 from tallystick_node.writing.submission import Submission
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -82,6 +85,18 @@ async def test_resend_with_an_unreadable_result_is_unavailable(world, monkeypatc
     before = alarms(world)
     assert (await world.node.pipeline.submit(world.payment, "a")).outcomes[0] == Code.UNAVAILABLE
     assert alarms(world) == before + 1
+
+
+@pytest.mark.parametrize("invalid", [b"\1\0\0\0\1x", b"\0\xff\xff\xff\xff"])
+async def test_a_stream_responds_to_its_messages_before_an_invalid_one(world, invalid):
+    config, ca_pem = world.node.config, world.node.identity.ca_pem
+    with await asyncio.to_thread(RawConnection, config.listen_client, ca_pem) as connection:
+        body = grpc_message(wire.encode_submit_request(world.payment)) + invalid
+        ask(connection, 1, wire.SUBMIT_STREAM_METHOD, body, ("grpc-encoding", "gzip"))
+        await receives(connection, lambda: connection.has_ended(1))
+    (response,) = frames(connection, DATA)
+    assert wire.decode_submit_response(response[5:]).outcomes[0] == Code.DUPLICATE
+    assert connection.status(1)
 
 
 async def test_corrupt_history_page_fails_the_read_and_schedules_a_rebuild(world, monkeypatch):

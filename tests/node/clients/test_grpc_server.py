@@ -5,17 +5,13 @@ import gzip
 import ssl
 import struct
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from contextlib import ExitStack, suppress
 
 import grpc
 import pytest
-from grpc import aio
 from tests.hostile.http2 import (
     ACK,
     DATA,
-    END_STREAM,
     GOAWAY,
     HEADERS,
     PING,
@@ -25,116 +21,31 @@ from tests.hostile.http2 import (
     frame,
     grpc_message,
 )
-from tests.node.client_port import CA_PEM, ClientPort, serving
+from tests.node.client_port import CA_PEM
+from tests.node.clients.echo_service import (
+    ECHO,
+    FLOOD,
+    LARGE,
+    MIB,
+    STREAM,
+    WAIT,
+    Status,
+    ask,
+    compressed,
+    error_of,
+    frames,
+    is_closed,
+    receives,
+    serve,
+    service,
+    until,
+)
 
 from tallystick_node import limits
 from tallystick_node.clients import grpc_server
-from tallystick_node.clients.access import RULES
-from tallystick_node.fair_queue import ConnectionTable, parse_host
+from tallystick_node.fair_queue import parse_host
 
-ECHO, STREAM, WAIT, FLOOD, LARGE = (
-    f"/a.B/{x}" for x in ("Echo", "Stream", "Wait", "Flood", "Large")
-)
-MIB = 1 << 20
-Status = grpc.StatusCode
-
-
-@dataclass
-class Service:
-    """The test's handlers, and what they have seen."""
-
-    connections: ConnectionTable = field(default_factory=ConnectionTable)
-    refusals: list[Status] = field(default_factory=list)
-    release: asyncio.Event = field(default_factory=asyncio.Event)
-    waiting: int = 0
-    flooded_bytes: int = 0
-    peer: str = ""
-    metadata: dict = field(default_factory=dict)
-
-    async def echo(self, request, context):
-        self.peer, self.metadata = context.peer(), dict(context.invocation_metadata())
-        if request == b"abort":
-            await context.abort(Status.NOT_FOUND, "100 % über\nalles", (("why", "because"),))
-        return request if request != b"fail" else 1 // 0
-
-    async def stream(self, _, context):
-        while isinstance(message := await context.read(), bytes):
-            yield message
-
-    async def wait(self, *_):
-        """Reads nothing, and waits."""
-        self.waiting += 1
-        try:
-            await self.release.wait()
-        finally:
-            self.waiting -= 1
-        yield b"released"
-
-    async def flood(self, *_):
-        while True:
-            self.flooded_bytes += 1_000
-            yield bytes(1_000)
-
-    async def large(self, *_):
-        return bytes(3 * MIB)
-
-
-@pytest.fixture
-def service() -> Service:
-    return Service()
-
-
-@pytest.fixture
-def serve(service, monkeypatch):
-    for method in (ECHO, STREAM, WAIT, FLOOD, LARGE):
-        monkeypatch.setitem(RULES, method, RULES["/grpc.health.v1.Health/Check"])
-    handlers = {
-        "Echo": grpc.unary_unary_rpc_method_handler(service.echo),
-        "Stream": grpc.stream_stream_rpc_method_handler(service.stream),
-        "Wait": grpc.stream_stream_rpc_method_handler(service.wait),
-        "Flood": grpc.stream_stream_rpc_method_handler(service.flood),
-        "Large": grpc.unary_unary_rpc_method_handler(service.large),
-    }
-
-    @asynccontextmanager
-    async def start(host="127.0.0.1", **timeouts_s) -> AsyncIterator[ClientPort]:
-        server = grpc_server.ClientServer(service.connections, service.refusals.append)
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("a.B", handlers),))
-        async with serving(server, host, **timeouts_s) as port:
-            yield port
-        await until(lambda: not service.connections.open_calls)
-
-    return start
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 - nothing signals these conditions
-            await asyncio.sleep(0.01)
-
-
-async def receives(connection: RawConnection, condition: Callable[[], object]) -> None:
-    await until(lambda: (connection.pump(0.001), condition())[1])
-
-
-async def is_closed(connection: RawConnection) -> None:
-    await until(lambda: not connection.pump(0.001))
-
-
-def frames(connection: RawConnection, kind: int) -> list[bytes]:
-    return [payload for each, _, _, payload in connection.seen if each == kind]
-
-
-def ask(connection: RawConnection, stream: int, method: str, body: bytes, *headers) -> None:
-    connection.call(stream, method, *headers)
-    connection.send(frame(DATA, END_STREAM, stream, body))
-
-
-async def error_of(call) -> aio.AioRpcError:
-    with pytest.raises(aio.AioRpcError) as caught:
-        await call
-    return caught.value
-
+__all__ = ["serve", "service"]  # fixtures
 
 # --- messages, metadata and statuses --------------------------------------------------------------
 
@@ -177,10 +88,6 @@ async def test_metadata_and_statuses_arrive_unchanged(serve, service):
 TRUNCATED = gzip.compress(b"hello", mtime=0)[:-9]
 
 
-def compressed(content: bytes) -> bytes:
-    return b"\1" + grpc_message(content)[1:]
-
-
 @pytest.mark.parametrize(
     ("body", "headers", "code"),
     [
@@ -203,6 +110,7 @@ async def test_a_malformed_call_fails_alone(serve, service, body, headers, code)
             ask(connection, 3, ECHO, grpc_message(b"on"))
             await receives(connection, lambda: connection.has_ended(1) and connection.has_ended(3))
             assert frames(connection, DATA) == [grpc_message(b"on")]
+            assert (connection.status(1), connection.status(3)) == (code.value[0], 0)
         await until(lambda: service.refusals)
         assert service.refusals == [code]
 
@@ -246,6 +154,7 @@ async def test_the_server_enforces_a_deadline_that_its_client_ignores(serve, ser
             connection.call(3, WAIT, ("grpc-timeout", "99999999H"))
             await receives(connection, lambda: connection.has_ended(1))
             await until(lambda: service.waiting == service.connections.open_calls == 1)
+            assert connection.status(1) == Status.DEADLINE_EXCEEDED.value[0]
             assert not connection.has_ended(3)
 
 
@@ -279,6 +188,7 @@ async def test_a_request_must_arrive_in_time(serve, service, monkeypatch):
         with await port.raw() as connection:
             connection.call(1, ECHO)
             await receives(connection, lambda: connection.has_ended(1))
+            assert connection.status(1) == Status.DEADLINE_EXCEEDED.value[0]
     assert service.refusals == [Status.DEADLINE_EXCEEDED]
 
 
@@ -334,6 +244,7 @@ async def test_client_reading_response_too_late_is_cut_off(serve, service):
             connection.open_window(1, 1_000)
             await receives(connection, lambda: connection.has_ended(1))
             assert frames(connection, DATA) == [grpc_message(b"hello")]
+            assert connection.status(1) == Status.DEADLINE_EXCEEDED.value[0]
         await until(lambda: service.refusals)
     assert service.refusals == [Status.DEADLINE_EXCEEDED]
 
@@ -369,19 +280,6 @@ async def test_a_burst_of_calls_at_a_busy_node_cancels_no_call_of_another_host(s
             for stream in streams:
                 payer.data(stream, grpc_message(b"hello"), patience_s=30)
             await receives(payer, lambda: len(frames(payer, DATA)) == len(streams))
-
-
-async def test_a_busy_node_stops_reading_calls_that_no_quota_covers_yet(serve, service):
-    """This test blocks the event loop. Afterwards, the paused connection is read on."""
-    async with serve() as port:
-        with await port.raw() as connection:
-            await receives(connection, lambda: frames(connection, WINDOW_UPDATE))
-            connection.call(1, WAIT)
-            part = frame(DATA, 0, 1, bytes(16_000))
-            connection.send(part * 25 + frame(PING, 0, 0, bytes(8)))
-            connection.pump(0.5)
-            assert not frames(connection, PING)
-            await receives(connection, lambda: frames(connection, PING) and service.waiting)
 
 
 # --- connections ----------------------------------------------------------------------------------
