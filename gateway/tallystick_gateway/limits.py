@@ -123,6 +123,12 @@ MAX_IDENTITY_CHARACTERS: Final = 255  # as for an OpenID Connect subject
 # By default the ledger allows a principal 1,000 keys and 4,096 limits. A member takes one key and
 # up to three limits.
 MAX_TEAM_MEMBERS: Final = 900
+# How many changes of one limit, and how many replaced SPEND keys, a row remembers. If a restore of
+# the ledger loses more, a raised limit is listed instead of repeated, and a key gets an anchor.
+MAX_REMEMBERED_CHANGES: Final = 8
+MAX_EARLIER_KEYS: Final = 16
+# A page reads each member's delegation chain. In a larger managed team it trusts the stored chains.
+MAX_CHAINS_PER_PAGE: Final = 100
 # The most ledger keys per principal that preserve the spending of members without an identity.
 MAX_UNNAMED_ANCHORS: Final = 50
 # A staff list, checked before it is parsed. It may also have empty rows and disabled accounts.
@@ -132,6 +138,7 @@ MAX_IMPORT_ROWS: Final = 3_000
 MAX_IMPORT_COLUMNS: Final = 200
 CUSTOMER_LEASE_S: Final = 20  # how long a crashed request delays changes to its customer's budgets
 CUSTOMER_LEASE_POLL_S: Final = 0.1
+FINISH_EVERY_S: Final = 10  # how often a gateway looks for interrupted changes to keys and budgets
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120
 # Records that one page of calls searches, and how many are read at a time.

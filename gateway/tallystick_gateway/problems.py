@@ -136,7 +136,7 @@ class ProblemKind(Enum):
         "This notice ends after four days.",
     )
     CHANGE_LOST = Wording(
-        "The restore affects %(customer)s (audit log entry %(entry)s).",
+        "A restore or an interruption affects %(customer)s (audit log entry %(entry)s).",
         "The gateway cannot repair this by itself. %(advice)s",
         is_dismissible=True,
     )

@@ -1,24 +1,40 @@
-"""Repeats the revocations that a restore of the database has undone, from an audit log's export.
+"""Repeats the revocations and restrictions that a restore of the database has undone, from an
+audit log's export.
 
 It only takes access away, so an altered export cannot grant any. All of it blocks.
 """
 
+import json
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from tallystick import InvalidArgument
-from tallystick_gateway.api_keys import ApiKey, ApiKeys
+from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
+from tallystick_gateway.customers.budgets import WINDOWS
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.acceptance import pause_provider
-from tallystick_gateway.store import audit_log, customers, key_changes, sign_ups
+from tallystick_gateway.store import (
+    audit_log,
+    customers,
+    key_changes,
+    key_rows,
+    members,
+    people,
+    sign_ups,
+    terms,
+)
 from tallystick_gateway.store.admin_tokens import AdminTokens
 from tallystick_gateway.store.audit_log import Entry
 from tallystick_gateway.store.codes import RedemptionCodes
 from tallystick_gateway.store.customers import CLOSED, CLOSING, PAUSED
 from tallystick_gateway.store.logins import Login, Logins, Role
+from tallystick_gateway.store.members import MAIN
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.providers import ProviderStore
+from tallystick_gateway.store.wanted import NEVER_KNOWN, PENDING, Logged, Wanted
 from tallystick_gateway.top_up import refunds
 
 
@@ -34,6 +50,71 @@ def _rotate(keys: ApiKeys, entry: Entry) -> None:
     if not (key := _key(keys, entry)).hash.startswith(entry.text("fingerprint")):
         raise NotFound(entry.subject)
     keys.rotate(key.name)
+
+
+def _unlink(keys: ApiKeys, entry: Entry) -> None:
+    member_id = _key(keys, entry).member_id
+    bound = people.bindings(keys.database, member_id=member_id)
+    if not bound or any(each.logged_in_at > entry.time for each in bound):
+        raise NotFound(entry.subject)
+    with keys.database.change() as change:
+        people.unbind(change, member_id)
+
+
+def _narrow_key(keys: ApiKeys, entry: Entry) -> None:
+    """Allows only what both the restored terms and the changed terms allow."""
+    key, after = _key(keys, entry), entry.details["after"]
+    (old,) = key_rows.select(keys.database, id=key.id)
+    if key.member == MAIN:
+        layers = [old.customer.terms]
+    else:
+        layers = [old.member.terms, old.member.lead_terms] if key.member else [old.stored.terms]
+    restored = terms.combine(*layers, old.stored.kept_terms)
+    changed = terms.given(Restrictions(**terms.without(after, ("acts_for", "discount"))))
+    both = terms.combine(restored, changed)
+    narrower = {name: both[name] for name in changed if both[name] != restored[name]}
+    stops_acting = key.acts_for and after.get("acts_for", key.acts_for) != key.acts_for
+    if not (narrower or stops_acting):
+        raise NotFound(entry.subject)
+    if narrower:
+        keys.set_terms(key.name, narrower)
+    if stops_acting:
+        key_changes.set_acts_for(keys.database, key, "")
+
+
+def _with_lost_budget(wanted: Wanted, entry: Entry) -> Wanted:
+    """Asks for amounts that count as outdated, so that a plan sends them only if they are lower."""
+    amounts = {period: entry.text(period) for period in WINDOWS if period in entry.details}
+    if not all(re.fullmatch(r"none|[0-9]{1,39}(\.[0-9]{1,39})?", x) for x in amounts.values()):
+        raise ValueError("invalid amount")
+    logged = {period: Logged([text], NEVER_KNOWN, PENDING) for period, text in amounts.items()}
+    return replace(wanted, logged={**wanted.logged, **logged}, is_pending=True)
+
+
+def _lower_budget(keys: ApiKeys, entry: Entry) -> None:
+    named = key_rows.select(keys.database, account=entry.text("account"), name=entry.subject)
+    found = [each.member for each in named if each.key.is_members_own or not each.key.revoked_at]
+    if not found:
+        raise NotFound(entry.subject)
+    with keys.database.change() as change:
+        members.save(change, [found[-1].with_wanted(_with_lost_budget(found[-1].wanted, entry))])
+
+
+def _lower_limit(keys: ApiKeys, entry: Entry) -> None:
+    team = customers.get(keys.database, entry.text("account"))
+    wanted = _with_lost_budget(team.wanted, entry)
+    customers.update(keys.database, team, "", wanted_json=wanted.encode())
+
+
+def _lower_default(keys: ApiKeys, entry: Entry) -> None:
+    team = customers.get(keys.database, entry.text("account"))
+    old = json.loads(team.default_budget or "{}")
+    lost = json.loads(entry.details.get("default_budget") or "{}")
+    amounts = {period: max(0, int(lost[period])) for period in WINDOWS if period in lost}
+    new = old | {period: min(x, old.get(period, x)) for period, x in amounts.items()}
+    if new == old:
+        raise NotFound(entry.subject)
+    customers.update(keys.database, team, "changed", default_budget=json.dumps(new))
 
 
 def _remove_provider(keys: ApiKeys, entry: Entry) -> None:
@@ -84,6 +165,11 @@ def _refund(keys: ApiKeys, entry: Entry) -> None:
 _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     "key.revoked": lambda keys, x: keys.revoke(_key(keys, x).name),
     "key.rotated": _rotate,
+    "key.unlinked": _unlink,
+    "key.changed": _narrow_key,
+    "key.budget_set": _lower_budget,
+    "customer.limited": _lower_limit,
+    "customer.changed": _lower_default,
     **{f"customer.{state}": _stop_customer for state in (PAUSED, CLOSING, CLOSED)},
     "codes.revoked": lambda keys, x: RedemptionCodes(keys.database).revoke(x.subject),
     **dict.fromkeys(
@@ -98,6 +184,8 @@ _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
     "payment.cancelled": _cancel,
     "payment.refunded": _refund,
 }
+# These can also widen access, which is left to the seller.
+_CHANGES: Final = {"key.changed", "customer.changed"}
 # An action, and the earlier ones on the same account that it undoes.
 _UNDOES: Final = {
     "sign_up.changed": ["sign_up.changed"],
@@ -117,6 +205,7 @@ def repeat(keys: ApiKeys, exported: Sequence[Entry]) -> tuple[list[Entry], list[
     database, repeated = keys.database, list[Entry]()
     known = {each.id for each in audit_log.entries(database)}
     lost = [*{each.id: each for each in exported if each.id not in known}.values()]
+    final = _without_superseded(lost)
     undone = {
         (action, str(x.details.get("account"))): index
         for index, x in enumerate(lost)
@@ -130,9 +219,26 @@ def repeat(keys: ApiKeys, exported: Sequence[Entry]) -> tuple[list[Entry], list[
                 continue
             try:
                 with suppress(NotFound):
-                    _REPEATS[entry.action](keys, entry)
+                    _REPEATS[entry.action](keys, final.get(entry.id, entry))
                     audit_log.notify(database, *marker, repeats=entry.action, by=entry.actor)
                     repeated.append(entry)
-            except (KeyError, TypeError, ValueError) as error:
+            except (AttributeError, KeyError, TypeError, ValueError) as error:
                 raise InvalidArgument(f"Entry {entry.number} is malformed: {error}") from error
-    return repeated, [each for each in lost if each.action not in _REPEATS]
+    done = {each.id for each in repeated}
+    is_left = {x.id: x.action not in _REPEATS or x.action in _CHANGES for x in lost}
+    return repeated, [each for each in lost if is_left[each.id] and each.id not in done]
+
+
+def _without_superseded(lost: Sequence[Entry]) -> dict[str, Entry]:
+    """Returns the changes by ID, each without the fields that a later entry has changed again."""
+    later, final = set[tuple[str, ...]](), {}
+    for entry in (each for each in reversed(lost) if each.action in _CHANGES):
+        is_of_key = entry.action == "key.changed"
+        fields = entry.details.get("after") if is_of_key else entry.details
+        if isinstance(fields, dict):
+            subject = str(entry.details.get("account")), str(entry.details.get("tag"))
+            own = {x: y for x, y in fields.items() if (*subject, x) not in later or x == "account"}
+            later.update((*subject, name) for name in fields)
+            details = entry.details | {"after": own} if is_of_key else own
+            final[entry.id] = entry.model_copy(update={"details": details})
+    return final

@@ -108,6 +108,7 @@ FOLDER_LAYERS: Final = {
         reading base holding resources cross_ledger x402 old_names async_client blocking_groups
         client statements marketplace cli
     """,
+    "tallystick_gateway.customers": "budgets plan *",
     "tallystick_gateway": """
         limits errors error_codes problems refusals
         settings background price_lists isolation billing

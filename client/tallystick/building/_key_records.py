@@ -46,6 +46,12 @@ def add_key(consented: bytes, principal: PrincipalId, scope: Scope) -> Record:
     return Key(KeyOperation.ADD, key, principal, scope, proof)
 
 
+def rotate_key(new: SigningKey, ledger: LedgerId, principal: PrincipalId) -> Record:
+    """Returns the record that replaces the key that signs it."""
+    proof = prove_possession(new, ledger, principal)
+    return Key(KeyOperation.ROTATE, new.public_key, principal, None, proof)
+
+
 def revoke_key(key: bytes, principal: PrincipalId) -> Record:
     return Key(KeyOperation.REVOKE, PublicKey(key), principal)
 
@@ -58,8 +64,8 @@ def zone_of(ledger: LedgerId, name: str) -> ZoneId:
     return ZoneId(NO_ID) if name == "UTC" else zone_id(ledger, name)
 
 
-def limit_key(key: bytes, window: LimitWindow, unit: UnitId, amount: int, zone: ZoneId) -> Record:
-    where = ZoneId(NO_ID) if window is LimitWindow.TOTAL else zone
+def limit_key(key: bytes, window: LimitWindow, unit: UnitId, amount: int, zone: bytes) -> Record:
+    where = ZoneId(NO_ID if window is LimitWindow.TOTAL else zone)
     return build(Limit, LimitTarget.KEY, window, key, unit, amount, where)
 
 

@@ -1,5 +1,6 @@
 """The seller's page for one customer, with all that it can do to that customer."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -11,11 +12,17 @@ from tallystick.statements.reports import Dimension
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
-from tallystick_console.pages.forms import amount_field, customer_of, keys_to_end, rejections
+from tallystick_console.pages.forms import (
+    added_with,
+    amount_field,
+    customer_of,
+    keys_to_end,
+    rejections,
+)
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.pages.team import budget_fields
 from tallystick_console.web.site import PageRequest, Pages
-from tallystick_gateway.customers.lookup import Customer
+from tallystick_gateway.customers.lookup import Customer, Member
 from tallystick_gateway.errors import (
     CreditConflict,
     CreditFailed,
@@ -39,7 +46,11 @@ def customer_page(console: ConsoleContext, visit: PageRequest) -> Response:
 
 
 def show_customer(
-    console: ConsoleContext, visit: PageRequest, customer: Customer, secret: str = ""
+    console: ConsoleContext,
+    visit: PageRequest,
+    customer: Customer,
+    secret: str = "",
+    added: Sequence[Member] = (),
 ) -> Response:
     service, top_ups, period = console.customers, console.top_ups, visit.month()
     console.follower.refresh()
@@ -51,6 +62,7 @@ def show_customer(
         "customer",
         customer=customer,
         secret=secret,
+        added=added,
         period=period,
         account=visit.attempt(lambda: console.run(service.account(customer))),
         state=visit.attempt(lambda: console.run(service.state(customer))),
@@ -119,9 +131,10 @@ def debit(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.post(f"{_PATH}/key", Role.SELLER, form_page=customer_page)
 def replace_key(console: ConsoleContext, visit: PageRequest) -> Response:
     customer = _customer(console, visit)
+    added = added_with(console, visit, console.run(console.customers.first_key(customer)))
     with rejections(visit):
         _, secret = console.run(console.customers.replace_key(customer, ends=keys_to_end(visit)))
-    return show_customer(console, visit, customer, secret)
+    return show_customer(console, visit, customer, secret, added)
 
 
 @PAGES.post(f"{_PATH}/pause", Role.SELLER, form_page=customer_page)

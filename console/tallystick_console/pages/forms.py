@@ -10,7 +10,8 @@ from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
 from tallystick_console.web.text import decimal, translatable
-from tallystick_gateway.customers.lookup import Customer, Ends
+from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.customers.lookup import Customer, Ends, Member
 from tallystick_gateway.errors import Conflict, DebitPending, NameTaken, NotFound, Rejected
 from tallystick_ledger.limits import ID_BYTES, MAX_AMOUNT
 
@@ -78,6 +79,13 @@ def customer_of(console: ConsoleContext, visit: PageRequest, account: str) -> Cu
 def keys_to_end(visit: PageRequest) -> Ends:
     """Returns which keys end with a replaced key. Keeping them takes an explicit choice."""
     return Ends.NOTHING if visit.field("made_keys") == "keep" else Ends.MADE_KEYS
+
+
+def added_with(console: ConsoleContext, visit: PageRequest, key: ApiKey | None) -> list[Member]:
+    """Returns the members to offer for removal after a key's replacement. Call it before that."""
+    may_remove = visit.who.key is None or visit.who.is_lead
+    is_offered = may_remove and keys_to_end(visit) is Ends.MADE_KEYS
+    return console.lookup.added_with(key) if key and is_offered else []
 
 
 def amount_field(console: ConsoleContext, visit: PageRequest, most: int = MAX_AMOUNT) -> int:

@@ -2,6 +2,7 @@
 key, and that key's children.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -14,14 +15,14 @@ from tallystick.statements.reports import Dimension
 from tallystick_console.console import ConsoleContext, label_of
 from tallystick_console.errors import PageError
 from tallystick_console.limits import ROWS_PER_PAGE
-from tallystick_console.pages.forms import customer_of, keys_to_end, rejections
+from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.customers import rules
-from tallystick_gateway.customers.lookup import Customer
+from tallystick_gateway.customers.lookup import Customer, Member
 from tallystick_gateway.errors import NameTaken, NotFound
 from tallystick_gateway.store.logins import Role
 
@@ -31,7 +32,9 @@ _SELLERS_PATH: Final = "/customers/{account}/keys"
 
 @PAGES.get(_SELLERS_PATH, Role.SELLER)
 @PAGES.get("/keys", Role.CUSTOMER, menu=translatable("API keys"))
-def keys(console: ConsoleContext, visit: PageRequest, secret: str = "") -> Response:
+def keys(
+    console: ConsoleContext, visit: PageRequest, secret: str = "", added: Sequence[Member] = ()
+) -> Response:
     viewer = visit.who
     team = _team(console, visit)
     visible = _visible_keys(console, visit)
@@ -53,6 +56,7 @@ def keys(console: ConsoleContext, visit: PageRequest, secret: str = "") -> Respo
         may_revoke=partial(rules.may_revoke, viewer.actor),
         spent=summarize(console, sums).by(lambda group: (group.end_user or b"").hex()),
         secret=secret,
+        added=added,
         max_label=limits.MAX_LABEL_CHARACTERS,
         now_ns=console.database.now_ns(),
         agreement=console.follower.agreement(selection.accounts),
@@ -96,9 +100,10 @@ def rotate(console: ConsoleContext, visit: PageRequest) -> Response:
     key = _chosen(console, visit)
     if key.revoked_at:
         raise visit.not_found()
+    added = added_with(console, visit, key)
     with rejections(visit):
         secret = console.rotate(visit, key, keys_to_end(visit))
-    return keys(console, visit, secret)
+    return keys(console, visit, secret, added)
 
 
 def _team(console: ConsoleContext, visit: PageRequest) -> Customer:

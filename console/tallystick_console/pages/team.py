@@ -5,7 +5,7 @@ import binascii
 import csv
 import io
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -20,7 +20,7 @@ from tallystick.texts.timestamps import format_instant, parse_zone
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
-from tallystick_console.pages.forms import customer_of, keys_to_end, rejections
+from tallystick_console.pages.forms import added_with, customer_of, keys_to_end, rejections
 from tallystick_console.pages.summaries import SummaryRow, summarize, visible_charges
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import decimal, translatable
@@ -29,7 +29,7 @@ from tallystick_gateway.customers import people
 from tallystick_gateway.customers.acting import HEADER_PREFIX
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_budget
 from tallystick_gateway.customers.idle_people import paused_members
-from tallystick_gateway.customers.lookup import MAIN, Customer
+from tallystick_gateway.customers.lookup import MAIN, Customer, Member
 from tallystick_gateway.customers.member_import import (
     StaffList,
     import_staff,
@@ -150,7 +150,9 @@ def request_takeover(console: ConsoleContext, visit: PageRequest) -> Response:
 
 
 @PAGES.get("/team/member", *_ROLES)
-def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -> Response:
+def member_page(
+    console: ConsoleContext, visit: PageRequest, secret: str = "", added: Sequence[Member] = ()
+) -> Response:
     team, key = _member(console, visit)
     state = console.run(console.customers.state(team))
     return visit.render(
@@ -161,6 +163,7 @@ def member_page(console: ConsoleContext, visit: PageRequest, secret: str = "") -
         budget=next((x.budget for x in state.members if x.member.id == key.member_id), {}),
         expires=_expiry_day(team, key),
         secret=secret,
+        added=added,
         last_login=people.last_login(console.customers, key),
         now_ns=console.database.now_ns(),
     )
@@ -179,9 +182,10 @@ def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
 @PAGES.post("/team/member/rotate", *_ROLES, form_page=member_page)
 def rotate_member(console: ConsoleContext, visit: PageRequest) -> Response:
     _, key = _member(console, visit)
+    added = added_with(console, visit, key)
     with rejections(visit):
         secret = console.rotate(visit, key, keys_to_end(visit))
-    return member_page(console, visit, secret)
+    return member_page(console, visit, secret, added)
 
 
 @PAGES.post("/team/member/remove", *_ROLES, form_page=member_page)
@@ -189,6 +193,22 @@ def remove_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
     with rejections(visit):
         console.run(console.customers.remove(team, key.member_id, by=visit.who.actor))
+    return visit.redirect("/team", done="removed", **_query(visit, team))
+
+
+@PAGES.post("/team/remove", *_ROLES, form_page=team_page, has_file=True)
+def remove_members(console: ConsoleContext, visit: PageRequest) -> Response:
+    """The form has a checkbox for each member, which is named by the member's ID. A whole
+    team needs the room of a file.
+    """
+    team = _team(console, visit)
+    keys = console.lookup.keys_of(team).values()
+    with rejections(visit):
+        chosen = visit.form.keys() & {key.member_id for key in keys if not key.revoked_at}
+        if not chosen:
+            raise Rejected("No member is ticked.")
+        for member in sorted(chosen):
+            console.run(console.customers.remove(team, member, by=visit.who.actor))
     return visit.redirect("/team", done="removed", **_query(visit, team))
 
 

@@ -7,13 +7,17 @@ from tallystick.texts.amounts import format_amount
 
 
 class AmountFormat:
-    def __init__(self, client: AsyncClient, symbol: str) -> None:
+    def __init__(self, client: AsyncClient, symbol: str, exponent: int | None = None) -> None:
+        """Without an `exponent`, the unit must be in the client's address book."""
         self.symbol = symbol
         self._client = client
+        self._exponent = exponent
 
     @cached_property
     def decimals(self) -> tuple[str, int]:
         """The unit's symbol and decimals. The client would check its address book for each call."""
+        if self._exponent is not None:
+            return self.symbol, self._exponent
         symbol = self._client.write_amount(0, self.symbol).partition(" ")[2]
         return symbol, len(str(self.read("1"))) - 1
 

@@ -158,8 +158,11 @@ class MandateRenewals:
     ) -> tuple[MandateId, MandateRow | None]:
         known, now_ns = self._known, self._client.now_ns()
         old, new = known.sync(mandate, row), find_renewal(mandate, given)
+        if row and row.is_over(now_ns) and not row.ended_at_ns:
+            known.note_expiry(mandate)
         if old and not row:
-            if not old.is_over(now_ns):  # it was cancelled and pruned, or lost in a restore
+            # It was pruned or lost. Unless it was seen to expire, it may have been cancelled.
+            if not (old.ended_at_ns or known.has_expired(mandate)):
                 known.sync(mandate, old := replace(old, ended_at_ns=TimestampNs(now_ns)))
             for each in (x for x in given if replaces(old, x.mandate)):  # only after a restore
                 new = new or find_renewal(each.mandate, given) or each

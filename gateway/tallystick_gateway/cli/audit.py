@@ -88,7 +88,9 @@ def repeat_revocations(
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """After a restore, revoke again what was revoked since the backup. It is safe to repeat."""
+    """After a restore, repeat the revocations and restrictions since the backup. It is safe to
+    repeat.
+    """
     repeated, others = revocations.repeat(keys_in(directory), _read(file))
     advice = "has a secret that nobody knows. Replace it with `tallystick gateway rotate`."
     Report(

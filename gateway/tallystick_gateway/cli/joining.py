@@ -39,7 +39,7 @@ from tallystick.texts.amounts import format_amount
 from tallystick.texts.text_files import write_text
 from tallystick_gateway.cli import shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, SpendKeyFile
-from tallystick_gateway.customers import budgets, spend_keys
+from tallystick_gateway.customers import budgets, ledger_reads
 from tallystick_gateway.customers.budgets import Budget
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.hub import joining
@@ -402,7 +402,7 @@ def _set_budget(
     if counts_all:
         known = budgets.by_key(client.limits(), unit).get(key, {})
         budget = {period: None for period in budgets.WINDOWS if period not in known} | dict(budget)
-    waits(budgets.set_budgets)(client, client.signer, unit, {key: budget}, zone=zone)
+    waits(budgets.set_own_budget)(client, key, unit, budget, zone)
 
 
 def _describe_budget(opened: Session, budget: Budget, payer: AccountId) -> str:
@@ -446,7 +446,7 @@ def _cover(opened: Session, hub: HubTerms, team_key: str, files: dict[str, Path]
     outside = {name: key for name, key in listed.items() if key not in held}
     for name, key in keys.items():
         if key.public_key in active:
-            chain = waits(spend_keys.delegation_chain)(client, Signer(key, client.principal))
+            chain = waits(ledger_reads.delegation_chain)(client, Signer(key, client.principal))
             if len(chain) == 1:
                 client.keys.delegate(key.public_key, parent)
             elif parent not in chain:

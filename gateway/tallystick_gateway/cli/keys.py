@@ -40,6 +40,7 @@ from tallystick_gateway.cli.shared import (
     SpendKeyFile,
     keys_in,
 )
+from tallystick_gateway.customers import key_warnings, removal
 from tallystick_gateway.customers.budgets import read_budget
 from tallystick_gateway.customers.discounts import read_discount
 from tallystick_gateway.customers.managed import Customers
@@ -118,7 +119,13 @@ def new_key(
         secret = _issue_mandated(options, directory, name, mandate, customer, given)
     else:
         secret = _issue(options, directory, name, account, (daily or "", zone), given)
-    options.report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)])
+    warning = key_warnings.after_adding(api_keys, name)
+    facts = [("API key", secret), *_warning_facts(warning)]
+    options.report({"name": name, "api_key": secret, "warning": warning}, KEEP_IT, facts)
+
+
+def _warning_facts(warning: str | None) -> list[tuple[str, str]]:
+    return [("warning", warning)] if warning else []
 
 
 def _issue_mandated(
@@ -251,14 +258,18 @@ def restrict(
     restrictions = shared.restrictions_of(
         models, providers, regions, expires, rate_limit, max_price
     )
+    api_keys = keys_in(directory)
     if acts_for is None:  # this needs no ledger
-        key = keys_in(directory).restrict(name, restrictions)
+        key = api_keys.restrict(name, restrictions)
     else:
         key = shared.serve_customers(
             directory, lambda service: service.change_key(name, restrictions, None, {}, acts_for)
         )
-    fields = [("restrictions", _restrictions(key))]
-    Report(describe_key(key), f"Changed {name}.", fields).print(as_json=as_json)
+    warning = key_warnings.after_change(api_keys, key, restrictions)
+    fields = [("restrictions", _restrictions(key)), *_warning_facts(warning)]
+    Report(describe_key(key) | {"warning": warning}, f"Changed {name}.", fields).print(
+        as_json=as_json
+    )
 
 
 @app.command()
@@ -362,13 +373,13 @@ def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> N
     """Revoke an API key, its child keys, and the SPEND key that pays for its calls. The API keys
     stop working within a second.
     """
-    keys_in(directory).revoke(name)  # at once, even if the settings or the profile are unusable
+    removal.revoke(keys_in(directory), name)  # even if the settings or the profile are unusable
 
     async def work(service: Customers) -> str | None:
         return await service.revocation_warning(await service.revoke(name))
 
     warning = shared.serve_customers(directory, work, profile=options.profile)
-    facts = [("warning", warning)] if warning else []
+    facts = _warning_facts(warning)
     options.report({"name": name, "warning": warning}, f"{name} is revoked.", facts)
 
 

@@ -6,8 +6,7 @@ ending it would reset what was spent. For the same reason, a new member starts w
 """
 
 import hashlib
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import count
 from typing import Final
@@ -32,6 +31,7 @@ from tallystick import (
     ZoneRow,
 )
 from tallystick.building import _key_records as key_records
+from tallystick.environment import MACHINE
 from tallystick.texts.amounts import parse_amount
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import UNLIMITED
@@ -102,59 +102,30 @@ async def is_published(client: AsyncClient, zone: str) -> bool:
     return (await client.rows.get(ZoneRow, [key_records.zone_of(client.ledger_id, zone)])) != [None]
 
 
-def limit_records(
-    ledger: LedgerId,
-    key: str,
-    unit: UnitId,
-    zone: str,
-    budget: Budget,
-    known: Limits,
-    *,
-    keeps_zones: bool,
-) -> tuple[list[Record], list[Record]]:
-    """Returns the records that give a key a budget, and those that only start to count a period
-    without an amount. `known` are the limits that it has.
-    """
-    zone_id = key_records.zone_of(ledger, zone)
-    needed: list[Record] = []
-    optional: list[Record] = []
-    for name, amount in budget.items():
-        where = known[name].zone if keeps_zones and name in known else zone_id
-        most = UNLIMITED if amount is None else amount
-        record = key_records.limit_key(bytes.fromhex(key), WINDOWS[name], unit, most, where)
-        if name not in known and amount is None:
-            optional.append(record)
-        else:
-            needed.append(record)
-    return needed, optional
+def limit_record(key: str, period: str, unit: UnitId, amount: int | None, zone: bytes) -> Record:
+    most = UNLIMITED if amount is None else amount
+    return key_records.limit_key(bytes.fromhex(key), WINDOWS[period], unit, most, zone)
 
 
-async def set_budgets(
-    client: AsyncClient,
-    owner: Signer,
-    unit: UnitId,
-    wanted: Mapping[str, Budget],
-    *,
-    before: Sequence[Record] = (),
-    zone: str = "",
-    default_zone: str = UTC,
-) -> Receipt | None:
-    """Commits some records and then budgets by key, atomically. A lifted period starts to be
+async def set_own_budget(
+    client: AsyncClient, key: str, unit: UnitId, budget: Budget, zone: str = ""
+) -> None:
+    """Sets a budget as a customer does, without a gateway's database. A lifted period starts to be
     counted, if the ledger allows that many limits. `zone` replaces that of existing limits.
     """
-    known = by_key(await client.limits(signer=owner), unit)
-    records = [*before]
-    counters = []
-    for key, budget in wanted.items():
-        own = known.get(key, {})
-        needed, optional = limit_records(
-            client.ledger_id, key, unit, zone or default_zone, budget, own, keeps_zones=not zone
-        )
-        records += needed
-        counters += optional
-    with suppress(CapExceeded):
-        return await send(client, owner, records + counters)
-    return await send(client, owner, records)
+    known = by_key(await client.limits(), unit).get(key, {})
+    records: list[Record] = []
+    counters: list[Record] = []
+    for period, amount in budget.items():
+        where = key_records.zone_of(client.ledger_id, zone or UTC)
+        if period in known and not zone:
+            where = known[period].zone
+        is_counter = amount is None and period not in known
+        (counters if is_counter else records).append(limit_record(key, period, unit, amount, where))
+    try:
+        await send(client, client.signer, records + counters)
+    except CapExceeded:
+        await send(client, client.signer, records)
 
 
 async def zone_name(client: AsyncClient, row: LimitRow) -> str:
@@ -162,9 +133,13 @@ async def zone_name(client: AsyncClient, row: LimitRow) -> str:
     return zone.name if zone else UTC
 
 
-def add_key(client: AsyncClient, owner: Signer, key: SigningKey) -> Record:
-    consent = key_records.consent(key, client.ledger_id, owner.principal)
+def add_key(ledger: LedgerId, owner: Signer, key: SigningKey) -> Record:
+    consent = key_records.consent(key, ledger, owner.principal)
     return key_records.add_key(consent, owner.principal, Scope.SPEND)
+
+
+def new_key() -> SigningKey:
+    return SigningKey(MACHINE.random_bytes(32))
 
 
 def team_key(

@@ -32,13 +32,24 @@ from tallystick import (
 from tallystick.building import _key_records as key_records
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_gateway.customers import budgets, spend_keys
+from tallystick_gateway.customers import budgets
+from tallystick_gateway.customers.lease import lease
+from tallystick_gateway.customers.ledger_reads import read_ledger
+from tallystick_gateway.customers.plan import key_chains
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.store import audit_log, custody_seed, customers, members
+from tallystick_gateway.store import (
+    audit_log,
+    custody_seed,
+    customers,
+    key_changes,
+    key_rows,
+    members,
+)
 from tallystick_gateway.store.custody_seed import CustodySeed
 from tallystick_gateway.store.customers import Customer
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import Database, WriteTransaction
+from tallystick_gateway.store.members import Member
 
 _PREFIX: Final = "tallystick-custody-"
 _READS_AT_ONCE: Final = 20
@@ -137,13 +148,40 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
             customer = known or await _recovered(teams, owner, account)
             if stored:  # the database is from before `replace_seed`, so its seed is the stolen one
                 await to_thread(adopt, is_newer=True)
-                for member in await to_thread(members.with_spend_keys, database, account):
-                    await spend_keys.rotate(client, database, owner, member)
-            await to_thread(_save, database, customer, owner.key, "recovered")
+            await _take_back(teams, customer, owner, stored[0] if stored else None)
             found.append((customer, row.available))
     if end:  # a seed without customers may be a replaced one
         await to_thread(adopt)
     return found
+
+
+async def _take_back(teams: Teams, customer: Customer, owner: Signer, old: bytes | None) -> None:
+    """Stores a recovered OWNER key, and in the same transaction brings members' rows up to the
+    rotation that has replaced the `old` one. A plan finds the later rotations.
+    """
+    database = teams.database
+    ledger = await read_ledger(teams.client, customer, (), owner, await teams.unit())
+
+    def follow(change: WriteTransaction, member: Member, replaced: Signer) -> None:
+        followed, was_removed = key_chains.follow(member, ledger, replaced)
+        if was_removed:
+            keys = key_rows.select(database, member_id=member.id, revoked_at=0)
+            key_changes.revoke_all(change, [each.key for each in keys])
+        key = key_chains.successor(owner, followed.seed)  # as release 0.6.0 rotated it
+        if key.public_key.hex() in ledger.keys:
+            followed = followed.with_next_key(key)
+        members.save_plan(change, [member], [followed])
+
+    def store() -> None:
+        with database.change(is_bulk=True) as change:
+            if old:
+                for member in members.with_spend_keys(database, customer.account):
+                    follow(change, member, members.signer_of(customer, old))
+            _save(database, customer, owner.key, "recovered")
+            customers.change_wanted(database, customer, is_unchecked=True)
+
+    async with lease(database, customer.account):
+        await to_thread(store)
 
 
 async def replace_seed(teams: Teams, seed: bytes) -> tuple[int, list[str]]:
@@ -183,13 +221,31 @@ async def _replace_keys(teams: Teams, customer: Customer, derived: set[bytes]) -
     if recovery := await client.keys.pending_recovery(signer=owner):
         await client.keys.veto(recovery.key, signer=owner)
     await to_thread(_save, database, customer, new, "rekeyed")
-    kept = {new.public_key, bytes.fromhex(customer.team_key)}
-    for member in await to_thread(members.with_spend_keys, database, customer.account):
-        kept.add(await spend_keys.rotate(client, database, owner, member))
-    await _revoke_others(client, owner, kept)
+    await _replace_spend_keys(teams, customer, owner)
     for mandate in [each async for each in client.rows(MandateRow, signer=owner)]:
         if mandate.payer_account == customer.id and not mandate.is_over(client.now_ns()):
             await client.mandates.end(mandate.mandate, signer=owner)
+
+
+async def _replace_spend_keys(teams: Teams, customer: Customer, owner: Signer) -> None:
+    """Rotates the members' keys, and revokes all other keys except the team's."""
+    database = teams.database
+
+    def retire() -> list[Member]:
+        with database.change(is_bulk=True) as change:
+            found = members.with_spend_keys(database, customer.account)
+            found = [replace(each, is_retiring=True) for each in found]
+            members.save(change, found)
+        return found
+
+    async with teams.reconciler(customer) as reconciler:
+        stolen = await to_thread(retire)
+        plan = (await reconciler.run(stolen)).plan
+        new = {x.spend_key for x in plan.members} - {x.spend_key for x in stolen}
+        kept = {owner.public_key, *map(bytes.fromhex, (plan.team.team_key, *new))}
+        await _revoke_others(teams.client, owner, kept)
+        if any(each.anchor_key for each in plan.members):  # their anchors are revoked now
+            await reconciler.run(await to_thread(members.of_team, database, customer.account))
 
 
 async def _revoke_others(client: AsyncClient, owner: Signer, kept: set[bytes]) -> None:

@@ -1,8 +1,8 @@
 """Adds members with their API keys, however they pay.
 
-With new SPEND keys, that takes three steps: the keys are stored, one atomic envelope registers them
-with their budgets, and one transaction creates the API keys. Nobody can use the result of the first
-two steps, and a repetition takes it over. So a crash adds all members or none.
+A plan registers their SPEND keys with their budgets in one atomic envelope, and then one
+transaction creates the API keys. Until then nobody can use the SPEND keys, and a repetition takes
+them over. So a crash adds all members or none.
 """
 
 import json
@@ -24,8 +24,9 @@ from tallystick import (
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.customers import rules
 from tallystick_gateway.customers.budgets import LIFTED, Budget
+from tallystick_gateway.customers.plan import Request
+from tallystick_gateway.customers.reconcile import open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.customers.spend_keys import SpendKeys, open_spend_keys
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.store import customers, key_changes, key_rows, members, terms
 from tallystick_gateway.store.api_keys import ApiKeys
@@ -76,11 +77,12 @@ def identify(
     by_name = {each.key.name: each for each in keys}
     by_tag = {each.key.tag: each.stored for each in keys}
     found: dict[str, Applicant] = {}
+    now_s = database.now_s()
     for request in requests:
         old = None if request.identity else by_name.get(request.name)
-        # A copy has no budget of its own, so its name with a budget means a new member.
-        if old and (old.key.is_members_own or not request.budget):
-            applicant = Applicant(request, old.member, by_tag[old.key.tag])
+        if old and rules.is_created_again(old.key, request):
+            renewed = request if by else rules.without_past_expiry(request, old, keys, now_s)
+            applicant = Applicant(renewed, old.member, by_tag[old.key.tag])
         else:
             is_main = request.identity == MAIN and request.is_lead
             identity = MAIN if is_main else rules.normalize(request.identity or request.name)
@@ -97,26 +99,27 @@ def identify(
     return [*found.values()]
 
 
-async def register(ledger: SpendKeys, applicants: Sequence[Applicant]) -> None:
-    """Gives members their SPEND keys and budgets. New members count all periods from the start."""
-    wanted = []
-    for each in applicants:
-        budget = each.budget(ledger.team)
-        if not each.is_returning:  # this also lifts what an interrupted request has left
-            budget = {**LIFTED, **budget}
-        wanted.append((each.member, budget))
-    await ledger.register(wanted)
+def request_for(team: Customer, applicants: Sequence[Applicant], limit: Budget) -> Request:
+    """Returns what adding members asks of the ledger. New members count all periods from the start,
+    which also lifts what an interrupted request has left.
+    """
+    paying = [each for each in applicants if not each.member.has_mandates]
+    wanted = {
+        each.member.id: each.budget(team) if each.is_returning else {**LIFTED, **each.budget(team)}
+        for each in paying
+    }
+    given = {member: budget for member, budget in wanted.items() if budget}
+    return Request(limit, given, joining={*wanted}, needs_team_key=True)
 
 
 def issue(
     database: Database, team: Customer, applicants: Sequence[Applicant], by: Actor | None = None
 ) -> list[tuple[str, str]]:
-    """Creates the API keys of stored members, and the customer if it is new. Returns the name and
-    the secret of each key. It blocks.
+    """Creates the API keys of stored members. Returns the name and the secret of each key. It
+    blocks.
     """
     with database.change(is_bulk=True) as change:
-        stored = customers.find(database, team.account)
-        team = stored or customers.save(database, change, team, "created")
+        team = customers.find(database, team.account) or team
         lead = load_actor(database, by)
         current = members.find_all(database, [each.member.id for each in applicants])
         admitted = []
@@ -124,7 +127,14 @@ def issue(
         for each in applicants:
             old = current[each.member.id]
             member, key = rules.admit(team, old, each.previous, each.request, lead)
-            admitted.append(replace(member, joined_at=old.joined_at or database.now_s()))
+            admitted.append(
+                replace(
+                    member,
+                    joined_at=old.joined_at or database.now_s(),
+                    removed_at=0,
+                    added_by=lead.key.tag if lead else "",
+                )
+            )
             keys.append(key)
             given = terms.given(each.request.restrictions)
             if member.identity == MAIN and key.is_members_own:
@@ -166,12 +176,23 @@ async def add_to_account(
         shown = account if isinstance(account, str) else account.hex()
         raise LookupError(f"{owner.name or 'The signer'} does not own the account {shown}")
     if_new = Customer(row.account.hex(), owner.principal.hex(), request.name, zone=zone)
-    async with open_spend_keys(client, keys.database, if_new, owner, row.unit) as ledger:
-        customers.require_open(ledger.team)
-        applicant = await to_thread(_unnamed_applicant, keys.database, if_new, request)
-        await ledger.register([(applicant.member, request.budget)], zone)
-        ((_, secret),) = await to_thread(issue, keys.database, ledger.team, [applicant])
-    return secret
+    database = keys.database
+    async with open_reconciler(client, database, None, row.unit, if_new, owner) as reconciler:
+        customers.require_open(reconciler.team)
+        applicant = await to_thread(_unnamed_applicant, database, if_new, request)
+        member, is_given = applicant.member, request.budget or not applicant.is_returning
+        given = {member.id: request.budget} if is_given else {}
+        asked = Request(budgets=given, zone=zone, joining={member.id})
+        outcome = await reconciler.apply([member], asked)
+
+        def store() -> str:
+            with database.change(is_bulk=True) as change:
+                if not reconciler.is_stored:
+                    customers.save(database, change, if_new, "created")
+                reconciler.commit(outcome)
+                return issue(database, reconciler.team, [applicant])[0][1]
+
+        return await to_thread(store)
 
 
 def _unnamed_applicant(database: Database, team: Customer, request: NewMember) -> Applicant:

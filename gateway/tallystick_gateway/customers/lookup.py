@@ -6,12 +6,12 @@ Everything is found by permanent IDs, so a name that is used again never changes
 from collections.abc import Iterable
 
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.store import customers, key_lookups
+from tallystick_gateway.store import customers, key_lookups, members
 from tallystick_gateway.store.api_keys import ApiKey, ApiKeys, Ends
 from tallystick_gateway.store.customers import Customer
-from tallystick_gateway.store.members import MAIN
+from tallystick_gateway.store.members import MAIN, Member
 
-__all__ = ["MAIN", "Customer", "Ends", "Lookup"]
+__all__ = ["MAIN", "Customer", "Ends", "Lookup", "Member"]
 
 
 class Lookup:
@@ -53,6 +53,12 @@ class Lookup:
     def family_of(self, key: ApiKey) -> dict[str, ApiKey]:
         """Returns an API key and its children by tag."""
         return {each.tag: each for each in (key, *self._keys.children(key))}
+
+    def added_with(self, key: ApiKey) -> list[Member]:
+        """Returns the members that a key has added, itself or through the keys that it has seen."""
+        tags = {key.tag, *(each.tag for each in self._keys.made_with(key))}
+        team = members.of_team(self._database, key.account)
+        return [x for x in team if x.is_active and x.added_by in tags and x.id != key.member_id]
 
     def key_names(self, accounts: Iterable[bytes], tags: Iterable[bytes]) -> dict[bytes, str]:
         return key_lookups.key_names(self._database, accounts, tags)

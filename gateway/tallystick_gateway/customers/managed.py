@@ -35,9 +35,9 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.customers import budgets, custody, enrolment
-from tallystick_gateway.customers.budgets import UTC, Budget, Limits
+from tallystick_gateway.customers.budgets import UTC, Budget, Limits, new_key
+from tallystick_gateway.customers.reconcile import open_reconciler
 from tallystick_gateway.customers.rules import NewMember, clean, clean_contact, split_name
-from tallystick_gateway.customers.spend_keys import SpendKeys, new_key
 from tallystick_gateway.customers.teams import Teams
 from tallystick_gateway.errors import NameTaken, Rejected
 from tallystick_gateway.store import customers, key_changes, key_lookups, members
@@ -117,8 +117,7 @@ class Customers(Teams):
             owner = Signer(key, (await client.principals.register(key, signer=registrar)).id)
         else:
             owner = await custody.register(client, self.database, registrar)
-        opened = await client.accounts.open(unit, signer=owner)
-        account = opened.id.hex()
+        account = (await client.accounts.open(unit, signer=owner)).id.hex()
         new = Customer(
             account,
             owner.principal.hex(),
@@ -128,18 +127,18 @@ class Customers(Teams):
             is_managed=not hand_over,
             zone=zone,
         )
-        ledger = SpendKeys(client, self.database, new, owner, unit, status={})
         applicants = [enrolment.new_applicant(new, first)]
-        await ledger.ensure_team_key(limit)
-        await enrolment.register(ledger, applicants)
+        async with open_reconciler(client, self.database, self.amounts, unit, new, owner) as opened:
+            request = enrolment.request_for(new, applicants, limit)
+            outcome = await opened.apply([applicants[0].member], request)
         if hand_over:
             hand_over(KeyFile(owner.key, owner.principal, name))
 
         def store() -> tuple[Customer, str]:
             with self.database.change(is_bulk=True) as change:
                 customers.require_free(self.database, name)
-                customers.create(change, ledger.team, opened.receipt.sequence)
-                ((_, secret),) = self._issue(ledger.team, applicants)
+                customers.save(self.database, change, new, "created")
+                ((_, secret),) = self._issue(opened, outcome, applicants)
                 customer = customers.get(self.database, account)
                 if customer.is_managed:
                     members.save_owner(self.database, change, account, owner.key)

@@ -25,10 +25,14 @@ from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.status import read_offers
 
 _TERMS: Final = (*WINDOWS, "expires", "models")
-_DISABLED: Final = {
-    "enabled": {"false", "no", "0"},
-    "status": {"archived", "deactivated", "deprovisioned", "disabled", "inactive", "suspended"},
-}
+# The values of the columns `enabled` and `status` that are understood. Slack has roles there.
+_DISABLED: Final = re.compile(
+    "false|no?|0|archived|blocked|deactivated|deprovisioned|disabled|inactive|suspended|terminated"
+)
+_ENABLED: Final = re.compile(
+    "|true|y(es)?|1|active|enabled|password_expired|provisioned|recovery|member|admin|"
+    "(primary )?owner"
+)
 _LIKE_BUDGET: Final = re.compile(r"budget|limit|quota|allowance|\bcap\b|预算|额度|限额")
 _NUMBER: Final = re.compile(r"\d[\d\s.,']*")
 _NOTE: Final = re.compile(r"#(\D.*)?|(grand )?total:?|sum|合计|总计", re.IGNORECASE)
@@ -48,18 +52,21 @@ class StaffList:
         members: The members to add.
         ignored_columns: The headings of the columns that were not used.
         disabled: The people who are left out, because their accounts are disabled.
+        unknown_statuses: The members that are added although their status is not understood.
         unknown_models: The members' models that the gateway does not sell at present.
     """
 
     members: list[NewMember]
     ignored_columns: list[str]
     disabled: list[str]
+    unknown_statuses: list[str]
     unknown_models: tuple[str, ...] = ()
 
     def warnings(self) -> dict[str, list[str]]:
         return {
             "ignored_columns": self.ignored_columns,
             "disabled": self.disabled,
+            "unknown_statuses": self.unknown_statuses,
             "unknown_models": [*self.unknown_models],
         }
 
@@ -93,6 +100,7 @@ def read_members(text: str, amounts: AmountFormat, zone: str) -> StaffList:
     _check_terms(table.columns, unit)
     members: dict[str, NewMember] = {}
     disabled = []
+    unknown: list[str] = []
     used = {column for column in table.columns if column.field in _TERMS}
     for number, cells in table.rows.items():
         sources = _choose_columns(table.columns, cells)
@@ -100,7 +108,8 @@ def read_members(text: str, amounts: AmountFormat, zone: str) -> StaffList:
         if _is_note(cells[0], fields.get("member", "")):
             continue
         used.update(sources.values())
-        if any(fields.get(name, "").lower() in values for name, values in _DISABLED.items()):
+        statuses = [fields.get(name, "") for name in ("enabled", "status")]
+        if any(_DISABLED.fullmatch(each.lower()) for each in statuses):
             disabled.append(_shown(fields.get("member", f"#{number}")))
             continue
         try:
@@ -110,11 +119,13 @@ def read_members(text: str, amounts: AmountFormat, zone: str) -> StaffList:
                 raise Rejected("%(member)s is listed twice.", member=member.identity)
         except Rejected as reason:
             raise table.error_at(number, reason) from None
+        unclear = (each for each in statuses if not _ENABLED.fullmatch(each.lower()))
+        unknown += (f"{member.identity} ({_shown(each)})" for each in unclear)
     if disabled and not members:
         raise Rejected("All accounts in the file are disabled.", "file")
     if not members:
         raise Rejected("The file lists no members.", "file")
-    return StaffList([*members.values()], _ignored_columns(table, used), disabled)
+    return StaffList([*members.values()], _ignored_columns(table, used), disabled, unknown)
 
 
 def read_member(given: Mapping[str, str], amounts: AmountFormat, zone: str) -> NewMember:

@@ -26,6 +26,7 @@ from tallystick_gateway.store.terms import Restrictions, Terms
 
 # The restrictions that a lead could escape with another member's key.
 _PASSED_ON: Final = ("expires_at", "models", "providers", "regions", "max_price")
+_MAX_DECOMPOSED: Final = 4  # code points that NFC can compose into one
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +127,25 @@ def with_leads_terms(team: Customer, member: Member, given: Terms) -> Member:
     return replace(member, lead_terms={**member.lead_terms, **given})
 
 
+def is_created_again(old: ApiKey, request: NewMember) -> bool:
+    """Whether a request with the name of an earlier key means that key's member. A name alone
+    grants no role: neither another member's budget, nor the main key's rights.
+    """
+    return old.is_members_own and (old.member != MAIN or request.is_lead)
+
+
+def without_past_expiry(
+    request: NewMember, old: LoadedKey, team_keys: Sequence[LoadedKey], now_s: int
+) -> NewMember:
+    """Lets the seller create an expired key again, unless that would revive other keys too."""
+    given = terms.given(request.restrictions)
+    has_others = any(x.member.id == old.member.id and not x.key.revoked_at for x in team_keys)
+    own = terms.combine(old.sellers_terms, old.member.lead_terms)["expires_at"]
+    if "expires_at" in given or has_others or old.key.member == MAIN or not 0 < own <= now_s:
+        return request
+    return replace(request, restrictions=Restrictions(**given, expires_at=0))
+
+
 def admit(
     team: Customer,
     member: Member,
@@ -162,9 +182,7 @@ def admit(
     if not (member.identity and key.is_members_own):
         return member, replace(key, terms={**(previous.terms if previous else {}), **given})
     if member.identity == MAIN:
-        if given and not new.is_lead:  # the main key's terms apply to the whole team
-            raise Rejected("This is the main key's name. Ask for a lead, or choose another name.")
-        return member, replace(key, is_lead=True)
+        return member, key
     require_models(given, team, {})
     return member.with_sellers_terms(given), key
 
@@ -196,7 +214,9 @@ def normalize(identity: str) -> str:
 
 def clean(text: str, name: str, most: int = limits.MAX_LABEL_CHARACTERS) -> str:
     """Returns a name in any script without surplus spaces, or rejects the field `name`."""
-    text = unicodedata.normalize("NFC", " ".join(text.split()))
+    text = " ".join(text.split())
+    if len(text) <= most * _MAX_DECOMPOSED:  # normalizing many combining marks takes seconds
+        text = unicodedata.normalize("NFC", text)
     joiners = dict.fromkeys([0x200C, 0x200D])  # Persian and Indic scripts need them
     if len(text) > most or not text.translate(joiners).isprintable():
         raise Rejected("Expected at most %(most)s printable characters.", name, most=most)

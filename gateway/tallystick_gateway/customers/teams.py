@@ -7,9 +7,10 @@ mentions. `by` is the customer's login that asks, or None for the seller: see `r
 
 import json
 from asyncio import to_thread
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 
 from tallystick import (
     AccessDenied,
@@ -21,18 +22,22 @@ from tallystick import (
     Scope,
     Signer,
     SigningKey,
+    TallystickError,
     UnitId,
 )
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import UNLIMITED
-from tallystick_gateway.customers import acting, budgets, enrolment, rules, spend_keys
+from tallystick_gateway.customers import acting, budgets, enrolment, ledger_reads, removal, rules
 from tallystick_gateway.customers.budgets import Budget, Limits
 from tallystick_gateway.customers.discounts import read_discount
 from tallystick_gateway.customers.enrolment import Applicant
+from tallystick_gateway.customers.full_team import make_room
+from tallystick_gateway.customers.lease import lease
+from tallystick_gateway.customers.plan import Request
+from tallystick_gateway.customers.reconcile import Outcome, Reconciler, open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
-from tallystick_gateway.customers.spend_keys import SpendKeys, open_spend_keys
 from tallystick_gateway.errors import NotFound, Rejected
 from tallystick_gateway.hub.providers import scope_of
 from tallystick_gateway.settings import Settings
@@ -51,6 +56,7 @@ from tallystick_gateway.store.key_rows import LoadedKey
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.members import MAIN, Member
 from tallystick_gateway.store.terms import Restrictions, Terms
+from tallystick_gateway.store.wanted import Wanted
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,14 +115,17 @@ class Teams:
         return await to_thread(self.keys.select, account=team.account)
 
     async def state(self, team: Customer) -> TeamState:
+        """Returns the limits of the delegation chains that really pay."""
         rows = await self._limits_in_force(team)
         active = await to_thread(self._active_keys, team)
+        chains = await self._chains(team, active) if rows else {}
         found: dict[str, MemberState] = {}
         for each in active:
-            budget = rows.get(each.member.first_key, {})
-            found.setdefault(each.member.id, MemberState(each.member, each.key, budget))
+            member, chain = each.member, chains.get(each.member.id)
+            key = chain[0] if chain and member.first_key not in chain else member.first_key
+            found.setdefault(member.id, MemberState(member, each.key, rows.get(key, {})))
         limit = rows.get(team.team_key, {})
-        uncovered = await self._outside_limit(team, active) if limit else []
+        uncovered = _outside_limit(team, active, chains) if limit else []
         return TeamState(limit, [*found.values()], [each.key.name for each in uncovered])
 
     async def limit(self, team: Customer) -> Limits:
@@ -124,7 +133,8 @@ class Teams:
 
     async def outside_limit(self, team: Customer) -> list[LoadedKey]:
         """Returns the API keys that a limit of the team would not apply to, without child keys."""
-        return await self._outside_limit(team, await to_thread(self._active_keys, team))
+        active = await to_thread(self._active_keys, team)
+        return _outside_limit(team, active, await self._chains(team, active))
 
     async def add(
         self, team: Customer, new: Sequence[NewMember], by: Actor | None = None
@@ -132,15 +142,16 @@ class Teams:
         """Adds all of these members or none. Returns the name and the secret of each API key."""
         if len(new) > limits.MAX_TEAM_MEMBERS:
             raise rules.team_full_error()
-        async with self._spend_keys(team) as ledger:
-            applicants = await to_thread(enrolment.identify, self.database, ledger.team, new, by)
+        async with self.reconciler(team) as reconciler:
+            team = reconciler.team
+            applicants = await to_thread(enrolment.identify, self.database, team, new, by)
             for each in applicants:
                 if each.request.budget:
                     _require_spend_key(each.member, each.request.name)
-            await ledger.make_room([each.member for each in applicants])
-            await ledger.ensure_team_key()
-            await enrolment.register(ledger, [x for x in applicants if not x.member.has_mandates])
-            return await to_thread(self._issue, ledger.team, applicants, by)
+            scope = [each.member for each in applicants]
+            await make_room(reconciler, scope)
+            outcome = await reconciler.apply(scope, enrolment.request_for(team, applicants, {}))
+            return await to_thread(self._issue, reconciler, outcome, applicants, by)
 
     async def add_authorized(
         self, team: Customer, new: NewMember, spender: Signer, team_key: str
@@ -155,18 +166,22 @@ class Teams:
         # The SPEND key brings its own budget, so the request can never mean a revoked copy.
         new = replace(new, budget={**budgets.LIFTED, **budget})
 
-        def store() -> str:
+        def store() -> tuple[Member, str]:
             with self.database.change() as change:
                 (applicant,) = enrolment.identify(self.database, team, [new])
                 _require_spend_key(applicant.member, new.name)
                 member = applicant.member.with_spend_key(spender.key)
-                members.save_spend_keys(self.database, [member])
+                members.save(change, [member.with_wanted(Wanted(is_pending=True))])
                 if is_adopted:
                     customers.save(self.database, change, team, "", team_key=team_key)
                 ((_, secret),) = enrolment.issue(self.database, team, [applicant])
-            return secret
+            return member, secret
 
-        return await to_thread(store)
+        async with lease(self.database, team.account):
+            member, secret = await to_thread(store)
+        with suppress(TallystickError):  # it only reads the budget, which a gateway can do later
+            await self._finish(team, member.id)
+        return secret
 
     async def add_mandated(
         self, name: str, mandates: set[MandateId], customer: PrincipalId, restrictions: Restrictions
@@ -239,13 +254,13 @@ class Teams:
         if budget:
             _require_spend_key(member, key.name)
         # Only a new budget needs the OWNER key. Either way, no other budget can be set meanwhile.
-        lock = self._spend_keys(team) if budget else spend_keys.lease(self.database, team.account)
-        async with lock as ledger:
+        lock = self.reconciler(team) if budget else lease(self.database, team.account)
+        async with lock as reconciler:
             if source:
                 old = await self._budget_of(team, member.first_key)
                 acting.require_eligible(key, {**old, **budget})
-            if ledger:
-                await self._write_budget(ledger, member, key.name, budget)
+            if reconciler:
+                await self._write_budget(reconciler, member, key.name, budget)
             await to_thread(key_changes.set_acts_for, self.database, key, source)
 
     async def set_budget(
@@ -254,22 +269,24 @@ class Teams:
         """Changes a member's budget, and with a `zone` the time zone of the given periods."""
         found = (await to_thread(self._keys_of, team, member))[0]
         _require_spend_key(found.member, found.key.name)
-        async with self._spend_keys(team) as ledger:
+        async with self.reconciler(team) as reconciler:
             keys = await to_thread(self.keys.select, tag=found.member.id)
             if keys and keys[-1].acts_for:
                 acting.require_no_budget(found.member.identity, budget)
-            return await self._write_budget(ledger, found.member, found.key.name, budget, zone)
+            return await self._write_budget(reconciler, found.member, found.key.name, budget, zone)
 
     async def set_limit(self, team: Customer, budget: Budget) -> list[str]:
         """Changes the limit for all of a team's members together. Returns the names of the API keys
         that it cannot cover: those with mandates, or whose SPEND key has another parent.
         """
-        async with self._spend_keys(team) as ledger:
-            active = await to_thread(self._active_keys, team)
+        async with self.reconciler(team) as reconciler:
+            scope = _members_of(await to_thread(self._active_keys, team))
             await to_thread(self._record, "customer.limit_requested", team.name, team, budget)
-            await ledger.set_limit(budget, _members_of(active))
-            await to_thread(self._record, "customer.limited", team.name, team, budget)
-        return (await self.state(ledger.team)).uncovered
+            outcome = await reconciler.apply(scope, Request(limit=budget, needs_team_key=True))
+            await to_thread(
+                self._commit, reconciler, outcome, "customer.limited", team.name, budget
+            )
+        return (await self.state(reconciler.team)).uncovered
 
     async def set_default_budget(self, team: Customer, budget: Budget) -> None:
         """Changes the budget of the members that are added without one from now on."""
@@ -298,35 +315,27 @@ class Teams:
             return self.keys.rotate(key.name, ends=ends, by=by.key)
 
     async def revoke(self, name: str, by: Actor | None = None) -> ApiKey:
-        """Revokes an API key with its children, and its SPEND key unless another API key has that
-        too. It is safe to repeat.
+        """Revokes an API key with its children. If it was its member's last key, that removes the
+        member. It is safe to repeat.
         """
-
-        def store() -> ApiKey:
-            with self.database.change():
-                key = self.keys.get(name)
-                if not rules.may_revoke(by, key):
-                    raise NotFound(f"API key {name} not found.")
-                self._end([key], by)
-                return self.keys.get(name)
-
-        key = await to_thread(store)
-        if not (by and key.identity):  # a member must not force its team to sign a new key
-            await self._retire_spend_key(key)
+        key = await to_thread(removal.revoke, self.keys, name, by)
+        if not (by and key.identity):  # a login does not wait for the ledger
+            await self._finish(await self.customer(key.account), key.member_id)
         return key
 
     async def remove(self, team: Customer, member: str, by: Actor | None = None) -> None:
         """Revokes all of a member's API keys, which ends its logins."""
 
-        def store() -> ApiKey:
+        def store() -> str:
             with self.database.change():
                 keys = [each.key for each in self._keys_of(team, member, by)]
-                self._end(keys, by)
-            return keys[0]
+                removal.end(self.keys, keys, by)
+            return keys[0].member_id
 
-        key = await to_thread(store)
-        if not key.identity:
-            await self._retire_spend_key(key)
+        member_id = await to_thread(store)
+        if by is None:
+            with suppress(TallystickError):  # a gateway finishes it later
+                await self._finish(team, member_id)
 
     async def revocation_warning(self, key: ApiKey) -> str | None:
         """Says what is left after the revocation of a key, if the seller may not expect that."""
@@ -416,20 +425,38 @@ class Teams:
         return self._unit
 
     @asynccontextmanager
-    async def _spend_keys(self, team: Customer) -> AsyncIterator[SpendKeys]:
-        owner = await self.owner(team)
+    async def reconciler(
+        self, team: Customer, *, needs_owner: bool = True
+    ) -> AsyncIterator[Reconciler]:
+        """Holds a customer's lease. Unless it `needs_owner`, only the gateway's own keys sign."""
         unit = await self.unit()
-        async with open_spend_keys(self.client, self.database, team, owner, unit) as ledger:
-            yield ledger
+        async with open_reconciler(self.client, self.database, self.amounts, unit, team) as opened:
+            if needs_owner or opened.team.is_managed:
+                opened.owner = await self.owner(opened.team)
+            yield opened
+
+    async def _finish(self, team: Customer, member_id: str) -> None:
+        """Runs the plan for a member, if its row is unfinished."""
+        read = partial(members.select, self.database, id=member_id, is_unfinished=1)
+        if await to_thread(read):
+            async with self.reconciler(team, needs_owner=False) as reconciler:
+                await reconciler.run(await to_thread(read))
 
     async def _write_budget(
-        self, ledger: SpendKeys, member: Member, name: str, budget: Budget, zone: str = ""
+        self, reconciler: Reconciler, member: Member, name: str, budget: Budget, zone: str = ""
     ) -> Receipt | None:
-        # The first entry is for a crash before the second.
-        await to_thread(self._record, "key.budget_requested", name, ledger.team, budget)
-        receipt = await ledger.set_budget(member, budget, zone)
-        await to_thread(self._record, "key.budget_set", name, ledger.team, budget)
-        return receipt
+        await to_thread(self._record, "key.budget_requested", name, reconciler.team, budget)
+        scope = await to_thread(members.select, self.database, id=member.id)
+        outcome = await reconciler.apply(scope, Request(budgets={member.id: budget}, zone=zone))
+        await to_thread(self._commit, reconciler, outcome, "key.budget_set", name, budget)
+        return outcome.receipt
+
+    def _commit(
+        self, reconciler: Reconciler, outcome: Outcome, action: str, name: str, budget: Budget
+    ) -> None:
+        with self.database.change(is_bulk=True):
+            reconciler.commit(outcome)
+            self._record(action, name, reconciler.team, budget)
 
     async def _budget_of(self, team: Customer, first_key: str) -> Budget:
         rows = (await self._limits_in_force(team)).get(first_key, {})
@@ -442,34 +469,30 @@ class Teams:
                 return budgets.by_key((x for x in rows if x.amount < UNLIMITED), await self.unit())
         return {}
 
-    async def _outside_limit(self, team: Customer, active: Sequence[LoadedKey]) -> list[LoadedKey]:
-        outside = await spend_keys.outside_limit(self.client, team, _members_of(active))
-        ids = {member.id for member, _ in outside}
-        return [each for each in active if each.member.id in ids]
+    async def _chains(
+        self, team: Customer, active: Sequence[LoadedKey]
+    ) -> dict[str, tuple[str, ...]]:
+        """Returns the delegation chains of the members that can pay. One is empty under mandates,
+        or if the ledger does not reveal it.
+        """
+        found = _members_of(active)
+        # Only the gateway delegates a managed customer's keys, and each repair checks them.
+        is_trusted = team.is_managed and len(found) > limits.MAX_CHAINS_PER_PAGE
+        unsure = {x.id: x.signer() for x in found if x.seed and not (is_trusted and x.identity)}
+        chains = await ledger_reads.read_chains(self.client, unsure)
+        return chains | {each.id: () for each in found if not each.seed}
 
     async def _require_same_cover(self, key: ApiKey, new: Signer) -> None:
         """Refuses a SPEND key that would take an API key out of its team's limit."""
         team = await self.customer(key.account)
         state = await self.state(team)
         if state.limit and key.name not in state.uncovered:
-            chain = await spend_keys.delegation_chain(self.client, new)
+            chain = await ledger_reads.delegation_chain(self.client, new)
             if bytes.fromhex(team.team_key) not in chain:
                 raise InvalidArgument(
                     f"The new SPEND key is not under the limit of {team.name}.",
                     advice=f"Its owner must delegate it under the key {team.team_key}.",
                 )
-
-    async def _retire_spend_key(self, key: ApiKey) -> None:
-        """Makes a revoked API key's SPEND key useless, unless another API key needs it."""
-        member = await to_thread(members.find, self.database, key.member_id)
-        if key.parent or member is None or (spender := member.payer().signer) is None:
-            return
-        if await to_thread(self.keys.is_spend_key_used, key):
-            return
-        if (team := await self.customer(key.account)).is_managed:
-            await spend_keys.rotate(self.client, self.database, await self.owner(team), member)
-        else:
-            await spend_keys.retire(self.client, self.database, team, member, spender)
 
     def _active_keys(self, team: Customer) -> list[LoadedKey]:
         """Returns the members' own keys, and then their copies."""
@@ -493,9 +516,15 @@ class Teams:
         return found
 
     def _issue(
-        self, team: Customer, applicants: Sequence[Applicant], by: Actor | None = None
+        self,
+        reconciler: Reconciler,
+        outcome: Outcome,
+        applicants: Sequence[Applicant],
+        by: Actor | None = None,
     ) -> list[tuple[str, str]]:
         with self.database.change(is_bulk=True) as change:
+            reconciler.commit(outcome)
+            team = reconciler.team
             made = enrolment.issue(self.database, team, applicants, by)
             for applicant, (name, _) in zip(applicants, made, strict=True):
                 if budget := budgets.describe(self.amounts, applicant.budget(team)):
@@ -515,13 +544,6 @@ class Teams:
                 return
             key_changes.record_terms(change, old.key, given)
 
-    def _end(self, keys: Sequence[ApiKey], by: Actor | None) -> None:
-        with self.database.change() as change:
-            if actor := enrolment.load_actor(self.database, by):
-                active = self.keys.select(account=actor.key.account, revoked_at=0)
-                rules.require_other_key(actor.customer, keys, active)
-            key_changes.revoke_all(change, keys)
-
     def _record(self, action: str, subject: str, team: Customer, budget: Budget) -> None:
         details = budgets.describe(self.amounts, budget)
         audit_log.notify(self.database, action, subject, "", **details, account=team.account)
@@ -530,6 +552,12 @@ class Teams:
 def describe_key(key: ApiKey) -> Json:
     """Returns an API key as the admin API and the commands show it."""
     return asdict(key) | {"hash": None}
+
+
+def _outside_limit(
+    team: Customer, active: Sequence[LoadedKey], chains: Mapping[str, tuple[str, ...]]
+) -> list[LoadedKey]:
+    return [x for x in active if x.member.id in chains and team.team_key not in chains[x.member.id]]
 
 
 def _members_of(keys: Sequence[LoadedKey]) -> list[Member]:

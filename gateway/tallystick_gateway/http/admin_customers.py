@@ -10,6 +10,7 @@ from tallystick import KeyFile, MandateId, PrincipalId
 from tallystick.texts.settings_files import Section
 from tallystick_gateway.api_keys import Restrictions
 from tallystick_gateway.apis.json_codec import Json
+from tallystick_gateway.customers import key_warnings
 from tallystick_gateway.customers.budgets import WINDOWS, Budget, read_amount, read_budget
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.member_import import import_staff
@@ -134,6 +135,10 @@ class KeySecret(Reply):
     api_key: str
 
 
+class AddedKey(KeySecret):
+    warning: str | None
+
+
 class AddedCustomer(KeySecret):
     principal: str
     account: str
@@ -147,6 +152,7 @@ class MemberSecret(KeySecret):
 class ImportedMembers(ListOf[MemberSecret]):
     ignored_columns: list[str]
     disabled: list[str]
+    unknown_statuses: list[str]
     unknown_models: list[str]
 
 
@@ -178,6 +184,10 @@ class Key(Reply):
     identity: str
     made_by: str
     acts_for: str
+
+
+class ChangedKey(Key):
+    warning: str | None
 
 
 class RevokedKey(Key):
@@ -288,7 +298,7 @@ async def list_keys(call: AdminCall) -> Json:
     return call.page([*map(describe_key, keys)], "name")
 
 
-@ROUTES.add("POST /keys", _WRITE, KeySecret)
+@ROUTES.add("POST /keys", _WRITE, AddedKey)
 async def add_key(call: AdminCall, given: NewKey) -> Json:
     """Creates a team member's API key, or one that pays like another, or under mandates."""
     name = given.name
@@ -314,7 +324,8 @@ async def add_key(call: AdminCall, given: NewKey) -> Json:
         raise invalid_request(
             "like", "Pass `customer`, or `like`, or `mandates` with the `customer`'s principal."
         )
-    return {"name": name, "api_key": secret}
+    warning = await asyncio.to_thread(key_warnings.after_adding, call.keys, name)
+    return {"name": name, "api_key": secret, "warning": warning}
 
 
 @ROUTES.add("GET /keys/{name}", _READ, Key)
@@ -323,12 +334,13 @@ async def get_key(call: AdminCall, name: str) -> Json:
     return describe_key(await asyncio.to_thread(call.keys.get, name))
 
 
-@ROUTES.add("PATCH /keys/{name}", _WRITE, Key)
+@ROUTES.add("PATCH /keys/{name}", _WRITE, ChangedKey)
 async def change_key(call: AdminCall, name: str, given: KeyChange) -> Json:
     """Changes an API key's restrictions, discount or budget, or lets it act for its team."""
     budget = _budget(call, given)
     key = await call.customers.change_key(name, given, given.discount, budget, given.acts_for)
-    return describe_key(key)
+    warning = await asyncio.to_thread(key_warnings.after_change, call.keys, key, given)
+    return describe_key(key) | {"warning": warning}
 
 
 @ROUTES.add("DELETE /keys/{name}", _WRITE, RevokedKey)

@@ -26,7 +26,6 @@ from tallystick.statements._restores import restore_since
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background
 from tallystick_gateway.billing.amounts import AmountFormat
-from tallystick_gateway.customers.after_restore import LOST_CHANGE
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
@@ -35,6 +34,7 @@ from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog
 from tallystick_gateway.store import audit_log, outbox, status
 from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.audit_log import LOST_CHANGE
 from tallystick_gateway.store.payments import Payments, backlog
 from tallystick_gateway.top_up.diagnosis import explain_failure, explain_pending
 

@@ -26,11 +26,11 @@ from tallystick_gateway.calls.relay import RelayContext
 from tallystick_gateway.calls.reserve import Reserver
 from tallystick_gateway.calls.route import Router
 from tallystick_gateway.calls.x402 import X402
-from tallystick_gateway.customers.after_restore import RestoreHandler
 from tallystick_gateway.customers.idle_people import IdlePeople
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.managed import Customers
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
+from tallystick_gateway.customers.repair import Repairs
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.http.admin import AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy
@@ -115,7 +115,7 @@ class Components:
             KeyRateLimits(database), self.conversations, budgets.monitor, client.now_ns
         )
         self.reserver = Reserver(funds, x402, upstreams, budgets.monitor, self.metrics)
-        self.restores = RestoreHandler(Customers(client, keys, settings), self._retry_payments)
+        self.restores = Repairs(Customers(client, keys, settings), self._retry_payments)
 
     @cached_property
     def top_ups(self) -> TopUps:
@@ -138,6 +138,10 @@ class Components:
             await self._retry_payments()
 
         await background.repeat(retry, RETRY_EVERY_S)
+
+    async def finish_requests(self) -> None:
+        with suppress(DatabaseUnavailable, ConnectionFailed):  # other jobs report outages
+            await self.restores.finish_pending()
 
     async def _retry_payments(self) -> None:
         settings, database = self.catalog.settings, self.database.blocking
@@ -250,6 +254,7 @@ async def open_components(
     if is_main and upstreams:
         jobs.append(parts.retry_top_ups)
     if is_main:
+        jobs.append(partial(background.repeat, parts.finish_requests, limits.FINISH_EVERY_S))
         jobs += _webhook_jobs(stack, parts, settings)
     for job in jobs:
         background.start(stack, job)

@@ -139,9 +139,9 @@ class ApiKeys:
             )
             (secret,) = key_changes.issue(change, [copy])
             made = self.get(name)
-            if made.models == terms.NOTHING or 0 < made.expires_at <= self.database.now_s():
+            if reason := key_rows.why_unusable(made, self.database.now_s()):
                 raise ConfigurationError(
-                    f"A copy of {original} would be expired, or could call no model.",
+                    f"A copy of {original} could make no call, because {reason}.",
                     advice=f"Change the terms of {original} first, or add a member instead.",
                 )
             return secret
@@ -262,6 +262,7 @@ class ApiKeys:
         members.save(change, [member])
         for each in keys:
             self.update(change, each, member_id=member.id if each in family else old.id)
+        key_changes.update_member_states(change, {member.id, old.id})
         details = {name: getattr(member, name) for name in ("mandate", "mandates", "spend_key")}
         key_changes.record(change, "key.payer_changed", family[0] if family else key, **details)
 
@@ -345,8 +346,7 @@ class ApiKeys:
 
     def is_spend_key_used(self, key: ApiKey) -> bool:
         """Whether an API key that is not revoked has the same SPEND key."""
-        holders = members.select(self.database, spend_key=key.spend_key)
-        return any(self.select(member_id=each.id, revoked_at=0) for each in holders)
+        return members.is_in_use(self.database, key.spend_key)
 
     def signer(self, key: ApiKey) -> Signer | None:
         """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
@@ -373,7 +373,8 @@ class ApiKeys:
 
     def find_by_hash(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
-        return next(iter(self.find(hash=hashed)), None)
+        found = key_rows.select_by_hash_fast_path(self.database, hashed)
+        return (found[0].key, found[0].payer()) if found else None
 
     def find_of_member(self, account: str, identity: str) -> tuple[ApiKey, Payer] | None:
         """Returns a member's own API key and its payer, unless that key is revoked."""
@@ -397,7 +398,7 @@ class ApiKeys:
         """Stores keys whose SPEND keys or mandates are already on the ledger. Keys that pay alike
         share a member. An unknown account becomes a customer with the name of its first key.
         """
-        rows = []
+        rows, returning = [], set()
         for key, signer in keys:
             if customers.find(self.database, key.account) is None:
                 customer = Customer(key.account, key.principal, key.name)
@@ -408,6 +409,8 @@ class ApiKeys:
             known = _paying_alike(self.database, new)
             if known is None:
                 members.save(change, [new])
+            if key.revoked_at or (known and not known.is_active):
+                returning.add((known or new).id)
             row = StoredKey(
                 key.name,
                 key.account,
@@ -423,6 +426,7 @@ class ApiKeys:
             )
             rows.append(row)
         key_changes.insert(change, rows)
+        key_changes.update_member_states(change, returning)
 
     def _select(
         self,

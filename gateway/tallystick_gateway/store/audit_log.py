@@ -21,6 +21,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import AUDIT_CURSORS, AUDIT_LOG
 
+LOST_CHANGE: Final = "alert.lost_change"
 _LOG: Final = logging.getLogger("tallystick.audit")
 _ACTOR: Final = ContextVar("actor", default="gateway")
 _HEAD: Final = "head"

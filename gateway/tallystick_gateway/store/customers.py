@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, fields, replace
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from sqlalchemy import or_
 
@@ -13,6 +13,7 @@ from tallystick_gateway.store import audit_log
 from tallystick_gateway.store.database import Database, Row, WriteTransaction
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 from tallystick_gateway.store.terms import Terms
+from tallystick_gateway.store.wanted import Wanted
 
 PAUSED: Final = "paused"
 CLOSING: Final = "closing"
@@ -36,6 +37,7 @@ class Customer:
         default_budget: That of new members, as JSON.
         takeover: The code of a takeover that awaits the seller's approval.
         terms: Those for all of its API keys.
+        wanted_json: `wanted` as it is stored. Few readers need it decoded.
     """
 
     account: str
@@ -50,6 +52,15 @@ class Customer:
     default_budget: str = ""
     takeover: str = ""
     terms: Terms = field(default_factory=dict, compare=False)
+    wanted_json: str = field(default="", compare=False, repr=False)
+
+    @property
+    def wanted(self) -> Wanted:
+        """Its limit and its account, as the ledger should have them."""
+        return Wanted.decode(self.wanted_json)
+
+    def with_wanted(self, wanted: Wanted) -> Self:
+        return replace(self, wanted_json=wanted.encode())
 
     @property
     def id(self) -> AccountId:
@@ -69,12 +80,12 @@ class Customer:
 
 
 def find(database: Database, account: str) -> Customer | None:
-    return next(map(_customer_of, database.rows(CUSTOMERS, account=account)), None)
+    return next(map(from_row, database.rows(CUSTOMERS, account=account)), None)
 
 
 def find_all(database: Database, accounts: Iterable[str]) -> dict[str, Customer]:
     rows = database.rows_in(CUSTOMERS, "account", accounts)
-    return {row["account"]: _customer_of(row) for row in rows}
+    return {row["account"]: from_row(row) for row in rows}
 
 
 def get(database: Database, customer: str) -> Customer:
@@ -93,7 +104,12 @@ def principal_of(database: Database, customer: str) -> str:
 
 
 def managed(database: Database) -> list[Customer]:
-    return [*map(_customer_of, database.rows(CUSTOMERS, is_managed=1))]
+    return [*map(from_row, database.rows(CUSTOMERS, is_managed=1))]
+
+
+def unfinished(database: Database) -> list[Customer]:
+    """Returns the customers that are closing, or whose own row the ledger has yet to confirm."""
+    return [*map(from_row, database.rows(CUSTOMERS, is_unfinished=1))]
 
 
 def require_free(database: Database, name: str) -> None:
@@ -115,17 +131,12 @@ def save(
 ) -> Customer:
     """Stores a new customer, or changes some fields. An `action` goes into the audit log."""
     new = replace(find(database, customer.account) or customer, **values)
-    database.put(change, CUSTOMERS, [asdict(new)])
+    wanted = new.wanted
+    is_unfinished = wanted.is_pending or wanted.is_unchecked or new.state == CLOSING
+    database.put(change, CUSTOMERS, [asdict(new)], is_unfinished=is_unfinished)
     if action:
         audit_log.record(change, f"customer.{action}", new.name, account=new.account, **values)
     return new
-
-
-def create(change: WriteTransaction, customer: Customer, sequence: int) -> None:
-    """Stores a new customer, whose account was opened by the record with this sequence number."""
-    save(change.database, change, customer, "")
-    details = {"account": customer.account, "sequence": sequence}
-    audit_log.record(change, "customer.created", customer.name, **details)
 
 
 def update(database: Database, customer: Customer, action: str, **values: object) -> Customer:
@@ -133,11 +144,19 @@ def update(database: Database, customer: Customer, action: str, **values: object
         return save(database, change, customer, action, **values)
 
 
+def change_wanted(database: Database, customer: Customer, **values: Any) -> None:  # noqa: ANN401
+    """Changes some fields of a customer's `wanted`."""
+    with database.change(is_quiet=True) as change:
+        if stored := find(database, customer.account):
+            wanted = replace(stored.wanted, **values)
+            save(database, change, stored, "", wanted_json=wanted.encode())
+
+
 def page(database: Database, after: str, size: int | None) -> list[Customer]:
     """Returns the customers whose accounts follow `after`."""
     account = CUSTOMERS.c.account
     rows = database.rows(CUSTOMERS, account > after, order=[account], limit=size)
-    return [*map(_customer_of, rows)]
+    return [*map(from_row, rows)]
 
 
 def search(database: Database, text: str, start: int, size: int) -> list[Customer]:
@@ -146,7 +165,7 @@ def search(database: Database, text: str, start: int, size: int) -> list[Custome
     columns = name, account, CUSTOMERS.c.display_name, CUSTOMERS.c.contact
     where = [or_(*(x.icontains(text, autoescape=True) for x in columns))] if text else []
     rows = database.rows(CUSTOMERS, *where, order=[name, account], offset=start, limit=size)
-    return [*map(_customer_of, rows)]
+    return [*map(from_row, rows)]
 
 
 def names_of(database: Database, accounts: Iterable[bytes]) -> dict[bytes, str]:
@@ -168,12 +187,12 @@ def account_of(database: Database, customer: str) -> AccountId | None:
         return AccountId(bytes.fromhex(customer))
     found = accounts_named(database, customer) if customer.isprintable() else []
     if customer and customer.isprintable() and not found:
-        found = [_customer_of(x).id for x in database.rows(CUSTOMERS, display_name=customer)]
+        found = [from_row(x).id for x in database.rows(CUSTOMERS, display_name=customer)]
     if len(found) > 1:
         raise InvalidArgument(f"Several customers are named {customer}. Pass the account's id.")
     return found[0] if found else None
 
 
-def _customer_of(row: Row) -> Customer:
+def from_row(row: Row) -> Customer:
     values = {each.name: row[each.name] for each in fields(Customer)}
     return Customer(**values | {"is_managed": bool(row["is_managed"])})

@@ -4,7 +4,7 @@ Everything here blocks. A running gateway calls it from threads: see `async_data
 """
 
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sqlalchemy import (
     ColumnElement,
     Connection,
+    FromClause,
     Insert,
     Select,
     Table,
@@ -50,6 +51,18 @@ class WriteTransaction:
     entries: list[dict[str, object]] = field(default_factory=list)  # for the audit log
     before_commit: list[Callable[[], object]] = field(default_factory=list)
     on_commit: list[Callable[[], object]] = field(default_factory=list)
+
+
+class JoinedTables:
+    """An outer join of bound tables, each with its condition. No first column may be null."""
+
+    def __init__(self, conditions: Mapping[Table, ColumnElement[bool]]) -> None:
+        self.columns = {table: [each.name for each in table.columns] for table in conditions}
+        source: FromClause = STATE
+        for table, condition in conditions.items():
+            source = source.outerjoin(table, condition)
+        state = STATE.c.schema_version, STATE.c.secret_check
+        self.query = select(*state, *conditions).select_from(source)
 
 
 class Database(DatabaseEngine):
@@ -167,6 +180,21 @@ class Database(DatabaseEngine):
                 if not (limit and size and len(found) < limit and len(fetched) == size):
                     return found[:limit]
                 size *= 4  # forged rows must not crowd out the others
+
+    def joined_rows(self, join: JoinedTables, **parameters: object) -> list[Row | None]:
+        """Returns one row of each table from a single statement, or None where there is no genuine
+        row. As for `rows`, the caller must check the join's conditions again.
+        """
+        with self.transaction() as connection:
+            version, check, *values = connection.execute(join.query, parameters).first() or (0, b"")
+        self._require_current(version)
+        found: list[Row | None] = []
+        remaining = iter(values)
+        for table, names in join.columns.items():
+            row = dict(zip(names, remaining, strict=False), secret_check=check)
+            is_missing = row[names[0]] is None
+            found.append(None if is_missing or not self.is_genuine(table, row, check) else row)
+        return found
 
     def row(self, table: Table, /, **key: Any) -> Row | None:  # noqa: ANN401 - any column's type
         """Returns the genuine row with this primary key, if any."""

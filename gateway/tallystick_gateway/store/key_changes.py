@@ -4,7 +4,7 @@ Those that take a transaction commit together with the caller's other steps. All
 """
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -65,7 +65,7 @@ def set_acts_for(database: Database, key: ApiKey, source: str) -> None:
 
 
 def revoke_all(change: WriteTransaction, keys: Sequence[ApiKey]) -> None:
-    """Revokes API keys with their children."""
+    """Revokes API keys with their children, and removes the members that have no other key."""
     now_s = change.database.now_s()
     parents = {key.tag for key in keys if not key.revoked_at}
     for key in keys:
@@ -75,6 +75,29 @@ def revoke_all(change: WriteTransaction, keys: Sequence[ApiKey]) -> None:
             record(
                 change, "key.revoked", key, before={"revoked_at": 0}, after={"revoked_at": now_s}
             )
+    update_member_states(change, {key.member_id for key in keys})
+
+
+def update_member_states(change: WriteTransaction, ids: Collection[str]) -> None:
+    """Removes those of these members that have no unrevoked API key, and admits the others."""
+    database = change.database
+    rows = database.rows_in(API_KEYS, "member_id", ids)
+    with_keys, now_s = {row["member_id"] for row in rows if not row["revoked_at"]}, database.now_s()
+    members.save(
+        change,
+        [
+            replace(each, joined_at=each.joined_at or now_s, removed_at=0 if has_key else now_s)
+            for each in members.find_all(database, ids).values()
+            if (has_key := each.id in with_keys) != each.is_active
+        ],
+    )
+
+
+def retire_spend_key(change: WriteTransaction, member_id: str) -> None:
+    """Asks for the end of a removed member's SPEND key, unless another member pays with it."""
+    member = members.find(change.database, member_id)
+    if member and member.seed and not members.is_in_use(change.database, member.spend_key):
+        members.save(change, [replace(member, is_retiring=True)])
 
 
 def revoke_children(change: WriteTransaction, key: ApiKey) -> None:

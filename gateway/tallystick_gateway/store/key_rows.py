@@ -7,16 +7,25 @@ from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final
 
+from sqlalchemy import bindparam
+
 from tallystick.environment import MACHINE
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.store import customers, members
 from tallystick_gateway.store.customers import PAUSED, Customer
-from tallystick_gateway.store.database import Database, Row, WriteTransaction
+from tallystick_gateway.store.database import Database, JoinedTables, Row, WriteTransaction
 from tallystick_gateway.store.members import Member, new_id
-from tallystick_gateway.store.schema import API_KEYS
-from tallystick_gateway.store.terms import Terms, combine
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, MEMBERS
+from tallystick_gateway.store.terms import NOTHING, Terms, combine
 
 _POSITION_BITS: Final = 24  # for the keys of one change
+_BY_HASH: Final = JoinedTables(
+    {
+        API_KEYS: API_KEYS.c.hash == bindparam("hash"),
+        MEMBERS: MEMBERS.c.id == API_KEYS.c.member_id,
+        CUSTOMERS: CUSTOMERS.c.account == API_KEYS.c.account,
+    }
+)
 
 
 class _KeyOfMember:
@@ -152,9 +161,35 @@ class LoadedKey:
         return replace(payer, discount=self.key.discount, tag=bytes.fromhex(self.key.tag))
 
 
+def why_unusable(key: ApiKey, now_s: int) -> str:
+    """Says why a key's terms allow no call at all, or returns an empty text."""
+    if 0 < key.expires_at <= now_s:
+        return "the expiry has passed"
+    for name in ("model", "provider", "region"):
+        if getattr(key, f"{name}s") == NOTHING:
+            return f"the lists of the key, its member and its team have no {name} in common"
+    return ""
+
+
 def select(database: Database, **equal: Any) -> list[LoadedKey]:  # noqa: ANN401 - columns
     """Returns the matching keys in order of creation."""
     return load(database, by_age(database.rows(API_KEYS, **equal)))
+
+
+def select_by_hash_fast_path(database: Database, hashed: str) -> list[LoadedKey]:
+    """Like `select` for an unrevoked key's hash, but with one query instead of three."""
+    key_row, member_row, team_row = database.joined_rows(_BY_HASH, hash=hashed)
+    if key_row is None or (key_row["hash"], key_row["revoked_at"]) != (hashed, 0):
+        return []
+    key = _stored_key_of(key_row)
+    if key.parent or member_row is None or team_row is None:
+        return load(database, [key_row])
+    customer = customers.from_row(team_row)
+    return [
+        LoadedKey(_assemble(key, key, member, customer), key, member, customer)
+        for member in members.from_rows(database, [member_row])
+        if (member.id, customer.account) == (key.member_id, key.account)
+    ]
 
 
 def load(database: Database, rows: Iterable[Row]) -> list[LoadedKey]:

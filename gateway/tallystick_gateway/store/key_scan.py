@@ -44,6 +44,13 @@ class KnownMandates:
             self._update(mandate, ledger_row=row.encode().hex())
         return row or known
 
+    def note_expiry(self, mandate: MandateId) -> None:
+        if not self.has_expired(mandate):
+            self._update(mandate, has_expired=1)
+
+    def has_expired(self, mandate: MandateId) -> bool:
+        return bool(self._read(mandate, "has_expired"))
+
     def unknown(self, rows: list[MandateRow]) -> list[MandateRow]:
         """Returns those that no API key is known to have had."""
         is_listed = KNOWN_MANDATES.c.mandate.in_([each.mandate.hex() for each in rows])
@@ -92,7 +99,7 @@ class KnownMandates:
         row = self._database.row(KNOWN_MANDATES, mandate=mandate.hex())
         return row[column] if row else ""
 
-    def _update(self, mandate: MandateId, **values: str) -> None:
+    def _update(self, mandate: MandateId, **values: str | int) -> None:
         with self._database.change() as change:
             row = self._database.row(KNOWN_MANDATES, mandate=mandate.hex()) or {}
             self._database.put(change, KNOWN_MANDATES, [row], mandate=mandate.hex(), **values)

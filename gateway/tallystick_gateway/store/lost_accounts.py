@@ -7,14 +7,13 @@ from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database, WriteTransaction
 from tallystick_gateway.store.payments import MISSING_ACCOUNT
 from tallystick_gateway.store.schema import BOUND, CREDITS, FLOAT_TRANSFERS
+from tallystick_gateway.store.wanted import Wanted
 
 
 def replace_account(
-    database: Database, lost: Customer, account: str, principal: str, sequence: int | None
+    database: Database, lost: Customer, account: str, principal: str, wanted: Wanted
 ) -> Customer:
-    """Gives all of a customer's rows the new IDs, so that its API keys and payments follow.
-    `sequence` identifies the record that opened the new account, if it is known.
-    """
+    """Gives all of a customer's rows the new IDs, so that its API keys and payments follow."""
     with database.change(is_bulk=True) as change:
         values = {"account": account, "principal": principal, "revision": change.revision}
         cipher = database.cipher(change)
@@ -29,9 +28,10 @@ def replace_account(
             change.connection.execute(table.delete().where(table.c.account == lost.account))
             database.put(change, table, rows, **own)
         _reopen_payments(change, account)
-        details = {"account": account, "lost_account": lost.account, "sequence": sequence}
+        details = {"account": account, "lost_account": lost.account}
         audit_log.record(change, "customer.account_replaced", lost.name, **details)
-        return customers.get(database, account)
+        moved = customers.get(database, account)
+        return customers.save(database, change, moved, "", wanted_json=wanted.encode())
 
 
 def _reopen_payments(change: WriteTransaction, account: str) -> None:

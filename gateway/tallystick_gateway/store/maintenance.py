@@ -118,7 +118,8 @@ def _restore(database: Database, copy: Database, name: str) -> None:
             )
         copy_rows(copy, source, target, version_of(source))
         # Past both revisions, so that running gateways notice.
-        target.execute(STATE.update().values(revision=STATE.c.revision + change.revision))
+        revision = STATE.c.revision + change.revision
+        target.execute(STATE.update().values(revision=revision, restored_at_ns=database.now_ns()))
         if encryption.has_secret(database.directory, target.scalar(select(STATE.c.secret_check))):
             audit_log.record(change, "database.restored", name)
 

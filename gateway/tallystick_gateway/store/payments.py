@@ -239,6 +239,9 @@ class Payments:
             _record(change, "reopened", row)
             debits.reopen_after(change, row["account"], lost.sequence)
 
+    def unpaid(self, account: str) -> list[Credit]:
+        return [*map(Credit.of, self._database.rows(CREDITS, account=account, sequence=0))]
+
     def with_note_ending(self, text: str) -> list[Credit]:
         return [*map(Credit.of, self._rows(CREDITS.c.note.endswith(text, autoescape=True)))]
 

@@ -50,6 +50,7 @@ STATE: Final = Table(
     Column("last_revision", BigInteger, nullable=False, key="revision"),
     Column("account", Text),
     Column("secret_check", LargeBinary),
+    Column("restored_at_ns", BigInteger, nullable=False, server_default="0"),
 )
 # See `key_rows.StoredKey`. `position` gives the order of creation.
 API_KEYS: Final = _define_bound_table(
@@ -78,13 +79,15 @@ CUSTOMERS: Final = _define_bound_table(
     Column("is_managed", Integer, nullable=False, server_default="0"),
     Column("zone", Text, nullable=False, server_default="UTC"),
     Column("terms", JSON, nullable=False),
+    Column("wanted_json", Text, nullable=False, server_default=""),
+    Column("is_unfinished", Integer, nullable=False, server_default="0", index=True),
 )
 OWNER_KEYS: Final = _define_bound_table(
     "owner_keys",
     Column("account", Text, primary_key=True),
     Column("sealed", LargeBinary, nullable=False),
 )
-# See `members.Member`. `sealed` is the private SPEND key, and `spend_key` the public key.
+# See `members.Member`. `sealed` has the private SPEND key, and then the earlier ones.
 MEMBERS: Final = _define_bound_table(
     "members",
     Column("id", Text, primary_key=True),
@@ -94,6 +97,13 @@ MEMBERS: Final = _define_bound_table(
     Column("anchor_key", Text, nullable=False),
     Column("joined_at", BigInteger, nullable=False),
     Column("sealed", LargeBinary, nullable=False),
+    Column("removed_at", BigInteger, nullable=False, server_default="0"),
+    *(
+        Column(each, Text, nullable=False, server_default="")
+        for each in ("added_by", "wanted_json")
+    ),
+    Column("is_retiring", Integer, nullable=False, server_default="0"),
+    Column("is_unfinished", Integer, nullable=False, server_default="0", index=True),
 )
 Index("ix_members_account", MEMBERS.c.account, MEMBERS.c.identity)
 Index("ix_members_spend_key", MEMBERS.c.spend_key, MEMBERS.c.account)
@@ -149,12 +159,14 @@ SIGNED_LINKS: Final = _define_bound_table(
     Column("signed_at_ns", BigInteger, nullable=False),
 )
 # `inferred_from` is the expired mandate whose API keys have taken this mandate as its renewal.
+# `has_expired` once the ledger has shown it past its expiry, without a cancellation.
 KNOWN_MANDATES: Final = _define_bound_table(
     "known_mandates",
     Column("mandate", Text, primary_key=True),
     Column("ledger_row", Text, nullable=False, server_default=""),
     Column("successor", Text, nullable=False, server_default=""),
     Column("inferred_from", Text, nullable=False, server_default=""),
+    Column("has_expired", Integer, nullable=False, server_default="0"),
 )
 CUSTODY_SEED: Final = _define_bound_table(
     "custody_seed",

@@ -40,7 +40,7 @@ from tallystick_gateway.store import audit_log, customers, debits, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN, Debit
 from tallystick_gateway.store.payments import NS_PER_S
-from tallystick_gateway.top_up import transfers
+from tallystick_gateway.top_up import refunds, transfers
 
 DEBIT_TIMEOUT_S: Final = 30  # it may have to repeat credits first; the debit then stays pending
 _RECENT_S: Final = 90 * 86_400  # nodes keep at least this much log, so it needs no archive
@@ -272,6 +272,26 @@ class Debits:
             message = "%s was lost in a restore of the ledger. Taken again: %s. Shortfall: %s."
             amounts = map(self._amounts.format, (done.amount, done.shortfall))
             _LOG.warning(message, debit.name, *amounts)
+        if is_stored and debit.may_be_lost and debit.envelope and done.amount:
+            await to_thread(self._report_missing_credit, done)
+
+    def _report_missing_credit(self, debit: Debit) -> None:
+        """Lists a repeated debit that may have taken back a part of a refunded payment. That
+        payment is not repeated, so the customer has then paid for the refund twice.
+        """
+        database = self._database
+        customer = customers.find(database, debit.account)
+        for credit in refunds.lost_before(database, debit):
+            amount = self._amounts.format(min(debit.amount, credit.amount))
+            problem = (
+                f"The debit {debit.id} was repeated, but not the refunded payment "
+                f"{credit.payment_id}. If the debit took back a part of that payment, the customer "
+                f"is short by {amount}. Credit that amount under a new id."
+            )
+            name, once = customer.name if customer else debit.account, f"{debit.epoch} {problem}"
+            audit_log.notify(
+                database, audit_log.LOST_CHANGE, name, once, account=debit.account, problem=problem
+            )
 
     async def _give_up(self, debit: Debit, reason: TallystickError) -> None:
         """Makes all of a lost debit a shortfall. Discards any other debit, and raises."""

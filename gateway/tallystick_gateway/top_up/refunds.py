@@ -9,6 +9,7 @@ from typing import Final
 
 from tallystick_gateway.store import audit_log, debits, stripe_refunds
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.debits import Debit
 from tallystick_gateway.store.payments import CANCELLED, HELD, Credit, Payments
 from tallystick_gateway.store.stripe_refunds import RefundTotals
 
@@ -81,6 +82,19 @@ def _was_taken_back(database: Database, credit: Credit) -> bool:
             if credit.created_at_ns <= debit.time_ns and debit.created_at <= lost_at
         )
     )
+
+
+def lost_before(database: Database, debit: Debit) -> list[Credit]:
+    """Returns the payments that a restore has lost with a later debit, and that a refund keeps from
+    being credited again.
+    """
+    return [
+        credit
+        for credit in Payments(database).unpaid(debit.account)
+        if credit.created_at_ns <= debit.time_ns
+        and debit.created_at <= audit_log.last_time(database, "payment.reopened", credit.payment_id)
+        and (credit.failure in {CANCELLED, HELD} or blocking_failure(database, credit))
+    ]
 
 
 def _totals_of(database: Database, intent: str) -> RefundTotals:

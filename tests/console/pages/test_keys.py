@@ -45,9 +45,18 @@ def test_replacing_a_key_ends_the_keys_that_it_made_or_rotated_unless_unticked(s
     made += secrets(thief.post(f"/team/member/rotate?key={tag_of(shop, team.add('bob'))}"))
     inputs = re.findall(r'name="made_keys" value="(\w+)"( checked)?', seller.page(path))
     sent = [value for value, is_checkbox in inputs if is_ticked or not is_checkbox]
-    assert secrets(seller.post(f"{path}/key", made_keys=sent))
+    page = seller.post(f"{path}/key", made_keys=sent)
+    assert secrets(page)
     assert [shop.keys.payer(each) is None for each in made] == [is_ticked] * 4
     assert shop.keys.payer(untouched)
+
+    offered = re.findall(r'type="checkbox" name="(\w{32})" value="1"><bdi>(\w+)', page.text)
+    assert sorted(name for _, name in offered) == ["backup", "spare"] * is_ticked
+    form = {member: "1" for member, name in offered if name == "backup"}
+    response = seller.post(f"/team/remove?customer={team.customer.account}", **form)
+    assert response.status_code == (303 if is_ticked else 400)
+    left = {each.member.identity for each in shop.run(shop.service.state(team.customer)).members}
+    assert {"backup", "spare"} & left == ({"spare"} if is_ticked else {"backup", "spare"})
 
 
 def test_reusing_a_name_does_not_change_earlier_reports(shop):

@@ -63,6 +63,7 @@ ALLOWED = {
     "POST /team/member/acts-for": {"lead", "seller"},
     "POST /team/member/unlink": {"lead", "seller"},
     "POST /team/member/remove": {"lead", "seller"},
+    "POST /team/remove": {"lead", "seller"},
     "POST /team/takeover": {"lead"},
     "POST /customers": {"seller"},
     "GET /customers/{account}": {"seller"},

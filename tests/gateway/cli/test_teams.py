@@ -43,7 +43,7 @@ def test_managed_customer_from_its_first_key_to_its_recovery(at):
     at("hub", f"gateway customer remove {name} --member ann@x.org")
     assert at("hub", "gateway revoke bot")["warning"] is None
     assert "replace-key" in at("hub", f"gateway revoke {name}")["warning"]
-    at("hub", f"gateway new-key {name} --customer {name}")
+    at("hub", f"gateway new-key {name} --customer {name} --lead")
     assert ApiKeys("gateway").get(name).is_lead
     assert at("hub", f"gateway customer debit {name} --id 1 --amount 4USD")["amount"] == "4.00"
     at("hub", "gateway custody export old.txt")

@@ -8,7 +8,7 @@ from tallystick_gateway.customers import budgets, custody
 from tallystick_gateway.customers.managed import Customers, takeover_code
 from tallystick_gateway.customers.rules import NewMember, split_name
 from tallystick_gateway.errors import ConfigurationError, NameTaken, Rejected
-from tallystick_gateway.store import customers, maintenance, members
+from tallystick_gateway.store import maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import CHARGEBACK, RETURN
 from tallystick_gateway.top_up.debits import Debits
@@ -182,7 +182,7 @@ async def test_crash_leaves_no_second_team_key(seller, monkeypatch):
     await client.keys.revoke(bytes.fromhex(team.team_key), signer=owner)
     before = await client.keys(signer=owner)
     with monkeypatch.context() as patch:
-        patch.setattr(customers, "update", crash)
+        patch.setattr(budgets, "send", crash)
         with pytest.raises(ZeroDivisionError):
             await service.set_limit(team, {"daily": 5})
     await service.set_limit(team, {"daily": 5})

@@ -140,3 +140,11 @@ def test_an_export_gives_its_active_people_and_names_what_is_left_out(system):
     people = {member.identity: member.label for member in staff.members}
     assert people == {"ann@x.org": "Ann Lee", "ben@x.org": "Ben Wu"}
     assert (staff.ignored_columns, staff.disabled) == (ignored, ["cy@x.org"])
+    assert staff.unknown_statuses == []
+
+
+def test_a_status_that_is_not_understood_is_reported():
+    rows = "a@x,On leave,\nb@x,Active,FALSCH\nc@x,Terminated,\nd@x,,N\ne@x,Active,Y"
+    staff = read_members(f"email,status,active\n{rows}", CENTS, "UTC")
+    assert [each.identity for each in staff.members] == ["a@x", "b@x", "e@x"]
+    assert staff.unknown_statuses == ["a@x (On leave)", "b@x (FALSCH)"]

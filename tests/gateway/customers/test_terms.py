@@ -106,7 +106,7 @@ async def test_daily_customers_key_keeps_its_spending(seller, monkeypatch, is_in
         await spend_all(seller, gateway, service.keys.rotate("acme"))
         if is_interrupted:
             with monkeypatch.context() as patch:
-                patch.setattr(type(service.client.keys), "rotate", fail)
+                patch.setattr(type(service.client), "submit", fail)
                 with pytest.raises(ConnectionFailed):
                     await service.revoke("acme")
         await service.revoke("acme")
@@ -372,8 +372,10 @@ async def test_an_ordinary_key_with_the_main_keys_name_does_not_set_the_teams_te
     team, _ = await seller.team()
     await seller.service.revoke("acme")
     request = NewMember("", name="acme", restrictions=Restrictions(expires_at=LATER))
-    with pytest.raises(Rejected, match="main key's name"):
-        await seller.service.add(team, [request])
+    await seller.service.add(team, [request])
+    key = seller.service.keys.get("acme")
+    assert (key.member, key.is_lead, key.expires_at) == ("acme", False, LATER)
+    assert (await seller.service.customer("acme")).terms == {}
 
 
 async def test_a_lead_cannot_rotate_a_migrated_key_with_wider_terms(seller):

@@ -187,12 +187,14 @@ async def test_only_an_expiring_key_moves_to_a_mandate_that_repeats_its_terms(pl
         await seller(place, "attach", "poor", "--mandate", new.hex())
 
 
-@pytest.mark.parametrize("was_seen", [True, False])
-async def test_a_mandate_that_was_pruned_before_its_expiry_counts_as_cancelled(place, was_seen):
+@pytest.mark.parametrize(("was_seen", "life_s"), [(True, 600), (False, 600), (True, -7_200)])
+async def test_a_mandate_that_was_pruned_unseen_counts_as_cancelled(place, was_seen, life_s):
     (_, payer), pruned = await place.hub.customer("ann"), b"p" * 16
     await give(place, payer, 10**6)
     (row,) = await place.hub.client.mandates(signer=payer.signer)
-    row = replace(row, mandate=pruned, created_at_ns=1, expires_at_ns=time.time_ns() + 600 * 10**9)
+    row = replace(
+        row, mandate=pruned, created_at_ns=1, expires_at_ns=time.time_ns() + life_s * 10**9
+    )
     KnownMandates(ApiKeys(place.hub.directory).database).assign([row] if was_seen else [])
     key = key_under(place, payer, pruned)
     await place.start()

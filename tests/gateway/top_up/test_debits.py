@@ -150,6 +150,9 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
         ("short", 30),
     ]
     assert len(logged(shop, "customer.debit_repeated")) == 5
+    (alert,) = audit_log.latest(shop.database, audit_log.LOST_CHANGE, 9)
+    assert alert.subject == "old"
+    assert "short by 0.000000008 USD" in alert.text("problem")
     await top_ups.credit("bank", "5", short.id, 100)
     again = await withdraw(short, RETURN, "1", 40)
     assert (again.amount, again.shortfall, await available(shop, short)) == (10, 30, [100])

@@ -1,7 +1,6 @@
 """After a restore of its ledger or its database, a gateway makes them agree before it serves."""
 
 import asyncio
-import time
 from contextlib import AsyncExitStack, closing
 from unittest.mock import Mock
 
@@ -20,12 +19,13 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_gateway import Gateway
 from tallystick_gateway.api_keys import hash_of
-from tallystick_gateway.customers import after_restore, custody
-from tallystick_gateway.customers.after_restore import LOST_CHANGE, RestoreHandler
+from tallystick_gateway.customers import custody, repair
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
+from tallystick_gateway.customers.repair import Repairs
 from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.store import audit_log, debits, maintenance
+from tallystick_gateway.store.audit_log import LOST_CHANGE
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.debits import RETURN
 
@@ -53,7 +53,7 @@ async def spends_exactly(shop: Shop, name: str, amount: int) -> None:
 
 async def start(shop: Shop) -> bool:
     """Catches up as a starting gateway does. Returns whether there was a restore to handle."""
-    handler = RestoreHandler(shop.customers, shop.top_ups.retry_pending)
+    handler = Repairs(shop.customers, shop.top_ups.retry_pending)
     handler.on_restore = Mock()
     await handler.catch_up()
     return handler.on_restore.called
@@ -91,7 +91,7 @@ async def test_a_restored_ledger_gets_all_that_the_gateway_can_sign(shop: Shop, 
         await add(as_owner, own, "unsigned", 5)
     if kind == "postgresql":  # a command has given up on the lost customer, and replicas race
         await shop.top_ups.retry_pending()
-        handlers = [RestoreHandler(teams, shop.top_ups.retry_pending) for _ in range(2)]
+        handlers = [Repairs(teams, shop.top_ups.retry_pending) for _ in range(2)]
         await asyncio.gather(*(each.catch_up() for each in handlers))
 
     async with Gateway(shop.settings):
@@ -108,20 +108,6 @@ async def test_a_restored_ledger_gets_all_that_the_gateway_can_sign(shop: Shop, 
         ("own", "Its owner must set its limit again: monthly 1.00"),
         ("own", "The SPEND key or the mandate of unsigned is lost"),
     ]
-    assert len(audit_log.latest(shop.database, "restore.handled", 9)) == 1
-
-
-async def test_a_change_just_after_the_last_kept_record_is_repeated(shop: Shop, monkeypatch):
-    """Both are late in one second, so rounding up the audit log's time adds almost no margin."""
-    team = await shop.team("team", 100)
-    await asyncio.sleep((0.8 - time.time()) % 1)
-    async with shop.losing_records():
-        last_ns = (await shop.client.status()).log_time_ns
-        with monkeypatch.context() as patch:
-            patch.setattr(shop.database, "now_ns", lambda: last_ns)
-            await shop.customers.set_limit(team, {"daily": 3})
-    await start(shop)
-    await spends_exactly(shop, "team", 3)
 
 
 async def test_an_idle_gateway_catches_up_before_it_takes_calls_again(shop: Shop, monkeypatch):
@@ -132,13 +118,13 @@ async def test_an_idle_gateway_catches_up_before_it_takes_calls_again(shop: Shop
     async with AsyncExitStack() as stack:
         parts = await open_components(stack, shop.settings)
         with monkeypatch.context() as outage:
-            outage.setattr(after_restore, "restore_since", fail)
+            outage.setattr(repair, "read_restores", fail)
             outage.setattr(type(parts.client), "status", fail)
             await parts.check_for_restore()
             await asyncio.sleep(0)
             assert parts.holds.health.is_unreachable
             outage.undo()
-            outage.setattr(after_restore, "restore_since", fail)
+            outage.setattr(repair, "read_restores", fail)
             async with shop.losing_records():
                 await shop.customers.set_limit(team, {"daily": 3})
         await parts.holds.health.pause(120)
@@ -159,14 +145,12 @@ async def test_a_lost_customer_comes_back_once_the_gateway_can_register_it(shop:
     assert (team.state, (await shop.customers.account(team)).available) == ("paused", 40)
 
 
-async def test_the_advice_after_a_lost_custody_rotation_works(shop: Shop, tmp_path, monkeypatch):
+async def test_the_advice_after_a_lost_custody_rotation_works(shop: Shop, tmp_path):
     await allow_registering(shop)
     teams = shop.customers
     await start(shop)  # handles the restores of other tests
     custody.export_seed(shop.database, tmp_path / "old")
-    with monkeypatch.context() as patch:  # by its time, the account could be lost
-        patch.setattr(shop.database, "now_ns", lambda: time.time_ns() + 5 * 10**9)
-        team = await shop.team("team")
+    team = await shop.team("team")
     await shop.top_ups.credit("bank", "team", team.id, 100)
     leaving = await shop.team("leaving", 100)
     await add(teams, team, "ann", 50)
@@ -184,8 +168,7 @@ async def test_the_advice_after_a_lost_custody_rotation_works(shop: Shop, tmp_pa
 
     await custody.recover(teams, custody.read_seed(tmp_path / "old"), gap=20)
     assert await custody.replace_seed(teams, MACHINE.random_bytes(32)) == (2, [])
-    assert await start(shop)
-    assert not await start(shop)
+    await start(shop)
     assert (await teams.account(team)).available == 100
     assert debits.get(shop.database, team.account, "payout").shortfall == 60
     assert AccountFlags.CLOSED in (await teams.account(leaving)).flags
@@ -196,13 +179,11 @@ async def test_the_advice_after_a_lost_custody_rotation_works(shop: Shop, tmp_pa
             await shop.client.accounts.get(team.id, signer=signer)
 
 
-async def test_a_lost_rotation_does_not_replace_a_reopened_account(shop: Shop, monkeypatch):
+async def test_a_lost_rotation_does_not_replace_a_reopened_account(shop: Shop):
     await allow_registering(shop)
     async with shop.losing_records():
         await shop.team("team")
-    with monkeypatch.context() as patch:  # by its time, the new account could be lost
-        patch.setattr(shop.database, "now_ns", lambda: time.time_ns() + 5 * 10**9)
-        await start(shop)
+    await start(shop)
     reopened = await shop.customers.customer("team")
     async with shop.losing_records():
         await custody.replace_seed(shop.customers, MACHINE.random_bytes(32))
@@ -212,7 +193,7 @@ async def test_a_lost_rotation_does_not_replace_a_reopened_account(shop: Shop, m
 
 
 async def test_every_worker_learns_of_a_restore_without_an_outage(shop: Shop):
-    handlers = [RestoreHandler(shop.customers, shop.top_ups.retry_pending) for _ in range(2)]
+    handlers = [Repairs(shop.customers, shop.top_ups.retry_pending) for _ in range(2)]
     for handler in handlers:
         await handler.catch_up()
         handler.on_restore = Mock()
@@ -230,7 +211,6 @@ async def test_an_older_database_follows_the_ledger(shop: Shop, tmp_path):
     for name in ("lowered", "leaked"):
         await add(teams, team, name, 50)
     maintenance.back_up(shop.database, tmp_path / "backup")
-    await asyncio.sleep(3)  # changes in the last two seconds before a backup may count as lost
     await teams.set_budget(team, "lowered", {"monthly": 2})
     await teams.revoke("leaked")
     await teams.close(leaving)

@@ -16,6 +16,7 @@ from tallystick_gateway.store.migrations import (
     v6_documents,
     v6_models,
     v6_people,
+    v7_wanted,
 )
 from tallystick_gateway.store.migrations.migration import Migration, read_layout
 
@@ -42,7 +43,7 @@ def _version_6(migration: Migration) -> None:
 
 
 # A database of version N has had the first N of these.
-STEPS: Final[list[Callable[[Migration], None]]] = [*released.STEPS, _version_6]
+STEPS: Final[list[Callable[[Migration], None]]] = [*released.STEPS, _version_6, v7_wanted.migrate]
 
 
 def create_tables(connection: Connection, version: int) -> None:

@@ -1,0 +1,49 @@
+"""Tells the seller where a request that succeeded may not have done what was meant. It blocks."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from tallystick_gateway.store import terms
+from tallystick_gateway.store.api_keys import MAIN, ApiKey, ApiKeys, Restrictions
+from tallystick_gateway.store.key_rows import why_unusable
+
+_MAX_NAMED: Final = 10
+
+
+def after_adding(keys: ApiKeys, name: str) -> str | None:
+    *earlier, key = keys.select(name=name)
+    found = _unusable(keys, [key])
+    if earlier and key.member == name and (old := earlier[-1]).account == key.account:
+        if old.member == MAIN:
+            found.append(f"{name} is an ordinary member. For a new main key, ask for a lead.")
+        elif not (old.is_members_own or old.parent):
+            found.append(f"{name} is a new member, and not a copy as before. For a copy, use like.")
+    return " ".join(found) or None
+
+
+def after_change(keys: ApiKeys, key: ApiKey, restrictions: Restrictions) -> str | None:
+    """The restrictions of a member's own key reach its copies, and the main key's reach all."""
+    if not terms.given(restrictions) or key.revoked_at:
+        return None
+    affected = [key]
+    if key.member:
+        equal = {"account": key.account} if key.member == MAIN else {"member_id": key.member_id}
+        affected = keys.select(parent="", revoked_at=0, **equal)
+    found = _unusable(keys, affected)
+    copies = [x.name for x in affected if x.member_id == key.member_id and x.id != key.id]
+    if copies and any(terms.given(restrictions).values()):
+        found.append(f"The restrictions also apply to its copies: {_listed(copies)}.")
+    return " ".join(found) or None
+
+
+def _unusable(keys: ApiKeys, candidates: Iterable[ApiKey]) -> list[str]:
+    names: dict[str, list[str]] = {}
+    for key in candidates:
+        if reason := why_unusable(key, keys.database.now_s()):
+            names.setdefault(reason, []).append(key.name)
+    return [f"{_listed(each)} can make no call, because {why}." for why, each in names.items()]
+
+
+def _listed(names: list[str]) -> str:
+    more = len(names) - _MAX_NAMED
+    return ", ".join(names[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
