@@ -109,6 +109,7 @@ _FURTHER_SEEDS: Final = (
     "gateway/calls/test_charge_property.py::*[seeds1]",
     "gateway/hub/test_worst_losses.py::test_a_provider_combines*[2]",
     "gateway/hub/test_worst_losses.py::test_a_provider_combines*[3]",
+    "gateway/model_based/test_mishaps.py::test_further_seeds",
     "gateway/model_based/test_model.py::test_further_seeds",
     "released/test_key_migration.py::*[120]",
     "simulator/test_claims.py::test_further_seeds",

@@ -1,0 +1,187 @@
+"""Whatever is killed or restored, and in whatever order, budgets hold: see `mishaps.py`."""
+
+from math import inf
+
+import pytest
+import pytest_asyncio
+from tests.gateway.model_based import fake_restores
+from tests.gateway.model_based.mishaps import UNMANAGED, World
+
+from tallystick import AsyncClient
+from tallystick_gateway import limits
+from tallystick_gateway.customers import custody
+from tallystick_gateway.errors import Rejected
+
+pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
+MANAGED = "acme"
+
+
+@pytest.fixture
+def _restorable(monkeypatch):
+    fake_restores.report_restores(monkeypatch)
+    monkeypatch.setattr(limits, "CUSTOMER_LEASE_POLL_S", 0.01)
+
+
+@pytest_asyncio.fixture
+async def world(_restorable, place, monkeypatch, request):
+    """The test's name is the seed. A failure's report ends with the steps that led to it."""
+    key = place.directory / "meter.key"
+    async with AsyncClient.from_profile(place.directory.parent, key=key) as client:
+        made = World(place, client, monkeypatch, request.node.name)
+        for team in (MANAGED, UNMANAGED):
+            await made.add_team(team)
+            await made.add_member(team, 50, f"{team}.bot")
+            await made.spend(f"{team}.bot")
+        await made.back_up_ledger()
+        await made.back_up_database()
+        yield made
+        print("\n".join(made.log))
+        made.close()
+
+
+def choose(world: World) -> tuple:
+    """Returns an operation with its arguments."""
+    pick, amount = world.random.choice, world.some_amount()
+    team, age = pick(world.teams()), pick((0, 0, 1, 2))
+    choices = [
+        ("add_member", team, amount),
+        ("set_limit", team, 10 * amount),
+        ("back_up_ledger",),
+        ("back_up_database",),
+        ("restore_ledger", age),
+        ("restore_ledger", age),
+        ("restore_database", age),
+        pick([("add_team",), ("rotate_custody",), ("reuse_a_copys_name", team)]),
+    ]
+    if names := world.names():
+        name = pick(names)
+        choices += [("set_budget", name, amount)] * 3 + [("spend", name)] * 2
+        choices += [("revoke", name), ("revoke_while_adding", name)]
+    if names := world.names(are_revoked=True):
+        choices += [("add_again", pick(names))] * 2
+    return pick(choices)
+
+
+async def play(world: World, steps: int) -> None:
+    for _ in range(steps):
+        operation = choose(world)
+        can_die = operation[0].startswith(("add", "set", "rotate")) or operation[0] == "revoke"
+        is_killed = can_die and world.random.random() < 0.25
+        await world.attempt(*operation, kill_after=world.random.randrange(8) if is_killed else inf)
+        if not world.is_repaired and world.random.random() < 0.3:
+            await world.attempt("start", kill_after=world.random.randrange(12))
+        if not world.is_repaired and world.random.random() < 0.6:
+            await repair(world)
+        elif world.is_repaired:
+            await world.check()
+    await repair(world)
+
+
+async def repair(world: World) -> None:
+    world.log.append("repair")
+    await world.repair()
+    await world.check()
+
+
+async def run(world: World, *operations) -> None:
+    for operation in operations:
+        await world.attempt(*([operation] if isinstance(operation, str) else operation))
+
+
+@pytest.mark.parametrize("world", range(2), indirect=True)
+async def test_random_mishaps(world):
+    await play(world, 40)
+
+
+@pytest.mark.parametrize("world", range(60), indirect=True)
+async def test_further_seeds(world):
+    await play(world, 40)
+
+
+@pytest.mark.parametrize("team", [MANAGED, UNMANAGED])
+async def test_a_lost_replacement_of_a_key_keeps_its_spending(world, team):
+    await run(world, ("revoke", f"{team}.bot"), ("add_again", f"{team}.bot"), "restore_ledger")
+    await repair(world)
+
+
+async def test_a_repair_can_be_killed_at_any_step(world):
+    for step in range(8):
+        await run(world, "back_up_ledger", ("revoke", "acme.bot"), ("add_again", "acme.bot"))
+        await world.attempt("restore_ledger")
+        await world.attempt("start", kill_after=step)
+        await world.start()
+        await run(world, ("set_budget", "acme.bot", 60 + step))
+        await repair(world)
+
+
+async def test_the_advice_for_a_lost_member_keeps_its_budget(world):
+    await run(world, ("add_member", UNMANAGED, 7), "restore_ledger")
+    await repair(world)
+
+
+@pytest.mark.parametrize("team", [MANAGED, UNMANAGED])
+async def test_a_key_that_is_created_during_its_revocation_works(world, team):
+    for _ in range(5):
+        await run(world, ("revoke_while_adding", f"{team}.bot"))
+        await world.check()
+
+
+async def test_the_name_of_a_revoked_copy_grants_nothing(world):
+    await run(world, ("reuse_a_copys_name", MANAGED))
+
+
+async def test_a_limit_binds_a_reopened_customer_whose_database_is_older(world):
+    await run(world, ("add_team", "late"), ("add_member", "late", 9), "back_up_database")
+    await run(world, "restore_ledger", "start", "restore_database", "start")
+    await run(world, ("set_limit", "late", 3))
+    await repair(world)
+
+
+async def test_a_second_restore_does_not_cancel_the_repair_of_a_lost_custody_rotation(world):
+    await run(world, "rotate_custody", ("set_budget", "acme.bot", 30), "back_up_database")
+    await run(world, "restore_ledger", "restore_database")
+    world.expected["acme.bot"] = {30}
+    await repair(world)
+
+
+async def test_a_budget_that_both_restores_have_lost_is_not_raised(world):
+    await run(world, ("set_budget", "acme.bot", 90), "back_up_database")
+    await run(world, ("set_budget", "acme.bot", 30), "restore_ledger", "restore_database")
+    await repair(world)
+    assert any("lowest known amount applies: total 0.05." in line for line in world.log)
+
+
+@pytest.mark.parametrize("step", range(1, 5))
+async def test_a_killed_request_does_not_forget_a_removal_that_the_ledger_shows(world, step):
+    await run(world, ("revoke", "acme.bot"), "restore_database")
+    await world.attempt("set_limit", MANAGED, 70, kill_after=step)
+    await repair(world)
+    assert "acme.bot" not in world.names()
+
+
+@pytest.mark.parametrize("step", range(3))
+async def test_a_repeated_recovery_tells_custody_rotations_from_removals(world, step):
+    await run(world, ("add_member", MANAGED, 9, "acme.kept"), "back_up_database", "rotate_custody")
+    await custody.replace_seed(world.replicas[0], world._seeds[-1])
+    await run(world, ("revoke", "acme.bot"), "restore_database")
+    await world.attempt("recover", kill_after=step)
+    await world.recover()
+    await repair(world)
+    assert [name for name in world.names() if name.startswith(MANAGED)] == ["acme.kept"]
+
+
+async def test_outdated_amounts_of_a_lost_customer_need_the_seller(world):
+    await run(world, ("add_team", "late"), ("add_member", "late", 50, "late.bot"))
+    await run(world, "back_up_database", "restore_ledger", "restore_database", "start")
+    await world.revoke("late.bot")
+    with pytest.raises(Rejected, match="does not know it"):
+        await world._add("late.bot", {})
+    await repair(world)
+    assert any("late: A change of its limit may be lost" in line for line in world.log)
+
+
+async def test_a_budget_for_a_revoked_key_applies_when_the_member_returns(world):
+    await run(world, ("revoke", "own.bot"), "restore_database", ("set_budget", "own.bot", 30))
+    await run(world, ("revoke", "own.bot"), ("add_again", "own.bot"))
+    await repair(world)
+    assert world.expected["own.bot"] == {30}
