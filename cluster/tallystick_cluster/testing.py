@@ -59,6 +59,27 @@ class DevLedger:
 
         return Client.from_profile(self.directory, key=key)
 
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Stops the node from responding, so that a connected client's payment times out.
+
+        That payment raises `OutcomeUnknown`, and the node may still commit it afterwards.
+
+        Raises:
+            RuntimeError: The ledger is not running.
+        """
+        from tallystick_cluster.layout import ClusterLayout  # noqa: PLC0415 - see above
+        from tallystick_cluster.manage import process_of  # noqa: PLC0415
+
+        node = process_of(ClusterLayout.open(self.directory), 1)
+        if node is None:
+            raise RuntimeError(f"the ledger in {self.directory} is not running")
+        node.suspend()
+        try:
+            yield
+        finally:
+            node.resume()
+
 
 @contextmanager
 def running(directory: Path | str, *options: str) -> Iterator[DevLedger]:

@@ -166,7 +166,8 @@ def _iterate_blocking(items: AsyncGenerator[_T, None]) -> Generator[_T, None, No
                 return
             yield item
     finally:
-        run(_close(items))
+        if not sys.is_finalizing():  # or the loop's thread has stopped, and would never respond
+            run(_close(items))
 
 
 async def _close(items: AsyncGenerator[_T, None]) -> None:
