@@ -64,7 +64,9 @@ def test_the_outbox_survives_kills_a_failover_and_a_restore(layout, examples):
     with closing(sqlite3.connect("shop.db", isolation_level=None)) as db:
         db.execute(table)
         insert = "INSERT INTO outbox VALUES (?, 'shop.usd', ?, ?, NULL, NULL)"
-        db.executemany(insert, [*rows, ("ancient", 99, 1)])
+        bad = [("free", 0, None), ("0", 5, None), ("fraction", 1.5, None)]
+        db.execute("INSERT INTO outbox VALUES ('misspelt', 'shpo.usd', 5, NULL, NULL, NULL)")
+        db.executemany(insert, [*bad, *rows, ("ancient", 99, 1)])
 
         def check():
             saved = dict(db.execute("SELECT sequence, amount FROM outbox WHERE error IS NULL"))
@@ -100,6 +102,7 @@ def test_a_payout_that_is_killed_three_times_pays_each_row_once(examples):
     Path("payout.csv").write_text("".join(f"row-{each},shop.usd,{each}\n" for each in amounts))
     for commit in (1, 2, 1):
         run_program(payout, kill_at=commit)
+    Path("payout.csv").write_text(Path("payout.csv").read_text(), encoding="utf-8-sig")
     reported = [int(line.split()[1]) for line in run_program(payout).splitlines()]
     assert len(set(reported)) == len(amounts)
     assert dict(zip(reported, amounts, strict=True)) == payments()

@@ -25,7 +25,7 @@ _Reference = TypeVar("_Reference", bound=Reference)
 
 
 class AmbiguousKeyWarning(UserWarning):
-    """An idempotency key is one of several spellings that count as the same key."""
+    """An idempotency key has several spellings, or characters that nobody can see."""
 
 
 def reference_number(reference: Reference) -> int:
@@ -84,7 +84,20 @@ def key_number(key: Reference) -> int:
             AmbiguousKeyWarning,
             stacklevel=1,
         )
+    elif _has_invisible_characters(key):
+        warnings.warn(
+            "An idempotency key has an invisible character, such as a byte-order mark, so it "
+            "differs from the key that it looks like. Read files with encoding='utf-8-sig'. Before "
+            "you correct a key, check whether it has been paid.",
+            AmbiguousKeyWarning,
+            stacklevel=1,
+        )
     return number
+
+
+def _has_invisible_characters(key: Reference) -> bool:
+    """Whether a key has a control or format character, or a space other than the usual one."""
+    return isinstance(key, str) and not key.isprintable()
 
 
 def is_ambiguous(key: Reference) -> bool:
@@ -108,7 +121,7 @@ def resolve_idempotency_key(
         InvalidArgument: The key is 0 or empty, or conflicts with `reference`.
     """
     if key is None:
-        if unique and is_ambiguous(reference):
+        if unique and (is_ambiguous(reference) or _has_invisible_characters(reference)):
             key_number(reference)  # for its warning
         return reference, unique
     if reference_number(reference) not in {0, key_number(key)}:

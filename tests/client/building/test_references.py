@@ -38,9 +38,15 @@ def test_a_key_with_ignored_characters_gets_a_warning(key):
         assert key_number(key) == reference_number(key)
 
 
+@pytest.mark.parametrize("key", ["\ufeffdec-1", "dec\u200b-1", "dec\u00a01", "dec-\x001"])
+def test_a_key_with_an_invisible_character_gets_a_warning_and_keeps_its_number(key):
+    with pytest.warns(AmbiguousKeyWarning, match="invisible"):
+        assert key_number(key) == reference_number(key.encode())
+
+
 @pytest.mark.filterwarnings("error")
 def test_other_keys_get_no_warning():
-    for key in (123, "123", "a_1", "1.5", "1-23", b"1_23", UUID(int=1), "9_" * 39 + "9"):
+    for key in (123, "123", "a_1", "订单 1", "1.5", "1-23", b"1_23", UUID(int=1), "9_" * 39 + "9"):
         key_number(key)
 
 
