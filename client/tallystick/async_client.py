@@ -326,9 +326,9 @@ class AsyncClient(AsyncOldNames):
             principal = reads or self.principal
         request = envelope_request(by, principal)
         request.options.stale = stale
-        key = self._connection.signers.key_to_read(signer, principal)
+        keys = self._connection.signers.keys_to_look_up(signer, principal)
         return await self._connection.confirmer.find(
-            request, key, self._connection.within_s(deadline_s)
+            request, keys, self._connection.within_s(deadline_s)
         )
 
     async def status(

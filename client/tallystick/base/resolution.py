@@ -37,8 +37,15 @@ from tallystick.reading.read_requests import (
     lookup_outcome,
 )
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
-from tallystick_ledger.encoding.envelope import seal
-from tallystick_ledger.ids import EnvelopeId, PrincipalId, TimestampNs, id_time_ns, new_envelope_id
+from tallystick_ledger.encoding.envelope import HEADER, seal
+from tallystick_ledger.ids import (
+    EnvelopeId,
+    PrincipalId,
+    PublicKey,
+    TimestampNs,
+    id_time_ns,
+    new_envelope_id,
+)
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, ID_BYTES, ID_RANDOM_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind
 from tallystick_ledger.signing.keys import SigningKey
@@ -120,17 +127,21 @@ class Resolver:
     ) -> EnvelopeInfo:
         request = envelope_request(envelope_id, principal if any(principal) else ANYBODY)
         connection = self._connection
-        key = connection.signers.key_to_read(self._signer, principal)
+        own = connection.signers.key_of(PublicKey(envelope[HEADER.slice_of("signer")]))
+        keys = connection.signers.keys_to_look_up(self._signer, principal, own)
         find = partial(
-            connection.confirmer.find, request, key, self._deadline_s, valid_until_ns, envelope
+            connection.confirmer.find, request, keys, self._deadline_s, valid_until_ns, envelope
         )
         info = await find()
         if info.presence is Presence.NOT_YET and 0 < valid_until_ns < connection.time_in(0):
-            await self._advance_log_time(TimestampNs(valid_until_ns), key)
+            await self._advance_log_time(TimestampNs(valid_until_ns), self._key_of(principal))
             info = await find()
         if info.presence is Presence.NOT_YOURS:
             raise AccessDenied(f"Another principal has signed envelope {envelope_id.hex()}.")
         return info
+
+    def _key_of(self, principal: PrincipalId) -> SigningKey:
+        return self._connection.signers.keys_to_look_up(self._signer, principal)[0]
 
     async def _advance_log_time(self, until_ns: TimestampNs, key: SigningKey) -> None:
         connection = self._connection
@@ -178,7 +189,8 @@ class Resolver:
             if info.presence is Presence.NOT_YET:
                 return part, info
             decided = BatchPart(part.indexes, lookup_outcome(info, stored))
-            finder = self._connection.key_finder(stored.principal, self._signer, self._deadline_s)
+            key = self._key_of(stored.principal)
+            finder = self._connection.key_finder(stored.principal, key, self._deadline_s)
             return await with_repeats(decided, _records(stored), finder), info
 
 

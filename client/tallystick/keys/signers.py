@@ -180,3 +180,25 @@ class Signers:
                 advice="Pass a signer or a read_key, or specify a key file.",
             )
         return key
+
+    def keys_to_look_up(
+        self,
+        signer: Signer | SigningKey | None,
+        principal: PrincipalId | None,
+        own: SigningKey | None = None,
+    ) -> list[SigningKey]:
+        """Returns the keys to try in turn for reading an envelope that `own` has signed.
+
+        The principal's last used key is not enough: it may be revoked, or unable to read.
+
+        Raises:
+            ConfigurationError: No key is available.
+        """
+        if signer is not None:
+            return [self.key_to_read(signer)]
+        default = self._default
+        same = default.key if default is not None and default.principal == principal else None
+        last = None if principal is None else self._keys.get(principal)
+        keys = (self._read_key, own, same, last)
+        distinct = {key.public_key: key for key in keys if key is not None}
+        return [*distinct.values()] or [self.key_to_read(None)]

@@ -2,7 +2,7 @@
 
 A malicious node could withhold an envelope, report it as rejected, and commit it after the payer
 pays again. "Not paid" therefore requires two nodes. The client looks up the envelope's ID on
-another node:
+all other nodes at once, and a second node that agrees ends the wait:
 
 - If the envelope is found, that node's result is the outcome.
 - If it is not found and the node's log time is past `valid_until`, it never will be committed. The
@@ -22,8 +22,8 @@ record may have left the nodes, because only the leader knows of that refusal.
 import asyncio
 import math
 import struct
-from collections.abc import AsyncIterator, Callable, Hashable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Hashable, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -54,7 +54,7 @@ from tallystick.reading.read_requests import (
 )
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
-from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NotConnected, ReadMethod
+from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, ReadMethod
 from tallystick.transport.submit_outcomes import Verdict, comparison_key, is_done
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.cited_payments import CITING_KINDS
@@ -109,7 +109,6 @@ class Confirmer:
         self._clock_ns = clock_ns
         self._timeout_s = attempt_timeout_s
         self._asked_time_s = -math.inf
-        self._helpful = ""  # the last node that responded, tried first to avoid dead nodes
         self.time_ns = 0
 
     def is_news(self, node_ns: int) -> bool:
@@ -206,13 +205,27 @@ class Confirmer:
                 return _as_unconfirmed(verdict, stored)
             # Rejected because the key is revoked or expired, so nodes that agree deny this key's
             # lookup.
-            key = own
+            keys = [] if own is None else [own]
         else:
-            key = self._read_key(whose)
-        if key is None or (verdict is not None and self._pool.is_lone):
+            keys = self._read_keys(whose, own)
+        if not keys or (verdict is not None and self._pool.is_lone):
             return verdict
         request = envelope_request(stored.envelope_id, whose)
-        question = _OutcomeQuery(request, key, stored.valid_until_ns)
+        denials = []
+        for key in keys:
+            try:
+                question = _OutcomeQuery(request, key, stored.valid_until_ns)
+                return await self._agreed_verdict(question, stored, verdict, source)
+            except AccessDenied as error:
+                denials.append(error)
+        if verdict is None or _is_consistent(denials[0], verdict):
+            return verdict
+        return _as_unconfirmed(verdict, stored)
+
+    async def _agreed_verdict(
+        self, question: _OutcomeQuery, stored: Sendable, verdict: Verdict | None, source: str
+    ) -> Verdict | None:
+        """Returns the outcome that two nodes report, or None. Raises `AccessDenied`."""
         # An address from a hint may lead to one of the witnesses, which must not count twice.
         heard = (
             [comparison_key(verdict)]
@@ -220,25 +233,19 @@ class Confirmer:
             else []
         )
         others = [each for each in self._pool.witnesses if verdict is None or each != source]
-        try:
-            async for info in self._lookup_responses(others, question):
+        async with aclosing(self._lookup_responses(others, question)) as responses:
+            async for info in responses:
                 said = lookup_outcome(info, stored)
                 is_undisputed = verdict is None and not heard and is_done(said)
                 if self._pool.is_lone or is_undisputed or comparison_key(said) in heard:
                     return said
                 heard.append(comparison_key(said))
-        except AccessDenied as error:
-            return (
-                verdict
-                if verdict is None or _is_consistent(error, verdict)
-                else _as_unconfirmed(verdict, stored)
-            )
         return None
 
     async def find(
         self,
         request: ledger_pb2.GetEnvelopeRequest,
-        key: SigningKey,
+        keys: Sequence[SigningKey],
         deadline_s: float,
         valid_until_ns: int = 0,
         envelope: bytes = b"",
@@ -246,12 +253,17 @@ class Confirmer:
         """Looks up an envelope. If the result is negative, such as not found, confirms it with a
         second node.
 
-        `deadline_s` is a timeout. `valid_until_ns` is the envelope's expiry and `envelope` its
-        bytes, if known. Another envelope with the same ID is a negative result.
+        The first of the `keys` that the nodes accept signs the requests. `deadline_s` is a timeout.
+        `valid_until_ns` is the envelope's expiry and `envelope` its bytes, if known. Another
+        envelope with the same ID is a negative result.
 
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
+        for key in keys[:-1]:
+            with suppress(AccessDenied):
+                return await self.find(request, [key], deadline_s, valid_until_ns, envelope)
+        key = keys[-1]
         first = await self._first_lookup(request, key, deadline_s)
         now_ns = max(self._clock_ns(), self.time_ns)
         is_open = first.presence is Presence.NOT_YET and not 0 < valid_until_ns < now_ns
@@ -261,12 +273,13 @@ class Confirmer:
             return first
         heard: list[Hashable] = []
         question = _OutcomeQuery(request, key, valid_until_ns)
-        async for info in self._lookup_responses(self._pool.witnesses, question):
-            header = info.envelope[:ENVELOPE_HEADER_BYTES]
-            said = info.presence, header, comparison_key(info.receipt or info.refusal)
-            if self._pool.is_lone or said in heard:
-                return info
-            heard.append(said)
+        async with aclosing(self._lookup_responses(self._pool.witnesses, question)) as responses:
+            async for info in responses:
+                header = info.envelope[:ENVELOPE_HEADER_BYTES]
+                said = info.presence, header, comparison_key(info.receipt or info.refusal)
+                if self._pool.is_lone or said in heard:
+                    return info
+                heard.append(said)
         if first.presence is Presence.FOUND:
             raise ConnectionFailed("No second node confirmed the envelope's outcome.")
         return EnvelopeInfo(Presence.NOT_YET)
@@ -300,62 +313,54 @@ class Confirmer:
         error.retryable = True
         return error
 
-    def _read_key(self, whose: PrincipalId | None) -> SigningKey | None:
-        """Returns a key that can read the principal's envelopes, or None."""
-        if whose is None:
-            return None
-        try:
-            return self._signers.key_to_read(None, whose)
-        except ConfigurationError:
-            return None
+    def _read_keys(self, whose: PrincipalId | None, own: SigningKey | None) -> list[SigningKey]:
+        """Returns the keys that may be able to read the principal's envelopes."""
+        with suppress(ConfigurationError):
+            return [] if whose is None else self._signers.keys_to_look_up(None, whose, own)
+        return []
 
     async def _lookup_responses(
         self, addresses: Sequence[str], question: _OutcomeQuery
-    ) -> AsyncIterator[EnvelopeInfo]:
-        """Yields each node's response to an envelope lookup, if it is conclusive.
+    ) -> AsyncGenerator[EnvelopeInfo, None]:
+        """Asks all these nodes at once, and yields the conclusive responses as they arrive.
 
         Raises:
             AccessDenied: A node denied the request, and no other node responded.
         """
+        asked = [asyncio.create_task(self._response_of(each, question)) for each in addresses]
         denied: AccessDenied | None = None
         has_answer = False
-        async for address in self._nearest_first(addresses):
-            try:
-                info = await self._look_up(address, question)
-                self._helpful, has_answer = address, True
-                if info.presence is Presence.NOT_YET:
-                    log_time_ns = await self._log_time(address) if question.valid_until_ns else 0
-                    if log_time_ns <= question.valid_until_ns:
-                        continue
-                    # it may have been committed since
-                    info = await self._look_up(address, question)
-                    if info.presence is Presence.NOT_YET:
-                        info = EnvelopeInfo(Presence.NEVER)
-            except AccessDenied as error:
-                denied = denied or error
-                continue
-            except TallystickError:
-                continue
-            yield info
+        try:
+            for answered in asyncio.as_completed(asked):
+                response = await answered
+                if isinstance(response, AccessDenied):
+                    denied = denied or response
+                elif response is not None:
+                    has_answer = True
+                    if response.presence is not Presence.NOT_YET:
+                        yield response
+        finally:
+            for task in asked:
+                task.cancel()
         if denied is not None and not has_answer:
             raise denied
 
-    async def _nearest_first(self, addresses: Sequence[str]) -> AsyncIterator[str]:
-        """Yields the addresses, but a node that is slow to connect only after the others."""
-        left = sorted(addresses, key=lambda each: each != self._helpful)
-        slow: list[str] = []
-        while left:
-            address = left.pop(0)
-            try:
-                if left or slow:
-                    node = self._pool.node(address)
-                    await self._pool.connect(node, limits.CONNECT_TIMEOUT_S, left + slow)
-            except NotConnected:
-                slow.append(address)
-            else:
-                yield address
-        for address in slow:
-            yield address
+    async def _response_of(
+        self, address: str, question: _OutcomeQuery
+    ) -> EnvelopeInfo | AccessDenied | None:
+        """Returns what one node knows of an envelope, its denial, or None if it has failed."""
+        try:
+            info = await self._look_up(address, question)
+        except TallystickError as error:
+            return error if isinstance(error, AccessDenied) else None
+        if info.presence is not Presence.NOT_YET or not question.valid_until_ns:
+            return info
+        if await self._log_time(address) <= question.valid_until_ns:
+            return info
+        with suppress(TallystickError):  # it may have been committed since
+            later = await self._look_up(address, question)
+            return EnvelopeInfo(Presence.NEVER) if later.presence is Presence.NOT_YET else later
+        return info
 
     async def _look_up(self, address: str, question: _OutcomeQuery) -> EnvelopeInfo:
         ask = partial(

@@ -233,7 +233,7 @@ async def test_too_late_on_retry_does_not_hide_a_committed_first_attempt(
     cluster.gives_hints = False
     receipt = await market.client.submit(stored_payment(market, 4))
     assert receipt.ok
-    assert cluster.nodes[1].reads + cluster.nodes[0].reads + cluster.nodes[2].reads == 1
+    assert max(node.reads for node in cluster.nodes) == 1
     assert await balance(market) == 4
 
 

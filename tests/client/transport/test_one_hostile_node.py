@@ -16,7 +16,16 @@ from tests.client.conftest import Market, populate
 from tests.client.fake_node import Context, FakeCluster, FakeNode, _split
 from tests.client.relay import Relay
 
-from tallystick import OutcomeUnknown, Presence, Signer, SigningKey, TallystickError, errors, limits
+from tallystick import (
+    OutcomeUnknown,
+    Presence,
+    Scope,
+    Signer,
+    SigningKey,
+    TallystickError,
+    errors,
+    limits,
+)
 from tallystick.results import OUTCOME
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
@@ -180,16 +189,13 @@ async def test_rebuilt_envelope_pays_once(market: Market) -> None:
     assert ledger.state.accounts[market.payee_account].credits_posted == 100
 
 
-async def test_rejection_is_confirmed_despite_a_slow_node(market: Market) -> None:
-    """Another node confirms the rejection, and is queried first from then on."""
-    node = liar(market)
-    node.is_silent = True
-    async with market.new_client(attempt_timeout_s=0.3) as client:
+async def test_rejection_is_confirmed_without_waiting_for_a_slow_node(market: Market) -> None:
+    liar(market).is_silent = True
+    async with market.new_client(attempt_timeout_s=60) as client, asyncio.timeout(30):
         for _ in range(3):
             with pytest.raises(errors.InsufficientFunds) as caught:
                 await client.transfer(market.payer_account, market.payee_account, 10**9)
             assert not isinstance(caught.value, OutcomeUnknown)
-    assert node.reads == 1
 
 
 async def test_hostile_node_cannot_advance_envelope_timestamps(market: Market) -> None:
@@ -264,14 +270,14 @@ async def test_unconfirmed_rejection_on_a_stream_raises_outcome_unknown(market: 
             await (await stream.send(draft.seal().envelope))
 
 
-async def test_genuine_rejection_costs_one_confirmation_read(market: Market) -> None:
+async def test_genuine_rejection_costs_one_read_of_each_other_node(market: Market) -> None:
     """A successful payment needs no extra query."""
     others = market.cluster.nodes[1:]
     await market.client.transfer(market.payer_account, market.payee_account, 100)
     assert [node.reads for node in market.cluster.nodes] == [0, 0, 0]
     with pytest.raises(errors.InsufficientFunds):
         await market.client.transfer(market.payer_account, market.payee_account, 10**9)
-    assert sum(node.reads for node in market.cluster.nodes) == 1
+    assert [node.reads for node in market.cluster.nodes] in ([1, 0, 0], [0, 0, 1], [1, 0, 1])
     await others[1].stop()
     with pytest.raises(errors.InsufficientFunds):  # a dead node causes no delay
         await market.client.transfer(market.payer_account, market.payee_account, 10**9)
@@ -342,3 +348,17 @@ async def test_a_refusal_is_checked_after_the_program_dropped_its_key(
     liar(market).lies.append(ordered_in_vain(Code.ACCOUNT_FROZEN))
     assert (await market.client.submit(envelope))[0].code == Code.INSUFFICIENT_FUNDS
     assert liar(market).kept == [envelope]
+
+
+async def test_a_refusal_is_confirmed_although_the_last_used_key_is_revoked(market: Market) -> None:
+    client, agent = market.client, Signer(SigningKey(b"g" * 32), market.payer.principal)
+    accounts = market.payer_account, market.payee_account
+    await client.keys.add(agent.key, Scope.SPEND)
+    await client.transfer(*accounts, 1, signer=agent)
+    await client.keys.revoke(agent.public_key)
+    first = await client.transfer(*accounts, 5)
+    with pytest.raises(errors.InsufficientFunds) as refused:
+        await client.transfer(*accounts, 10**30)
+    assert not isinstance(refused.value, OutcomeUnknown)
+    unknown = OutcomeUnknown(b"", first.envelope_id, market.payer.principal, TimestampNs(0))
+    assert (await client.resolve(unknown)).presence is Presence.FOUND
