@@ -1,6 +1,7 @@
 """What a user's own tests and programs do with the development ledger."""
 
 import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -26,15 +27,15 @@ def ledger(tmp_path_factory):
         yield running
 
 
-def test_the_manual_provokes_an_unknown_outcome(ledger):
+def test_the_manual_provokes_an_unknown_outcome(ledger, tmp_path):
     guide = (Path(__file__).parents[2] / "docs/guides/sdk.md").read_text()
     (program,) = (
         x for x in re.findall(r"```python\n(.*?)```", guide, re.DOTALL) if "frozen()" in x
     )
     with ledger.client() as client:
         before = client.accounts.balance("acme.USD")
-        exec(program, names := {})
-        names["test_an_unknown_outcome"](ledger)
+        (tmp_path / "example.py").write_text(program)
+        runpy.run_path(str(tmp_path / "example.py"))["test_an_unknown_outcome"](ledger)
         assert client.accounts.balance("acme.USD") == before - 2
 
 
