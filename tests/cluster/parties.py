@@ -64,14 +64,14 @@ class Party(ExitStack):
         self.callback(kill, process)
         return process
 
-    def run(self, line: str, *, fails: bool = False) -> str:
+    def run(self, line: str, *, may_fail: bool = False) -> str:
         if exported := re.fullmatch(r"export (\w+)=(\S+)", line):
             self.variables[exported[1]] = exported[2]
             return ""
         code = self.start(line, "command.log").wait(180)
         output = (self.home / "command.log").read_text()
         print(f"{self.home.name}$ {line}\n{output}", end="")
-        assert bool(code) == fails, output
+        assert code == 0 or may_fail, output
         return output
 
     def start_node(self) -> subprocess.Popen:

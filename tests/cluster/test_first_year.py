@@ -87,6 +87,8 @@ class Group:
         assert {*checked["operators"]} == {each.hex() for each in powers.operators}
         if self.rehearses:
             shutil.copytree(self.directory / "backup", self.directory / "rehearsal")
+            for home in (self.parties[name].home for name in self.present):
+                shutil.copytree(home / "keep", home / "rehearsed/keep")
             self.restore("../rehearsal", "rehearsed/")
             for each in ("rehearsal", *(f"{name}/rehearsed" for name in self.present)):
                 shutil.rmtree(self.directory / each)
@@ -111,8 +113,13 @@ class Group:
         command = f"{'env -u TALLYSTICK_PROFILE ' if place else ''}tallystick restore {backup}"
         for name in self.present[-2:]:
             self.parties[name].run(f"{command} --decide --yes -k operator.key")
-        for party in map(self.parties.__getitem__, self.present):
-            party.run(f"{command} {place}{party.node.name} --keep keep")
+        waiting = [*map(self.parties.__getitem__, self.present)]
+        for is_first_round in (True, False):  # a majority of the nodes may have to attest first
+            for party in [*waiting]:
+                line = f"{command} {place}{party.node.name}"
+                if "Restored 1 node" in party.run(line, may_fail=is_first_round):
+                    waiting.remove(party)
+        assert not waiting
 
 
 def keys_in(home: Path):
