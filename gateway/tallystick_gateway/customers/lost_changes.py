@@ -36,7 +36,7 @@ _ADVICE: Final = {
     ProblemKind.REVOKED: (
         "The ledger shows the SPEND key of {name} as revoked, so that API key is revoked too. If "
         "it is still needed, add it again, or for a main key run `tallystick gateway customer "
-        "replace-key {team}`."
+        "replace-key {team}`. Its budget may then no longer count what {name} has spent."
     ),
     ProblemKind.RESTARTED: (
         "The key that counted what {name} has spent is revoked, so its budget starts again with "
