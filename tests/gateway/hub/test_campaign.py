@@ -297,7 +297,7 @@ async def running_hub(directory: Path, patch: pytest.MonkeyPatch) -> AsyncIterat
         yield Hub(client, session, layout, database, labs, own, customers)
 
 
-@pytest.mark.parametrize("size", [16, 128])
+@pytest.mark.parametrize("size", [32, 128])
 async def test_a_hub_charges_exactly_through_kills(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
