@@ -75,8 +75,9 @@ def test_a_join_needs_the_quorum_and_a_ca_in_any_order(founders, monkeypatch):
     assert key not in founders.scopes()
     assert founders.run("c", admit)["missing_signatures"] == 0
     assert founders.scopes()[key] == "operate"
-    early = f"node install {file} node --fingerprint {read(founders, file).approval_fingerprint}"
-    assert "no certificate yet" in founders.error_of("d", early)
+    for typed in (fingerprint, read(founders, file).approval_fingerprint):
+        early = f"node install {file} node --fingerprint {typed}"
+        assert "no certificate yet" in founders.error_of("d", early)
 
     line = f"node install {file} node --fingerprint {founders.run('a', admit)['fingerprint']}"
     approved = read(founders, file)
@@ -202,6 +203,7 @@ def test_all_commands_follow_a_ca_that_was_replaced_by_signing_proposals(founder
     assert founders.run("b", "authority add authority")["missing_signatures"] == 1
     assert len(founders.run("c", "proposal list")["orders"]) == 2
     founders.sign_all("c")
+    assert "authority renew" in founders.error_of("b", "authority end ../a/ca.pem")
     founders.run("b", "authority renew")
     assert len(founders.run("b", "provider list")["authorities"]) == 2
     (founders.directory / "old.pem").write_bytes(first_day)
@@ -209,6 +211,7 @@ def test_all_commands_follow_a_ca_that_was_replaced_by_signing_proposals(founder
     founders.sign_all("c")
     until(lambda: len(founders.run("c", "provider list")["authorities"]) == 1, "the change's proof")
     assert (founders.directory / "c/ca.pem").read_bytes() == first_day
+    assert founders.run("a", "status")["quorum"]["ok"]  # its first command since the change
 
     new = (founders.directory / "b/authority/ca.pem").read_text()
     founders.run("c", "node invite invitation.json")

@@ -115,7 +115,8 @@ def admit(
     elif rekey:
         done, todo = "gets new keys", f"{todo} Until then, the other nodes reject the node."
     elif not approval.is_certified:
-        facts, todo = [], "The holder of a certificate authority must also run this command."
+        facts = []
+        todo = "The file has no certificate yet: an operator who holds a CA must run this command."
     elif is_new:
         data["fingerprint"] = found.approval_fingerprint
         facts.append(("fingerprint", found.approval_fingerprint))

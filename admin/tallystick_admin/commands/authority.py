@@ -152,7 +152,8 @@ def end(
         if not left:
             raise CommandFailed(
                 "Cannot remove the ledger's only certificate authority.",
-                advice="Add another one first with `tallystick authority add`.",
+                advice="Add another one with `tallystick authority add`. Its holder then runs "
+                "`tallystick authority renew`.",
             )
         nodes = _nodes(opened, trusted)
 
@@ -164,7 +165,11 @@ def end(
                     " to remove"
                 )
 
-        _require_all(_run_on_each_node(nodes, look))
+        _require_all(
+            _run_on_each_node(nodes, look),
+            "All nodes must be running, and the holder of another CA must first run "
+            "`tallystick authority renew`.",
+        )
         _warn_if_recent(opened, left)
         if not _was_named(opened, ended):
             raise CommandFailed(
@@ -297,9 +302,11 @@ def _run_on_each_node(nodes: Nodes, work: Callable[[Member], None]) -> dict[int,
     return done
 
 
-def _require_all(done: dict[int, str]) -> None:
+def _require_all(
+    done: dict[int, str], advice: str = "This step must succeed on all nodes."
+) -> None:
     if failed := [why for why in done.values() if why]:
-        raise CommandFailed(f"{'; '.join(failed)}.", advice="This step must succeed on all nodes.")
+        raise CommandFailed(f"{'; '.join(failed)}.", advice=advice)
 
 
 def _report_results(options: Options, done: dict[int, str], word: str, summary: str) -> None:

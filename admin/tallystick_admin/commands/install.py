@@ -18,7 +18,7 @@ from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest, prove_pro
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.genesis import operator_data, operator_facts, operator_key
 from tallystick_admin.commands.join import read_join_file, require_place, write_joining_profile
-from tallystick_admin.commands.newcomer import create_request, install_approved
+from tallystick_admin.commands.newcomer import create_request, install_approved, require_certificate
 from tallystick_admin.founder_profile import (
     OPERATOR_FILE,
     FounderOperator,
@@ -248,6 +248,7 @@ def _is_join_file(file: Path) -> bool:
 def _install_newcomer(file: Path, directory: Path, typed: str | None, *, as_json: bool) -> None:
     with command_errors(file):
         approved = read_join_file(file)
+        require_certificate(approved)  # until then, nobody has a fingerprint to share
         _check_fingerprint(typed, approved.approval_fingerprint)
         install_approved(approved, directory)
     own = FounderOperator.read(directory)

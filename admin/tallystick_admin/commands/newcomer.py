@@ -80,6 +80,16 @@ def create_request(
     return request
 
 
+def require_certificate(approved: JoinFile) -> None:
+    """Raises `JoiningError` unless one of the file's CAs has certified its node."""
+    key = approved.details.keys.transport_identity
+    if not is_valid_certificate(approved.certificate, key, approved.authorities):
+        raise JoiningError(
+            "the file has no certificate yet: ask a provider that holds a certificate authority "
+            "to run `tallystick node admit` on it"
+        )
+
+
 def install_approved(approved: JoinFile, directory: Path) -> None:
     """Creates the node from its approved request. `complete_join` then ends the installation.
 
@@ -102,12 +112,7 @@ def install_approved(approved: JoinFile, directory: Path) -> None:
     own = JoinFile.parse(read_text(directory / JOINING_FILE))
     if (approved.genesis, approved.fingerprint) != (own.genesis, own.fingerprint):
         raise JoiningError(f"the file answers another request than that of {directory}")
-    key = approved.details.keys.transport_identity
-    if not is_valid_certificate(approved.certificate, key, approved.authorities):
-        raise JoiningError(
-            "the file has no certificate yet: ask a provider that holds a certificate authority "
-            "to run `tallystick node admit` on it"
-        )
+    require_certificate(approved)
     replace_file(directory / IDENTITY_DIRECTORY / CA_CERTIFICATE_FILE, approved.authorities)
     if (directory / CONFIG_FILE).exists():  # written last, so only now can the node have started
         write_text(directory / JOINING_FILE, approved.text)

@@ -111,7 +111,8 @@ def remove(
     missing = signed.receipt.missing_signatures
     summary = (
         f"{name} is removed, and its node will shut down. Its accounts and money stay its own. "
-        "Back up once `provider list` no longer shows its node, which earlier backups still need."
+        "Earlier backups need this node's keys, so make a new one once `provider list` no longer "
+        "shows the node."
     )
     if missing:
         command = " --holds ".join((f"tallystick provider remove {raft_id}", *(holds or ())))

@@ -22,6 +22,7 @@ Errors go to standard error. With `--json`, they go to standard output as one ob
 """
 
 import io
+import os
 import sys
 import warnings
 from typing import Annotated, cast
@@ -80,6 +81,7 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # escape characters that the terminal cannot encode
         sys.stdout.reconfigure(errors="backslashreplace")
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # commands explain a failed TLS handshake
     warnings.formatwarning = _format_warning
     if sys.unraisablehook is sys.__unraisablehook__:
         sys.unraisablehook = repeat_lost_interrupt

@@ -20,6 +20,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, T
 from tallystick.limits import SUPPORTED_ROUND_TRIP_S
 from tallystick.reading.node_health import HealthDetails, NodeHealth
 from tallystick.reading.node_status import NodeStatus
+from tallystick.transport.tls_failures import TlsFailure
 
 DAY_S: Final = 86_400
 _DEADLINE_S: Final = 5.0
@@ -60,10 +61,17 @@ def probe_all(client: Client, *, with_digest: bool) -> list[Probe]:
     with ThreadPoolExecutor(len(client.endpoints)) as threads:
         listed = client.endpoints
         probes = list(threads.map(probe, listed))
-        if any(each.status for each in probes):
+        has_unknown_ca = any(map(_has_unknown_ca, probes))
+        if has_unknown_ca or any(each.status for each in probes):
             with suppress(TallystickError):  # for example, the profile has no genesis
                 client.proofs.members(deadline_s=_DEADLINE_S)
+        if has_unknown_ca:  # the members file may have proved a new CA
+            probes = list(threads.map(probe, listed))
         return [*probes, *threads.map(probe, [a for a in client.endpoints if a not in listed])]
+
+
+def _has_unknown_ca(probe: Probe) -> bool:
+    return probe.error is not None and TlsFailure.UNKNOWN_CA.problem in probe.error.details
 
 
 def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
