@@ -13,7 +13,7 @@ from tallystick_gateway.store.database import Database
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 # After these, the rows have the ledger's value, so no later plan finds them again.
-_FOUND_ONCE: Final = {ProblemKind.UNSIGNED, ProblemKind.UNCERTAIN, ProblemKind.RESTARTED}
+FOUND_ONCE: Final = {ProblemKind.UNSIGNED, ProblemKind.UNCERTAIN, ProblemKind.RESTARTED}
 _SET_AGAIN: Final = "Its owner must set {what} again: {budget}."
 _ADD_AGAIN: Final = (
     "The SPEND key or the mandate of {name} is lost or revoked.{last_known} Revoke that API key, "
@@ -64,7 +64,7 @@ def record(
             audit_log.notify(database, action, name, "", **details, account=team.account)
     for problem in plan.problems:
         if name := _name_of(database, team, problem.subject):
-            once = None if problem.kind in _FOUND_ONCE else restores
+            once = None if problem.kind in FOUND_ONCE else restores
             report(database, team.name, team.account, _advice(problem, team, name, amounts), once)
     if refusal:
         report(database, team.name, team.account, refusal, restores)

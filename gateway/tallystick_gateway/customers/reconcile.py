@@ -146,7 +146,7 @@ class Reconciler:
             stored, receipt = scope, None
             if new.steps and self.is_stored:
                 team, stored = _pending(before, scope, new)
-                await to_thread(self._store, scope, team, stored)
+                new = await to_thread(self._store_pending, scope, team, stored, new, restores)
             try:
                 for step in new.steps:
                     receipt = await self._send(step) or receipt
@@ -247,6 +247,25 @@ class Reconciler:
             team=new.team.with_wanted(new.team.wanted.confirmed(cursor)),
             members=[each.with_wanted(each.wanted.confirmed(cursor)) for each in new.members],
         )
+
+    def _store_pending(
+        self,
+        old: Sequence[Member],
+        team: Customer,
+        rows: Sequence[Member],
+        new: Plan,
+        restores: Restores,
+    ) -> Plan:
+        """Stores a plan's rows with the problems that no later plan would find in them, in case
+        the process dies. Returns the plan without those problems.
+        """
+        listed = [each for each in new.problems if each.kind in lost_changes.FOUND_ONCE]
+        with self.database.change(is_bulk=True) as change:
+            self._save(change, old, team, rows)
+            if self.amounts:
+                only = Plan(new.team, problems=listed)
+                lost_changes.record(self.database, self.amounts, only, restores, "")
+        return replace(new, problems=[each for each in new.problems if each not in listed])
 
     def _store(self, old: Sequence[Member], team: Customer, new: Sequence[Member]) -> None:
         with self.database.change(is_bulk=True) as change:

@@ -185,3 +185,12 @@ async def test_a_budget_for_a_revoked_key_applies_when_the_member_returns(world)
     await run(world, ("revoke", "own.bot"), ("add_again", "own.bot"))
     await repair(world)
     assert world.expected["own.bot"] == {30}
+
+
+@pytest.mark.parametrize("step", range(1, 7, 2))
+async def test_a_killed_repair_still_lists_a_raise_that_it_cannot_sign(world, step):
+    await run(world, ("add_member", UNMANAGED, 50, "own.other"), "back_up_ledger")
+    await run(world, ("set_budget", "own.bot", 96), ("set_budget", "own.other", 20))
+    await run(world, "restore_ledger")
+    await world.attempt("start", kill_after=step)
+    await repair(world)
