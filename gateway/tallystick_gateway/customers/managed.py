@@ -117,7 +117,8 @@ class Customers(Teams):
             owner = Signer(key, (await client.principals.register(key, signer=registrar)).id)
         else:
             owner = await custody.register(client, self.database, registrar)
-        account = (await client.accounts.open(unit, signer=owner)).id.hex()
+        created = await client.accounts.open(unit, signer=owner)
+        account = created.id.hex()
         new = Customer(
             account,
             owner.principal.hex(),
@@ -137,7 +138,7 @@ class Customers(Teams):
         def store() -> tuple[Customer, str]:
             with self.database.change(is_bulk=True) as change:
                 customers.require_free(self.database, name)
-                customers.save(self.database, change, new, "created")
+                customers.create(change, new, created.receipt.sequence)
                 ((_, secret),) = self._issue(opened, outcome, applicants)
                 customer = customers.get(self.database, account)
                 if customer.is_managed:

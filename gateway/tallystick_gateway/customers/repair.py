@@ -181,11 +181,17 @@ class Repairs:
             registered = await client.principals.register(key, signer=self._teams.registrar())
             owner = Signer(key, registered.id)
         opened = [x.account async for x in client.rows(AccountRow, signer=owner) if x.unit == unit]
-        account = opened[0] if opened else (await client.accounts.open(unit, signer=owner)).id
+        if opened:
+            account, sequence = opened[0], None
+        else:
+            new = await client.accounts.open(unit, signer=owner)
+            account, sequence = new.id, new.receipt.sequence
         await to_thread(self._update_address_book, team, account, owner.principal)
         ids = account.hex(), owner.principal.hex()
         wanted = replace(team.wanted, cursor=Cursor.at(LATEST, epoch), is_unchecked=True)
-        return await to_thread(lost_accounts.replace_account, self._database, team, *ids, wanted)
+        return await to_thread(
+            lost_accounts.replace_account, self._database, team, *ids, wanted, sequence
+        )
 
     def _update_address_book(
         self, lost: Customer, account: AccountId, principal: PrincipalId

@@ -139,6 +139,13 @@ def save(
     return new
 
 
+def create(change: WriteTransaction, customer: Customer, sequence: int) -> None:
+    """Stores a new customer, whose account was opened by the record with this sequence number."""
+    save(change.database, change, customer, "")
+    details = {"account": customer.account, "sequence": sequence}
+    audit_log.record(change, "customer.created", customer.name, **details)
+
+
 def update(database: Database, customer: Customer, action: str, **values: object) -> Customer:
     with database.change(is_quiet=True) as change:
         return save(database, change, customer, action, **values)

@@ -11,9 +11,16 @@ from tallystick_gateway.store.wanted import Wanted
 
 
 def replace_account(
-    database: Database, lost: Customer, account: str, principal: str, wanted: Wanted
+    database: Database,
+    lost: Customer,
+    account: str,
+    principal: str,
+    wanted: Wanted,
+    sequence: int | None,
 ) -> Customer:
-    """Gives all of a customer's rows the new IDs, so that its API keys and payments follow."""
+    """Gives all of a customer's rows the new IDs, so that its API keys and payments follow.
+    `sequence` identifies the record that opened the new account, if it is known.
+    """
     with database.change(is_bulk=True) as change:
         values = {"account": account, "principal": principal, "revision": change.revision}
         cipher = database.cipher(change)
@@ -28,7 +35,7 @@ def replace_account(
             change.connection.execute(table.delete().where(table.c.account == lost.account))
             database.put(change, table, rows, **own)
         _reopen_payments(change, account)
-        details = {"account": account, "lost_account": lost.account}
+        details = {"account": account, "lost_account": lost.account, "sequence": sequence}
         audit_log.record(change, "customer.account_replaced", lost.name, **details)
         moved = customers.get(database, account)
         return customers.save(database, change, moved, "", wanted_json=wanted.encode())
