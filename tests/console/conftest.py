@@ -100,7 +100,9 @@ class Shop:
 
     def call(self, key: str, **fields) -> int:
         """Makes a paid call, and returns its receipt's number once the console shows it."""
-        number, visitor = self.chat(key, **fields).json()["tallystick"]["receipt"], self.visit(key)
+        response = self.chat(key, **fields)
+        assert response.is_success, response.text
+        number, visitor = response.json()["tallystick"]["receipt"], self.visit(key)
         eventually(lambda: visitor.get(f"/calls/{number}").status_code == 200)
         return number
 

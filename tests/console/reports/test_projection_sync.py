@@ -53,6 +53,21 @@ def form_of(visitor, number: int) -> dict[str, str]:
     return dict(re.findall(r'hidden" name="(\w+)" value="(\w+)"', visitor.page(f"/calls/{number}")))
 
 
+def call_once_reachable(shop, key: str, **fields) -> int:
+    """A gateway refuses calls, without any record, until it notices that the ledger is back."""
+    responses = []
+
+    def is_admitted() -> bool:
+        responses.append(shop.chat(key, **fields))
+        return responses[-1].status_code != 503
+
+    eventually(is_admitted)
+    assert responses[-1].is_success, responses[-1].text
+    number, visitor = responses[-1].json()["tallystick"]["receipt"], shop.visit(key)
+    eventually(lambda: visitor.get(f"/calls/{number}").status_code == 200)
+    return number
+
+
 @pytest.fixture(scope="module")
 def reused(shop, tmp_path_factory):
     """Returns a number that was ann's refunded call at lab-a, and is now bob's call at lab-b."""
@@ -83,7 +98,7 @@ def reused(shop, tmp_path_factory):
     command(shop, "restore", backup, "--decide", "--yes", "-k", "operator", node)
     start_all(layout, 60)
     advance(shop, start)
-    assert shop.call(keys["bob"], provider="lab-b") == number
+    assert call_once_reachable(shop, keys["bob"], provider="lab-b") == number
     advance(shop, end + 1)
     eventually(lambda: len(table(seller.page("/calls"), "Calls")) == 3)
     return number, keys, forms
