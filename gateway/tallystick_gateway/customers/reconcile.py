@@ -128,10 +128,7 @@ class Reconciler:
     def _end(self, new: Plan, restores: Restores) -> None:
         """Revokes API keys before their members' rows follow the ledger, and so forget why."""
         with self.database.change(is_bulk=True) as change:
-            if self.amounts:
-                listed = [each for each in new.problems if each.kind is ProblemKind.REVOKED]
-                only = Plan(new.team, problems=listed)
-                lost_changes.record(self.database, self.amounts, only, restores, "")
+            self._report_early(new, {ProblemKind.REVOKED}, restores)
             for member in new.ended:
                 keys = key_rows.select(self.database, member_id=member, revoked_at=0)
                 key_changes.revoke_all(change, [each.key for each in keys])
@@ -259,13 +256,17 @@ class Reconciler:
         """Stores a plan's rows with the problems that no later plan would find in them, in case
         the process dies. Returns the plan without those problems.
         """
-        listed = [each for each in new.problems if each.kind in lost_changes.FOUND_ONCE]
         with self.database.change(is_bulk=True) as change:
             self._save(change, old, team, rows)
-            if self.amounts:
-                only = Plan(new.team, problems=listed)
-                lost_changes.record(self.database, self.amounts, only, restores, "")
-        return replace(new, problems=[each for each in new.problems if each not in listed])
+            self._report_early(new, lost_changes.FOUND_ONCE, restores)
+        left = [each for each in new.problems if each.kind not in lost_changes.FOUND_ONCE]
+        return replace(new, problems=left)
+
+    def _report_early(self, new: Plan, kinds: set[ProblemKind], restores: Restores) -> None:
+        """Lists a plan's problems of these kinds, within the running change."""
+        if self.amounts:
+            only = Plan(new.team, problems=[each for each in new.problems if each.kind in kinds])
+            lost_changes.record(self.database, self.amounts, only, restores, "")
 
     def _store(self, old: Sequence[Member], team: Customer, new: Sequence[Member]) -> None:
         with self.database.change(is_bulk=True) as change:
