@@ -85,6 +85,32 @@ def test_all_bytes_arrive_in_order_and_each_direction_ends_separately(proxy, ser
         assert (near.recv(1), near.recv(1)) == (b"x", b"")
 
 
+def test_connections_share_the_bandwidth_of_their_link(proxy, server):
+    routes = [proxy.forward(address_of(server), 0, mbit_per_s=8, link="shared") for _ in range(2)]
+    sent = os.urandom(200_000)
+    with (
+        connected(routes[0], server) as first,
+        connected(routes[1], server) as second,
+        ThreadPoolExecutor() as pool,
+    ):
+        for sender, receiver in ((0, 1), (1, 0)):
+            started_s = time.monotonic()
+            for ends in (first, second):
+                pool.submit(ends[sender].sendall, sent)
+            for ends in (first, second):
+                with ends[receiver].makefile("rb") as stream:
+                    assert stream.read(len(sent)) == sent
+            assert time.monotonic() - started_s >= 0.4
+    assert proxy.carried_bytes("shared") == (400_000, 400_000)
+
+
+def test_a_sender_feels_a_limited_link(proxy, server):
+    with connected(proxy.forward(address_of(server), 0, mbit_per_s=0.1), server) as (near, _):
+        near.settimeout(0.3)
+        with pytest.raises(TimeoutError):
+            near.sendall(bytes(1 << 20))
+
+
 @pytest.mark.parametrize("rtt_ms", [0, HOUR_MS])
 def test_a_sender_is_stopped_while_nothing_is_delivered(proxy, server, rtt_ms):
     address = proxy.forward(address_of(server), 0)
@@ -109,6 +135,8 @@ def test_errors_name_their_cause(proxy, server):
         proxy.forward(address_of(server), 1, listen=address_of(server))
     with pytest.raises(SetupFailedError, match="invalid round trip: nan"):
         proxy.forward(address_of(server), float("nan"))
+    with pytest.raises(SetupFailedError, match="invalid bandwidth: 0"):
+        proxy.forward(address_of(server), 1, mbit_per_s=0)
 
 
 @pytest.mark.cluster

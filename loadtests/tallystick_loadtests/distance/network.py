@@ -25,13 +25,14 @@ HIDDEN_HOST: Final = "127.0.0.2"
 _PEER: Final = "listen_peer"
 _CLIENT: Final = "listen_client"
 _DIRECT: Final = "listen_links"
+_CLIENT_LINK: Final = "clients"
 
 NodeDistances: TypeAlias = float | Mapping[tuple[int, int], float]
 ClientDistances: TypeAlias = float | Mapping[int, float]
 
 
 class Network:
-    """The distances of one ledger's nodes, for the duration of a `with` block.
+    """The distances and bandwidths of one ledger's nodes, for the duration of a `with` block.
 
     Args:
         rtt_ms: The round trip between all nodes, or for each pair of Raft IDs. The longest applies
@@ -46,6 +47,8 @@ class Network:
         self._rtt_ms = rtt_ms
         self._client_rtt_ms = client_rtt_ms or 0
         self._settings = (_PEER,) if client_rtt_ms is None else (_PEER, _CLIENT, _DIRECT)
+        self._mbit_per_s: float | None = None
+        self._client_mbit_per_s: float | None = None
         self._ports: dict[int, dict[str, int]] = {}
         self._proxy = DelayingProxy()
 
@@ -92,10 +95,33 @@ class Network:
 
     def set_client_rtt(self, client_rtt_ms: ClientDistances) -> None:
         """Changes the round trips between clients and nodes, also of open connections."""
-        if _CLIENT not in self._settings:
-            raise ValueError("clients bypass the proxy; create the Network with client_rtt_ms=0")
+        self._require_clients()
         self._client_rtt_ms = client_rtt_ms
         self._update_routes()
+
+    def set_bandwidth(self, mbit_per_s: float | None) -> None:
+        """Limits the link to each node's peer port, in each direction. None removes the limit."""
+        self._mbit_per_s = mbit_per_s
+        self._update_routes()
+
+    def set_client_bandwidth(self, mbit_per_s: float | None) -> None:
+        """Limits the one link that all clients share, in each direction. None removes the limit."""
+        self._require_clients()
+        self._client_mbit_per_s = mbit_per_s
+        self._update_routes()
+
+    def client_bytes(self) -> tuple[int, int]:
+        """Returns the bytes that all clients have sent, and received."""
+        self._require_clients()
+        return self._proxy.carried_bytes(_CLIENT_LINK)
+
+    def peer_bytes(self, raft_id: int) -> int:
+        """Returns the bytes that a node has received on its peer port."""
+        return self._proxy.carried_bytes(f"{HOST}:{self._ports[raft_id][_PEER]}")[0]
+
+    def _require_clients(self) -> None:
+        if _CLIENT not in self._settings:
+            raise ValueError("clients bypass the proxy; create the Network with client_rtt_ms=0")
 
     def _update_routes(self) -> None:
         for raft_id, ports in self._ports.items():
@@ -106,6 +132,8 @@ class Network:
                     self._longest_rtt_ms() if is_peer else self._rtt_ms_of_clients(raft_id),
                     listen=f"{HOST}:{port}",
                     rtt_ms_by_caller=self._rtt_ms_by_peer(raft_id) if is_peer else None,
+                    mbit_per_s=self._mbit_per_s if is_peer else self._client_mbit_per_s,
+                    link=None if is_peer else _CLIENT_LINK,
                 )
 
     def _longest_rtt_ms(self) -> float:

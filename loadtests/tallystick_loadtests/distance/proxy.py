@@ -1,8 +1,9 @@
-"""A TCP proxy on loopback that adds a round trip, in a process of its own.
+"""A TCP proxy on loopback that adds a round trip and limits bandwidth, in a process of its own.
 
 Each byte is delayed by half the round trip, and a new connection by a whole round trip more, for
-TCP's handshake. The proxy does not model loss, jitter, bandwidth or slow start. If the target is
-down, the proxy accepts a connection and closes it after one round trip.
+TCP's handshake. Connections share a link's bandwidth equally. The proxy does not model loss, jitter
+or slow start. If the target is down, the proxy accepts a connection and closes it after one round
+trip.
 """
 
 import json
@@ -42,23 +43,38 @@ class DelayingProxy:
         *,
         listen: str | None = None,
         rtt_ms_by_caller: Mapping[str, float] | None = None,
+        mbit_per_s: float | None = None,
+        link: str | None = None,
     ) -> str:
         """Forwards `listen`, by default a free address, to `target`. Returns that address.
 
-        Another call with the same `listen` changes the round trip, also of open connections. For
-        `rtt_ms_by_caller`, see `Route`.
+        Another call with the same `listen` changes the round trip and the bandwidth, also of open
+        connections. Those keep loopback's large socket buffers. For the other arguments, see
+        `Route`. The link is named after `listen` by default.
 
         Raises:
-            SetupFailedError: A round trip is invalid, or the proxy cannot listen.
+            SetupFailedError: A round trip or the bandwidth is invalid, or the proxy cannot listen.
         """
         listen = listen or free_addresses(1)[0]
-        route = forwarding.Route(listen, target, rtt_ms, dict(rtt_ms_by_caller or {}))
-        for each in (rtt_ms, *route.rtt_ms_by_caller.values()):
+        by_caller = dict(rtt_ms_by_caller or {})
+        for each in (rtt_ms, *by_caller.values()):
             if not 0 <= each < math.inf:
                 raise SetupFailedError(f"invalid round trip: {each}; expected 0 ms or more")
-        cast("IO[bytes]", self._process.stdin).write(f"{json.dumps(asdict(route))}\n".encode())
-        reply = cast("IO[bytes]", self._process.stdout).readline().decode()
-        if reply != "\n":
-            reason = reply.strip() or "its process has exited"
+        if mbit_per_s is not None and not 0 < mbit_per_s < math.inf:
+            raise SetupFailedError(f"invalid bandwidth: {mbit_per_s}; expected more than 0 Mbit/s")
+        route = forwarding.Route(listen, target, rtt_ms, by_caller, link or listen, mbit_per_s)
+        if reason := self._request(asdict(route)):
             raise SetupFailedError(f"the delaying proxy cannot listen on {listen}: {reason}")
         return listen
+
+    def carried_bytes(self, link: str) -> tuple[int, int]:
+        """Returns the bytes that a link has carried to its targets, and back."""
+        there, back = cast("list[int]", self._request(link))
+        return there, back
+
+    def _request(self, request: object) -> object:
+        cast("IO[bytes]", self._process.stdin).write(f"{json.dumps(request)}\n".encode())
+        reply = cast("IO[bytes]", self._process.stdout).readline()
+        if not reply:
+            raise SetupFailedError("the delaying proxy's process has exited")
+        return json.loads(reply)
