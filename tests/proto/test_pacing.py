@@ -1,5 +1,7 @@
 """The pipeline depth, and the byte bounds of the windows at both ends of a connection."""
 
+from collections import deque
+
 import pytest
 
 from tallystick import limits
@@ -26,6 +28,37 @@ def test_depth_follows_the_distance_in_both_directions() -> None:
     assert (pacer.depth, pacer.interval_s) == (12, pytest.approx(0.0125))
     pacer.record(0.004, 2.1)
     assert pacer.depth == 1
+
+
+def settled_window_bytes(pacer: Pacer, bytes_per_s: float, round_trip_s: float) -> int:
+    """Sends a third of the window at a time over one link, and returns the final window."""
+    now_s = free_s = 0.0
+    in_flight: deque[tuple[int, float, float]] = deque()
+    for _ in range(100):
+        while (in_flight_bytes := sum(each[0] for each in in_flight)) < pacer.window_bytes:
+            size_bytes = pacer.window_bytes // 3
+            free_s = max(free_s, now_s) + size_bytes / bytes_per_s
+            in_flight.append((size_bytes, now_s, free_s + round_trip_s))
+        size_bytes, sent_s, now_s = in_flight.popleft()
+        pacer.record(now_s - sent_s, now_s)
+        pacer.record_throughput(size_bytes, now_s - sent_s, in_flight_bytes)
+    return pacer.window_bytes
+
+
+@pytest.mark.parametrize("round_trip_s", [0.002, 0.15, 0.9])
+def test_window_holds_about_a_second_of_data_as_the_bandwidth_changes(round_trip_s) -> None:
+    for bytes_per_s in (125_000, 1_250_000):
+        pacer = Pacer(3 * MIB)
+        assert settled_window_bytes(pacer, 1e8, round_trip_s) == 3 * MIB
+        assert 0.5 < settled_window_bytes(pacer, bytes_per_s, round_trip_s) / bytes_per_s < 1.5
+
+
+def test_small_payments_do_not_open_the_window() -> None:
+    pacer = Pacer(3 * MIB)
+    initial_bytes = pacer.window_bytes
+    for _ in range(10_000):
+        pacer.record_throughput(384, 0.15, 3 * 384)
+    assert pacer.window_bytes == initial_bytes
 
 
 def test_send_window_bounds_bytes_in_flight_and_parked() -> None:

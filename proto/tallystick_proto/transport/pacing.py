@@ -4,6 +4,9 @@ A sender that waits for each response collects large batches, which is best whil
 is spent on work. Time that is spent on distance is wasted instead, so the sender divides it among
 several batches. The fastest recent response measures the distance, because load slows only some
 responses. BBR estimates a path's delay in the same way (Cardwell and others, 2016).
+
+The bytes in flight are bounded by what the path commits in about a second. More would only wait in
+buffers, where nothing can overtake them.
 """
 
 import math
@@ -17,17 +20,29 @@ BATCH_S: Final = 0.002
 MAX_DEPTH: Final = 12
 # A response counts for one to two such periods, and for longer on an idle sender.
 SAMPLE_PERIOD_S: Final = 1.0
+# The window holds the data of this period, or of one and a half commit times on a distant path. No
+# supported distance explains a commit time above the maximum.
+WINDOW_S: Final = 1.0
+WINDOW_ROUND_TRIPS: Final = 1.5
+MAX_ROUND_TRIP_S: Final = 0.9
+# Half a second, and one and a half seconds, of the least supported bandwidth.
+MIN_WINDOW_BYTES: Final = 64 << 10
+INITIAL_WINDOW_BYTES: Final = 192 << 10
 
 
 class Pacer:
-    """Derives the number and spacing of batches in flight from the measured response times.
+    """Derives the number, spacing and bytes of the batches in flight from the response times.
 
     Attributes:
         depth: The number of batches per round trip.
         interval_s: The time between two batches.
+        window_bytes: The bytes in flight at which the sender waits. One batch may exceed them.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, max_window_bytes: int = INITIAL_WINDOW_BYTES) -> None:
+        self._max_window_bytes = max_window_bytes
+        self.window_bytes = min(INITIAL_WINDOW_BYTES, max_window_bytes)
+        self._window_s = WINDOW_S
         self.depth = 1
         self.interval_s = 0.0
         self._fastest_s = math.inf
@@ -45,3 +60,20 @@ class Pacer:
         round_trip_s = min(took_s, self._previous_fastest_s)
         self.depth = min(MAX_DEPTH, 1 + int(max(0.0, round_trip_s - WORK_S) / BATCH_S))
         self.interval_s = round_trip_s / self.depth
+        self._window_s = max(WINDOW_S, WINDOW_ROUND_TRIPS * min(round_trip_s, MAX_ROUND_TRIP_S))
+
+    def record_throughput(self, size_bytes: int, took_s: float, in_flight_bytes: int) -> None:
+        """Adjusts the window after a commit. `in_flight_bytes` still includes the batch.
+
+        Each batch scales its own share of the window, so that one round of batches scales all of
+        it. As in RFC 7661, a sender that leaves the window unused does not enlarge it.
+        """
+        gain = self._window_s / max(took_s, BATCH_S)
+        scaled_bytes = self.window_bytes + size_bytes * (gain - 1)
+        used_bytes = max(self.window_bytes, in_flight_bytes * gain)
+        window_bytes = max(min(scaled_bytes, used_bytes), size_bytes * gain, MIN_WINDOW_BYTES)
+        self.window_bytes = min(int(window_bytes), self._max_window_bytes)
+
+    def reset_window(self) -> None:
+        """Discards the measured throughput, because the path has failed or changed."""
+        self.window_bytes = min(self.window_bytes, INITIAL_WINDOW_BYTES)
