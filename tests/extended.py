@@ -26,6 +26,7 @@ _FULL_SIZES: Final = (
     "cluster/test_shop_losses.py::*[full",
     "differential/rules/test_check_order.py::test_two_violations",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
+    "distance/test_thin_uplink.py::*[full",
     "faults/test_failing_calls.py::*[fdatasync ENOSPC]",
     "faults/test_failing_calls.py::test_leader*[pwrite EIO]",
     "faults/test_failing_calls.py::test_no_write*[pwrite EIO]",

@@ -13,10 +13,23 @@ MAX_GRPC_MESSAGE_BYTES: Final = 16 << 20
 # The longest round trip that the defaults support: between two nodes, and between a client and its
 # nearest node. A client can thus be twice as far from another node.
 SUPPORTED_ROUND_TRIP_S: Final = 0.3
+# The least bandwidth that they support: 1 Mbit/s.
+SUPPORTED_BYTES_PER_S: Final = 125_000
+# A larger message can take a noticeable part of an attempt's time (transport/transfer_watch.py).
+LARGE_MESSAGE_BYTES: Final = 64 << 10
+# Such a message crosses a link to the leader, and the leader's link once for each of two followers.
+# The extra time for that is limited, so that a stuck node leaves time to try another.
+CROSSINGS_PER_COMMIT: Final = 3
+MAX_TRANSFER_S: Final = 25.0
+# The pause between two probes of a node while a transfer lasts.
+PROBE_INTERVAL_S: Final = 0.25
+# A large message goes to a node without asking for its role, for this long after the last one.
+KNOWN_LEADER_S: Final = 3.0
 
 # Messages in flight to a nearby node. Three keep it busy, and more only queue up (measured: 1, 3
 # and 8 give 0.65, 1.1 and 1.1 M transfers per second). A distant ledger gets more small messages
-# (transport/send_window.py), within the bytes of three full messages and a little more.
+# (transport/send_window.py), within the bytes of three full messages and a little more. A thin link
+# gets fewer bytes.
 MESSAGES_IN_FLIGHT: Final = 3
 # The messages among which concurrent callers of a distant ledger are divided, and the size below
 # which a message's fixed cost outweighs the gain: 16 single transfers.
@@ -47,6 +60,8 @@ SIGNED_EARLY_AT_ONCE: Final = 16
 MAX_QUEUED_BYTES: Final = 64 << 20
 # The envelopes of one batch that await an outcome. Further envelopes would only age in the queue.
 BATCH_ENVELOPES_AT_ONCE: Final = 8
+# For the same reason, they hold about this many send windows of data.
+BATCH_WINDOWS_AT_ONCE: Final = 2
 
 # The default envelope lifetime: long enough for an election and some retries, and short enough to
 # resolve an unknown outcome in about a minute.

@@ -35,6 +35,7 @@ from tests.client.fake_node import (
 from tallystick.results import OUTCOME
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node, NotConnected
+from tallystick.transport.transfer_watch import TransferWatch
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.genesis import Genesis
@@ -77,6 +78,7 @@ class SimNode:
         self.answers = ""  # "lost": the call fails; "hanging": there is no response
         self.in_flight: deque[Proposed] = deque()
         self.messages: list[bytes] = []
+        self.watch = TransferWatch(NotImplemented)  # no message is large enough for a probe
 
     # -- what the SDK calls ------------------------------------------------------------------------
 
@@ -105,6 +107,11 @@ class SimNode:
         except TimeoutError:
             raise rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "too slow") from None
 
+    async def redirect(self, size_bytes: int, timeout_s: float) -> None:
+        """Does nothing, because these messages are small."""
+
+    upload = Node.upload
+
     def submit_stream(self) -> "SimCall":
         return SimCall(self)
 
@@ -114,8 +121,9 @@ class SimNode:
         request: bytes,
         token: bytes | None,
         timeout_s: float,
+        max_s: float = 0.0,
     ) -> Awaitable[Any]:
-        del timeout_s
+        del timeout_s, max_s
         return self.cluster.read(self, method.path, request, token)
 
     # -- the node's side ---------------------------------------------------------------------------

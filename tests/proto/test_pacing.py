@@ -64,6 +64,7 @@ def test_small_payments_do_not_open_the_window() -> None:
 def test_send_window_bounds_bytes_in_flight_and_parked() -> None:
     window, count = SendWindow(limits.MESSAGES_IN_FLIGHT), 0
     window._pacer.record(0.3, 0.0)
+    window._pacer.record_throughput(MIB, 0.3, MIB)
     while window.has_room(MIB):
         window.add(count, MIB)
         window.park(count, MIB)
@@ -95,4 +96,5 @@ def test_stream_window_is_wide_only_for_small_signed_messages(size_bytes, is_kno
 def test_only_many_callers_of_a_distant_ledger_are_split(commit_s, queued_bytes, expected):
     window = SendWindow(limits.MESSAGES_IN_FLIGHT)
     window._pacer.record(commit_s, 0.0)
+    window._pacer.record_throughput(MIB, commit_s, MIB)
     assert window.next_message_bytes(queued_bytes) == expected

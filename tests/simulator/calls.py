@@ -49,6 +49,7 @@ class _Inbox:
     metadata: Any = ()
 
     def __init__(self) -> None:
+        self._has_begun = False
         self._messages: deque[bytes] = deque()
         self._status: Status | None = None
         self._reader: asyncio.Future[None] | None = None
@@ -60,6 +61,7 @@ class _Inbox:
     def put(self, message: bytes) -> None:
         if self._status is None:
             self._messages.append(message)
+            self._has_begun = True
             self._wake()
 
     def end(self, status: Status) -> None:
@@ -71,14 +73,21 @@ class _Inbox:
         if self._reader is not None and not self._reader.done():
             self._reader.set_result(None)
 
-    async def get(self) -> bytes | None:
-        """Returns the next message, or None after the last."""
-        while not self._messages:
-            if self._status is not None:
-                return None
+    async def headers(self) -> Any:
+        """Returns the initial metadata, once the response has begun."""
+        if not self._has_begun:
+            await self._wait()
+        return self.metadata
+
+    async def _wait(self) -> None:
+        while not self._messages and self._status is None:
             self._reader = asyncio.get_running_loop().create_future()
             await self._reader
-        return self._messages.popleft()
+
+    async def get(self) -> bytes | None:
+        """Returns the next message, or None after the last."""
+        await self._wait()
+        return self._messages.popleft() if self._messages else None
 
 
 class Call:
@@ -121,7 +130,7 @@ class Call:
             self._way.carry(lambda: served.receive(END_OF_INPUT), served.context)
 
     async def initial_metadata(self) -> Any:
-        return self._inbox.metadata
+        return await self._inbox.headers()
 
     async def read(self) -> Any:
         """Returns the next response, or EOF after the last.
@@ -324,7 +333,8 @@ class Channel:
         return lambda: Call(self, path, request_serializer, response_deserializer, ())
 
     def unary_stream(self, path: str, response_deserializer: Any = None) -> Callable[..., Call]:
-        def call(request: Any, *, metadata: Any = ()) -> Call:
+        def call(request: Any, *, timeout: float | None = None, metadata: Any = ()) -> Call:
+            del timeout  # the SDK has a timer of its own for such a call
             made = Call(self, path, None, response_deserializer, metadata)
             made.send(request)
             return made

@@ -6,10 +6,9 @@ One envelope's error never stands for the batch. Once any envelope may be commit
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from itertools import accumulate
 
 from tallystick import limits
 from tallystick.base.connection import Connection
@@ -31,6 +30,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
+from tallystick.transport.send_window import SendWindow
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
@@ -45,43 +45,83 @@ async def send_batch(
     deadline_s: float | None,
     *,
     atomic: bool = False,
+    adaptive: bool = False,
     keys: Sequence[Reference] = (),
 ) -> BatchResult:
     """Submits each item of `envelopes`, which are encoded records, in an envelope of its own.
 
-    After a failure, no further envelope is started. `keys` has each row's idempotency key, as the
-    caller spelled it.
+    An envelope is dated only shortly before it can be sent, so that it does not expire in the
+    queue. After a failure, no further envelope is started. `adaptive` cuts the items, whose records
+    must then be independent, to fit the path. `keys` has each row's idempotency key, as the caller
+    spelled it.
 
     Raises:
         BatchInterrupted: An envelope failed, and some rows may have been paid.
         TallystickError: The batch paid nothing.
     """
-    slots = asyncio.Semaphore(limits.BATCH_ENVELOPES_AT_ONCE)
+    window = connection.submitter.window
     failures: list[TallystickError] = []
     not_sent = TallystickError("The batch ended before this row was sent.", advice="Send it again.")
 
     async def send(records: bytes, first_row: int) -> BatchPart:
         indexes = head_indexes(records)
-        async with slots:
-            if failures:
-                return BatchPart(indexes, not_sent)
-            try:
-                payer, receipt = await _commit(connection, records, signer, deadline_s, atomic)
-            except TallystickError as error:
-                failures.append(error)
-                return BatchPart(indexes, error)
-            finder = connection.key_finder(payer.principal, payer, deadline_s)
-            own_keys = keys[first_row : first_row + len(indexes)]
-            return await with_repeats(BatchPart(indexes, receipt), records, finder, own_keys)
+        if failures:
+            return BatchPart(indexes, not_sent)
+        try:
+            payer, receipt = await _commit(connection, records, signer, deadline_s, atomic)
+        except TallystickError as error:
+            failures.append(error)
+            return BatchPart(indexes, error)
+        finder = connection.key_finder(payer.principal, payer, deadline_s)
+        own_keys = keys[first_row : first_row + len(indexes)]
+        return await with_repeats(BatchPart(indexes, receipt), records, finder, own_keys)
 
-    first_rows = accumulate((len(each) // RECORD_BYTES for each in envelopes), initial=0)
-    parts = await asyncio.gather(*map(send, envelopes, first_rows))
+    parts = await _send_paced(_cut(envelopes, window) if adaptive else envelopes, send, window)
     if failures:
         raise _batch_error(parts, failures[0], retryable=all(map(can_repeat, envelopes)))
     result = BatchResult((x.outcome for x in parts if isinstance(x.outcome, Receipt)), parts)
     if atomic and result and not result[0].ok:
         _require_replayed(result)
     return result
+
+
+def _cut(envelopes: Sequence[bytes], window: SendWindow) -> Iterator[bytes]:
+    """Yields the records in pieces, each sized by the window at the time that it is taken."""
+    for records in envelopes:
+        start = 0
+        while start < len(records):
+            end = (
+                start + (window.share_bytes - ENVELOPE_PREFIX_BYTES) // RECORD_BYTES * RECORD_BYTES
+            )
+            yield records[start:end]
+            start = end
+
+
+async def _send_paced(
+    envelopes: Iterable[bytes],
+    send: Callable[[bytes, int], Coroutine[None, None, BatchPart]],
+    window: SendWindow,
+) -> list[BatchPart]:
+    """Calls `send` with each envelope's records and first row, as earlier calls finish."""
+    tasks: list[asyncio.Task[BatchPart]] = []
+    open_bytes: dict[asyncio.Task[BatchPart], int] = {}
+    first_row = 0
+    try:
+        for records in envelopes:
+            tasks.append(asyncio.create_task(send(records, first_row)))
+            open_bytes[tasks[-1]] = len(records)
+            first_row += len(records) // RECORD_BYTES
+            while (
+                len(open_bytes) >= limits.BATCH_ENVELOPES_AT_ONCE
+                or sum(open_bytes.values()) >= limits.BATCH_WINDOWS_AT_ONCE * window.size_bytes
+            ):
+                done, _ = await asyncio.wait(open_bytes, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    del open_bytes[task]
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
 
 
 async def _commit(

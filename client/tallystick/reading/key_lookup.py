@@ -128,7 +128,7 @@ class KeyFinder:
     ) -> FindRecordsResponse | TallystickError:
         try:
             return await self.reader.ask_once(
-                address, FIND_RECORDS, request, self.read_key, timeout_s
+                address, FIND_RECORDS, request, self.read_key, timeout_s, max_s=self.deadline_s
             )
         except ProtocolError as error:
             error.advice = _OLD_NODES

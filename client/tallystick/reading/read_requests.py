@@ -59,6 +59,7 @@ from tallystick.transport.nodes import (
 from tallystick.transport.read_attempts import ReadAttempts
 from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import connection_error, rpc_error
+from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
@@ -310,11 +311,13 @@ class Reader:
         *,
         patient: bool = False,
         now_ns: int | None = None,
+        max_s: float = 0.0,
     ) -> Answer:
         """Sends a read request to one node, without retrying.
 
         `key` is None if the RPC needs no signature. `patient` tries the node even if the last
         connection attempt failed. `now_ns` is the read token's time, by default the local clock's.
+        While a large message is in transit, `timeout_s` is extended up to `max_s`.
 
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
@@ -329,7 +332,7 @@ class Reader:
                 distant_s = self._pool.nearby_connect_s + limits.DISTANT_CONNECT_S
                 await node.connect(min(connect_s, distant_s), patient=patient)
             token = self._read_token(method.path, sent, key, now_ns)
-            return await asyncio.shield(node.start_read(method, sent, token, timeout_s))
+            return await asyncio.shield(node.start_read(method, sent, token, timeout_s, max_s))
         except NotConnected as error:
             raise ConnectionFailed(f"{error}.", advice=error.advice) from error
         except grpc.aio.AioRpcError as error:
@@ -389,8 +392,9 @@ class Reader:
         if address := self._follower.address:
             loop = asyncio.get_running_loop()
             started_s, timeout_s = loop.time(), min(self._attempt_timeout_s, deadline_s / 2)
+            max_s = deadline_s - timeout_s
             try:
-                return await self.ask_once(address, method, request, key, timeout_s)
+                return await self.ask_once(address, method, request, key, timeout_s, max_s=max_s)
             except TallystickError:
                 self._follower.on_failure()
                 deadline_s -= loop.time() - started_s
@@ -452,6 +456,7 @@ class Reader:
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
         attempts: ReadAttempts[Answer] = ReadAttempts()
         archive_error: TallystickError | None = None  # says more than a later attempt's timeout
+        slow_error: TallystickError | None = None  # likewise
         lost_count = 0  # of responses that the log is lost, which need not hold for every node
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
@@ -464,8 +469,8 @@ class Reader:
                     await node.connect(connect_s, patient=True)
                 timeout_s = min(max(left_s, 0.001), attempt_s + limits.LATE_RESPONSE_S)
                 token = self._read_token(method.path, request, key)
-                call = node.start_read(method, request, token, timeout_s)
-                return await attempts.add(node, call, attempt_s)
+                call = node.start_read(method, request, token, timeout_s, left_s)
+                return await attempts.add(node, call, attempt_s, left_s - attempt_s)
             except NotConnected as error:
                 failure: TallystickError = connection_error(str(error), error.advice)
             except grpc.aio.AioRpcError as error:
@@ -476,6 +481,7 @@ class Reader:
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error
                 archive_error = failure if type(failure) is ArchiveUnavailable else archive_error
+                slow_error = failure if SLOW_LINK in failure.details else slow_error
                 lost_count += failure is archive_error and not failure.retryable
             if address is None:
                 self._pool.on_failure(node)
@@ -484,7 +490,7 @@ class Reader:
             if late_response := await attempts.wait(min(delay_s, left_s)):
                 return late_response
             if delay_s >= left_s or lost_count >= len(self._pool.addresses):
-                raise archive_error or failure
+                raise archive_error or slow_error or failure
 
 
 def id_batches(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:

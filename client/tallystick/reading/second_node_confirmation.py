@@ -108,6 +108,7 @@ class Confirmer:
         self._signers = signers
         self._clock_ns = clock_ns
         self._timeout_s = attempt_timeout_s
+        self._max_s = attempt_timeout_s + limits.MAX_TRANSFER_S
         self._asked_time_s = -math.inf
         self.time_ns = 0
 
@@ -159,7 +160,9 @@ class Confirmer:
             try:
                 while isinstance(said, Message):
                     said = read(
-                        await self._reader.ask_once(address, method, said, key, self._timeout_s)
+                        await self._reader.ask_once(
+                            address, method, said, key, self._timeout_s, max_s=self._max_s
+                        )
                     )
             except TallystickError:
                 return None
@@ -370,6 +373,7 @@ class Confirmer:
             question.request,
             question.key,
             self._timeout_s,
+            max_s=self._max_s,
         )
         try:
             return decode_envelope(await ask())
@@ -383,7 +387,7 @@ class Confirmer:
         request = ledger_pb2.GetStatusRequest(linearizable=True)
         try:
             answer = await self._reader.ask_once(
-                address, GET_STATUS, request, None, self._timeout_s
+                address, GET_STATUS, request, None, self._timeout_s, max_s=self._max_s
             )
         except TallystickError:
             return 0

@@ -125,6 +125,7 @@ class Payments(Resource):
         *,
         idempotency_keys: Sequence[Reference] | None = None,
         atomic: bool = False,
+        adaptive: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> BatchResult:
@@ -140,12 +141,15 @@ class Payments(Resource):
             idempotency_keys: A distinct key per transfer. The call can then be repeated while the
                 ledger retains the keys, and reports the rows that were paid before as replayed.
             atomic: Whether the transfers succeed or fail together. Allows at most 8,190.
+            adaptive: Whether to size the envelopes by the measured throughput, so that other
+                payments do not wait behind them on a slow link. An atomic batch is never cut.
             signer: The payer's signer.
             deadline_s: Timeout in seconds for each envelope.
 
         Returns:
-            A list with one receipt per envelope, of which the first covers transfers 0 to 8,189.
-            Its attribute `rows` has the outcome of each transfer.
+            A list with one receipt per envelope, in the order of the rows. The first covers
+            transfers 0 to 8,189, unless `adaptive` is set. Its attribute `rows` has the outcome of
+            each transfer.
 
         Raises:
             BatchInterrupted: Some transfers may have been paid. After any other `TallystickError`,
@@ -164,7 +168,13 @@ class Payments(Resource):
         envelopes = await columns.encode(self._connection.environment.random_bytes)
         keys = () if idempotency_keys is None else list(idempotency_keys)
         return await send_batch(
-            self._connection, envelopes, signer, deadline_s, atomic=atomic, keys=keys
+            self._connection,
+            envelopes,
+            signer,
+            deadline_s,
+            atomic=atomic,
+            adaptive=adaptive and not atomic,
+            keys=keys,
         )
 
     def _concat_ids(self, accounts: Sequence[AccountId | str] | bytes) -> bytes:

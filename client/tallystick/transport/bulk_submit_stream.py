@@ -202,21 +202,27 @@ class SubmitStream(Delivery[MessageOutcome]):
 
     async def _attempt(self, node: Node, batch: list[PendingEnvelope[MessageOutcome]]) -> Step:
         """Streams pending messages to one node until a failure requires a retry."""
+        if redirect := await node.redirect(batch[0].stored.size_bytes, self._attempt_timeout_s):
+            return self._handle_response(redirect, node.address) or Step()
         call: _Call = node.submit_stream()
         writer = asyncio.get_running_loop().create_task(self._write(call))
         try:
             while True:
                 await self._wait_for_pending()
-                async with asyncio.timeout(self._attempt_timeout_s):
-                    response = await call.read()
+                size_bytes = batch[0].stored.size_bytes
+                response = await node.upload(
+                    lambda _: call.read(), size_bytes, self._attempt_timeout_s
+                )
                 if not isinstance(response, wire.SubmitResponse):
                     return _record_stream_failure(batch, f"{node.address} ended the stream")
                 step = self._handle_response(response, node.address)
                 if step is not None:
                     return step
-        except TimeoutError:
-            self._pool.on_unresponsive(node)
-            return _record_stream_failure(batch, f"{node.address} did not respond in time")
+        except grpc.aio.AioRpcError as error:
+            self._window.on_failure()
+            if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                self._pool.on_unresponsive(node)
+            raise
         except (asyncio.InvalidStateError, grpc.aio.UsageError) as error:
             return _record_stream_failure(batch, f"{node.address}: {error}")
         finally:
@@ -250,7 +256,8 @@ class SubmitStream(Delivery[MessageOutcome]):
             del self._unanswered[0]
             self._backoff.reset()  # this node works
             if sent.future in self._sent_s:
-                self._window.on_response(response, self._sent_s[sent.future])
+                sent_s = self._sent_s[sent.future]
+                self._window.on_response(response, sent_s, sent.stored.size_bytes)
             outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)
             if outcome.ok or sent.is_lone or self._lookup is None:
                 sent.succeed(outcome)

@@ -37,7 +37,7 @@ class _PendingRequest:
 
     answer: Answering
     sent_s: float
-    due_s: float
+    timeout_s: float
 
     def end(self, outcome: wire.SubmitResponse | grpc.aio.AioRpcError) -> None:
         if self.answer.done():  # timed out, or the caller was cancelled
@@ -68,6 +68,7 @@ class DirectConnection(asyncio.Protocol):
         self._cutter = FrameDecoder(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
+        self._answered_s = -math.inf
 
     def can_send(self, size_bytes: int) -> bool:
         """Whether the connection is open and accepts a message of this size."""
@@ -76,7 +77,7 @@ class DirectConnection(asyncio.Protocol):
 
     def send(self, message: bytes, timeout_s: float) -> Answering:
         """Sends concatenated envelopes, and returns a future for the response. The future fails if
-        none arrives within `timeout_s`.
+        no response to this or an earlier message arrives for `timeout_s`.
 
         Raises:
             grpc.aio.AioRpcError: The connection is closed.
@@ -86,9 +87,9 @@ class DirectConnection(asyncio.Protocol):
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         self.is_mute = not self._has_answered
         self._asked_s = now_s = self._loop.time()
-        asked = _PendingRequest(asyncio.Future(loop=self._loop), now_s, now_s + timeout_s)
+        asked = _PendingRequest(asyncio.Future(loop=self._loop), now_s, timeout_s)
         self._unanswered.append(asked)
-        self._alarm.schedule(asked.due_s)
+        self._alarm.schedule(now_s + timeout_s)
         return asked.answer
 
     def end(self) -> None:
@@ -97,17 +98,20 @@ class DirectConnection(asyncio.Protocol):
             self._transport.abort()
             self.connection_lost(None)
 
+    def _due_s(self, asked: _PendingRequest) -> float:
+        return max(asked.sent_s, self._answered_s) + asked.timeout_s
+
     def _expire_overdue(self, now_s: float) -> float:
         for asked in tuple(self._unanswered):
-            if asked.due_s <= now_s and not asked.answer.done():
+            if self._due_s(asked) <= now_s and not asked.answer.done():
                 asked.end(
                     make_rpc_error(
                         grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response"
                     )
                 )
-                if self._heard_s < asked.sent_s:  # nothing at all was received since
-                    self.end()
-        open_ = (each.due_s for each in self._unanswered if not each.answer.done())
+                if self._heard_s < asked.sent_s or self._heard_s == self._answered_s:
+                    self.end()  # nothing at all was received during the timeout
+        open_ = (self._due_s(each) for each in self._unanswered if not each.answer.done())
         return min(open_, default=math.inf)
 
     def _close_if_idle(self) -> None:
@@ -147,7 +151,7 @@ class DirectConnection(asyncio.Protocol):
         if not self._unanswered:
             self.end()
             return
-        asked = self._unanswered.popleft()
+        asked, self._answered_s = self._unanswered.popleft(), self._heard_s
         try:
             response = wire.decode_submit_response(message)
         except wire.WireError as error:

@@ -99,6 +99,10 @@ class NodePool:
         return bool(self._referrer)
 
     @property
+    def has_slow_transfer(self) -> bool:
+        return any(node.watch.is_slow for node in self._nodes.values())
+
+    @property
     def nearby_connect_s(self) -> float:
         """The time in which a node accepts a connection, if it is about as near as the nearest."""
         times_s = [node.handshake_s for node in self._nodes.values() if node.handshake_s]

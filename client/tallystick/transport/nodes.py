@@ -2,7 +2,8 @@
 
 A connection can die silently. If a call times out and nothing else has arrived on its connection,
 `Node` replaces it. Idle connections to other nodes are dropped too, because the same cause probably
-killed them.
+killed them. A call that waits for a large message to cross a thin link is given more time
+(transfer_watch.py).
 
 `connect` distinguishes "never sent" from "sent, response lost": bytes are sent only after it
 returns, so only later failures leave an outcome unknown.
@@ -11,8 +12,9 @@ returns, so only later failures leave an outcome unknown.
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Generic, TypeVar, cast
 
 import grpc
@@ -20,10 +22,13 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from tallystick import limits
+from tallystick.results import OUTCOME
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
 from tallystick.transport.tls_failures import TlsFailure, tls_failure
+from tallystick.transport.transfer_watch import TransferWatch
+from tallystick_ledger.codes import Code
 from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import changes_pb2, idempotency_pb2, ledger_pb2, monitoring_pb2
@@ -86,6 +91,14 @@ _MONITORING: Final = "tallystick.v1.Monitoring"
 GET_HEALTH: Final = _read_method(monitoring_pb2.GetHealthResponse, _MONITORING)
 REPORT_BACKUP: Final = _read_method(monitoring_pb2.ReportBackupResponse, _MONITORING)
 
+# Frequent reads whose responses are small, unless the request lists many IDs.
+_SMALL_READS: Final = frozenset(
+    each.path
+    for each in (GET_ACCOUNTS, GET_HOLDS, GET_CHANNELS, GET_LIMITS, GET_STATUS, GET_POSITION)
+)
+_SMALL_REQUEST_BYTES: Final = 4_096
+_NOT_LEADER: Final = OUTCOME.pack(Code.NOT_LEADER, 0, 0, 0, 0)
+
 
 def _read_metadata(token: bytes | None) -> tuple[tuple[str, bytes], ...] | None:
     return None if token is None else ((METADATA_KEY, token),)
@@ -112,6 +125,7 @@ class Node:
     Attributes:
         has_connected: Whether the address has ever accepted a connection.
         handshake_s: How long its fastest connection took to open, or 0 if none was measured.
+        watch: Tracks the large messages in transit on the current channel.
     """
 
     def __init__(
@@ -142,6 +156,8 @@ class Node:
         self._reads: set[asyncio.Task[object]] = set()
         self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
+        self.watch = TransferWatch(partial(dial, address, credentials, name))
+        self._led_s = -math.inf  # when it last responded to a large message as the leader
         self._line = PersistentStream(self.submit_stream, self._on_direct_port)
         self._link: DirectConnection | None = None
         self._link_name = ""  # the node name that the direct connection verified, if any
@@ -158,22 +174,65 @@ class Node:
         *,
         timeout: float,  # noqa: ASYNC109 - its name in gRPC
     ) -> wire.SubmitResponse:
+        """Sends one Submit message. `timeout` is extended while a large message is in transit."""
+        if len(message) <= limits.LARGE_MESSAGE_BYTES and not self.watch.is_busy:
+            return await self._send(message, timeout)
+        if redirect := await self.redirect(len(message), timeout):
+            return redirect
+        return await self.upload(partial(self._send, message), len(message), timeout)
+
+    async def redirect(self, size_bytes: int, timeout_s: float) -> wire.SubmitResponse | None:
+        """Returns NOT_LEADER if the node would respond with it, before a large message is wasted.
+
+        The question also shows that the connection is alive when the watch opens its own.
+        """
+        is_known = asyncio.get_running_loop().time() - self._led_s < limits.KNOWN_LEADER_S
+        if size_bytes <= limits.LARGE_MESSAGE_BYTES or self.watch.is_busy or is_known:
+            return None
+        self.watch.connect()
+        try:
+            status = await self.ask(GET_STATUS, b"", None, timeout_s)
+        except grpc.aio.AioRpcError as error:
+            if _is_silence(error):
+                raise
+            return None
+        if status.role == "leader":
+            return None
+        hint = wire.LeaderHint(status.leader.raft_id, status.leader.address)
+        return wire.SubmitResponse(_NOT_LEADER, leader=hint if hint.address else None)
+
+    async def upload(
+        self, start: Callable[[float], Awaitable[Answer]], size_bytes: int, timeout_s: float
+    ) -> Answer:
+        """Awaits the response to a message that may be large, or may wait behind a large one.
+
+        `start` is called with the longest time to wait.
+        """
+        watch, is_large = self.watch, size_bytes > limits.LARGE_MESSAGE_BYTES
+        with watch.transfer(size_bytes) if is_large else nullcontext():
+            max_s = timeout_s + watch.allowance_s
+            answer = await watch.wait(start(max_s), timeout_s, max_s)
+        if is_large and watch is self.watch:
+            self._led_s = asyncio.get_running_loop().time()
+        return answer
+
+    async def _send(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
         """Sends one Submit message by the fastest available transport."""
         if self.has_link_for(len(message)):
             return await self._await_response(
-                cast("DirectConnection", self._link).send(message, timeout)
+                cast("DirectConnection", self._link).send(message, timeout_s)
             )
         line = self._line
         if line.is_worthwhile:
             with suppress(StreamUnavailable):
-                return await self._await_submit(line, line.ask(message, timeout))
+                return await self._await_submit(line, line.ask(message, timeout_s))
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]
         call = self._channel.unary_unary(
             wire.SUBMIT_METHOD,
             request_serializer=wire.encode_submit_request,
             response_deserializer=wire.decode_submit_response,
         )
-        return await self._await_submit(line, call(message, timeout=timeout))
+        return await self._await_submit(line, call(message, timeout=timeout_s))
 
     def has_link_for(self, size_bytes: int) -> bool:
         return self._link is not None and self._link.can_send(size_bytes)
@@ -211,6 +270,7 @@ class Node:
     def follow_leader_hint(self) -> None:
         """Records a NOT_LEADER response."""
         self._was_unhelpful = True
+        self._led_s = -math.inf
         if not self._link_name:
             # It may lead to another node of the same host. No new one opens until it has idled out.
             self._link = None
@@ -239,27 +299,47 @@ class Node:
         return call()
 
     async def ask(
-        self, method: ReadMethod[Answer], request: bytes, token: bytes | None, timeout_s: float
+        self,
+        method: ReadMethod[Answer],
+        request: bytes,
+        token: bytes | None,
+        timeout_s: float,
+        max_s: float = 0.0,
     ) -> Answer:
         """Sends one serialized read request, with a signed authentication token if the RPC needs
-        one.
+        one. While a large message is in transit, `timeout_s` is extended up to `max_s`.
         """
-        call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
-            method.path, response_deserializer=method.decode
-        )
-        return await self._await_response(
-            call(request, timeout=timeout_s, metadata=_read_metadata(token))
-        )
+        watch, metadata, max_s = self.watch, _read_metadata(token), max(timeout_s, max_s)
+        if method.path in _SMALL_READS and len(request) <= _SMALL_REQUEST_BYTES:
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
+                method.path, response_deserializer=method.decode
+            )
+            if not watch.is_busy:
+                return await self._await_response(
+                    call(request, timeout=timeout_s, metadata=metadata)
+                )
+            answer: Awaitable[Answer] = call(request, timeout=max_s, metadata=metadata)
+        else:  # only a streaming call reports the response's headers before its body
+            stream: grpc.aio.UnaryStreamMultiCallable[bytes, Answer] = self._channel.unary_stream(
+                method.path, response_deserializer=method.decode
+            )
+            answer = watch.download(stream(request, timeout=max_s, metadata=metadata))
+        return await self._await_response(watch.wait(answer, timeout_s, max_s))
 
     def start_read(
-        self, method: ReadMethod[Answer], request: bytes, token: bytes | None, timeout_s: float
+        self,
+        method: ReadMethod[Answer],
+        request: bytes,
+        token: bytes | None,
+        timeout_s: float,
+        max_s: float = 0.0,
     ) -> asyncio.Task[Answer]:
         """Runs `ask` in a task, which the caller may stop waiting for.
 
         The farthest node loses every race between nodes. If those calls were cancelled, its
         connection would seem dead.
         """
-        task = asyncio.create_task(self.ask(method, request, token, timeout_s))
+        task = asyncio.create_task(self.ask(method, request, token, timeout_s, max_s))
         self._reads.add(task)
         task.add_done_callback(self._on_read_done)
         return task
@@ -336,6 +416,8 @@ class Node:
         self.drop_connections()
         self._line = PersistentStream(self.submit_stream, self._on_direct_port)
         self._channel = dial(self.address, tls, self._name)
+        self.watch = TransferWatch(partial(dial, self.address, tls, self._name))
+        self._led_s = -math.inf
         self._was_unhelpful = False
         self._waiting = 0
         self._silent_since_s = math.inf
@@ -400,6 +482,7 @@ class Node:
         """Closes the channel. Calls in progress fail with CANCELLED."""
         self.drop_connections()
         await self._channel.close()
+        await self.watch.close()
         self._silent_since_s = math.inf
         for task in self._reads:
             task.cancel()

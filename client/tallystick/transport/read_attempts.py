@@ -1,7 +1,8 @@
 """The overlapping attempts of one read.
 
 A slow attempt stays open while the next node is tried, and the first response wins. gRPC calls this
-hedging. Every attempt began after the read did, so any of their responses is linearizable.
+hedging. Every attempt began after the read did, so any of their responses is linearizable. The
+next node is not tried while a large response is arriving, because both would share the link.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ import grpc
 
 from tallystick.transport.direct_connection import raise_rpc_error
 from tallystick.transport.nodes import Answer, Node
+from tallystick.transport.transfer_watch import timeout_cause
 
 
 class ReadAttempts(Generic[Answer]):
@@ -20,22 +22,30 @@ class ReadAttempts(Generic[Answer]):
         self._open: dict[asyncio.Task[Answer], Node] = {}
 
     async def add(
-        self, node: Node, call: asyncio.Task[Answer], wait_s: float
+        self, node: Node, call: asyncio.Task[Answer], wait_s: float, max_s: float = 0.0
     ) -> tuple[Answer, Node]:
         """Adds an attempt, and returns the first response with the node that sent it.
+
+        While a large message is in transit, `wait_s` is extended up to `max_s`.
 
         Raises:
             grpc.aio.AioRpcError: This attempt failed, or no response arrived within `wait_s`.
         """
         self._open[call] = node
+        loop, watch, left_s = asyncio.get_running_loop(), node.watch, wait_s
+        latest_s = loop.time() + max_s
         try:
-            if response := await self.wait(wait_s, unless_failed=call):
-                return response
+            while True:
+                if response := await self.wait(left_s, unless_failed=call):
+                    return response
+                left_s = min(watch.alive_s + wait_s, latest_s) - loop.time()
+                if call.done() or left_s <= 0:
+                    break
         finally:
             if not call.done():
                 node.replace_if_silent()
         if not call.done():
-            raise_rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+            raise_rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, timeout_cause(is_slow=watch.is_slow))
         return call.result(), node
 
     async def wait(

@@ -47,6 +47,7 @@ from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
 from tallystick.transport.grpc_channels import proxy_advice
+from tallystick.transport.transfer_watch import SLOW_LINK
 from tallystick.transport.unconfirmed_refusals import as_outcome_unknown, outcome_unknown
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.time_zones import SECOND_NS
@@ -97,6 +98,7 @@ _TOO_LARGE: Final = "message larger than max"
 _SIZE_ADVICE: Final = (
     "Request less at a time, or update the SDK: nodes may send more than it accepts."
 )
+_SLOW_ADVICE: Final = "Allow a longer deadline, or use a link of at least 1 Mbit/s."
 _NOT_UNDERSTOOD: Final = frozenset(
     {
         grpc.StatusCode.INVALID_ARGUMENT,
@@ -319,7 +321,8 @@ def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
         return ProtocolError(message, advice=_SIZE_ADVICE)
     if _ARCHIVED in message or _LOST in message:
         return _archive_error(message)
-    return ConnectionFailed(message, advice=proxy_advice(address))
+    advice = _SLOW_ADVICE if SLOW_LINK in message else proxy_advice(address)
+    return ConnectionFailed(message, advice=advice)
 
 
 def _archive_error(message: str) -> ArchiveUnavailable:

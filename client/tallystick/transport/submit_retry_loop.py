@@ -31,6 +31,7 @@ from tallystick.transport.submit_outcomes import (
     record_rpc_failure,
     rpc_error,
 )
+from tallystick.transport.transfer_watch import SLOW_LINK
 
 _NS_PER_S: Final = 1_000_000_000
 
@@ -65,9 +66,12 @@ class Delivery(ABC, Generic[Outcome]):
 
     def _expire_overdue(self, now_s: float) -> float:
         earliest_s = math.inf
+        reason = "the deadline passed"
+        if self._pool.has_slow_transfer:
+            reason = f"{reason} ({SLOW_LINK})"
         for waiting in self._open():
             if waiting.give_up_at <= now_s:
-                waiting.give_up("the deadline passed")
+                waiting.give_up(reason)
             elif not waiting.future.done():
                 earliest_s = min(earliest_s, waiting.give_up_at)
         return earliest_s

@@ -16,6 +16,8 @@ from collections.abc import Awaitable, Iterable
 from itertools import chain
 from typing import Any
 
+import grpc.aio
+
 from tallystick import limits
 from tallystick.building.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
@@ -35,6 +37,7 @@ from tallystick.transport.submit_outcomes import (
 )
 from tallystick.transport.submit_retry_loop import Delivery, drop_finished
 from tallystick_ledger.codes import Code
+from tallystick_proto.transport import wire
 
 
 class Submitter(Delivery[Receipt]):
@@ -60,6 +63,7 @@ class Submitter(Delivery[Receipt]):
         self._room.set()
         self._deliveries: dict[asyncio.Future[Any], list[PendingEnvelope[Receipt]]] = {}
         self._window = SendWindow(limits.MESSAGES_IN_FLIGHT)
+        self._resending = asyncio.Lock()
         self._sent_s = 0.0  # when the latest delivery started, in event loop time
         self._pump_is_due = False
         self._closed = False
@@ -67,6 +71,10 @@ class Submitter(Delivery[Receipt]):
     @property
     def is_closed(self) -> bool:
         return self._closed
+
+    @property
+    def window(self) -> SendWindow:
+        return self._window
 
     async def submit(self, stored: Sendable, deadline_s: float | None = None) -> Receipt:
         """Submits an envelope and returns its receipt.
@@ -230,9 +238,15 @@ class Submitter(Delivery[Receipt]):
         return batch
 
     async def _attempt(self, node: Node, batch: list[PendingEnvelope[Receipt]]) -> Step:
-        sent_s = asyncio.get_running_loop().time()
-        response = await node.submit(_send(batch), timeout=self._attempt_timeout_s)
-        self._window.on_response(response, sent_s)
+        if batch[0].doubt and _size_bytes(batch) > limits.LARGE_MESSAGE_BYTES:
+            # If the link has become too slow for these messages together, each may still pass.
+            target = self._pool.target
+            async with self._resending:
+                if self._pool.target is not target or not drop_finished(batch):
+                    return Step()
+                response = await self._exchange(node, batch)
+        else:
+            response = await self._exchange(node, batch)
         step = apply_response(batch, response, self._environment.now_ns())
         if not drop_finished(batch):
             return step
@@ -248,6 +262,18 @@ class Submitter(Delivery[Receipt]):
         if step.needs_second_node or self._is_overloaded(batch):
             self._park(batch)
         return step
+
+    async def _exchange(
+        self, node: Node, batch: list[PendingEnvelope[Receipt]]
+    ) -> wire.SubmitResponse:
+        message, sent_s = _send(batch), asyncio.get_running_loop().time()
+        try:
+            response = await node.submit(message, timeout=self._attempt_timeout_s)
+        except grpc.aio.AioRpcError:
+            self._window.on_failure()
+            raise
+        self._window.on_response(response, sent_s, len(message))
+        return response
 
     def _confirm_separately(self, step: Step, source: str) -> None:
         """Gives the envelopes in doubt their own delivery, so that the others can be retried."""

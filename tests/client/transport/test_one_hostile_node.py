@@ -288,8 +288,8 @@ async def test_hostile_node_cannot_falsify_unit_decimals(market: Market) -> None
     reader = market.client._connection.reader
     honest = reader.ask_once
 
-    async def ask_once(address: str, *question: Any) -> Any:
-        answer = await honest(address, *question)
+    async def ask_once(address: str, *question: Any, **options: Any) -> Any:
+        answer = await honest(address, *question, **options)
         if address == liar(market).address:
             rows = bytearray(answer.records)
             # byte 6 of the record; the symbol starts at byte 24

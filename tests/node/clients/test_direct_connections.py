@@ -171,6 +171,20 @@ async def test_response_timeout_does_not_block_other_responses() -> None:
     assert (await other).outcomes == bytes(32)
 
 
+async def test_a_message_waits_while_earlier_messages_get_responses() -> None:
+    answer = wire.encode_submit_response(wire.SubmitResponse(bytes(32)))
+    link = DirectConnection()
+    link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
+    *earlier, last = (link.send(b"", 1) for _ in range(16))
+    for each in earlier:
+        await asyncio.sleep(0.1)
+        link.data_received(len(answer).to_bytes(4, "little") + answer)
+        await each
+    with pytest.raises(grpc.aio.AioRpcError, match="timed out waiting for a response"):
+        await last
+    assert link.ended.is_set()
+
+
 async def test_each_message_has_its_own_timeout() -> None:
     link = DirectConnection()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))

@@ -1,0 +1,66 @@
+"""The extra time for a large message ends when its node or connection is dead or stuck."""
+
+import asyncio
+
+import pytest
+from tests.client.conftest import Market
+from tests.client.fake_node import Manner
+from tests.client.relay import Relay
+
+from tallystick import AsyncClient, limits
+
+ROWS = 600  # a large message
+TIMEOUT_S = 0.5
+FOREVER_S = 1_000
+
+
+@pytest.fixture(autouse=True)
+def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SILENCE_S", 0.3)
+    monkeypatch.setattr(limits, "PROBE_INTERVAL_S", 0.05)
+    monkeypatch.setattr(limits, "MAX_TRANSFER_S", FOREVER_S)
+    monkeypatch.setattr(limits, "CROSSINGS_PER_COMMIT", FOREVER_S)
+
+
+async def pay(market: Market, client: AsyncClient) -> None:
+    columns = market.payer_account * ROWS, market.payee_account * ROWS, [1] * ROWS
+    # Less than gRPC's keepalive takes to notice a dead connection.
+    (receipt,) = await client.payments.transfer_many(*columns, deadline_s=12)
+    assert receipt.ok
+
+
+@pytest.mark.parametrize("is_in_transit", [False, True])
+async def test_a_dropped_connection_is_noticed(market: Market, is_in_transit: bool) -> None:
+    leader = market.cluster.leader
+    async with (
+        Relay(leader.address) as relay,
+        market.new_client(attempt_timeout_s=TIMEOUT_S, endpoints=[relay.address]) as client,
+    ):
+        await client.status()
+        if is_in_transit:
+            leader.manners.append(Manner.HANG)
+        else:
+            relay.forget()
+        paying = asyncio.create_task(pay(market, client))
+        if is_in_transit:
+            await leader.received(1)
+            await asyncio.sleep(2 * TIMEOUT_S)
+            assert len(leader.messages) == 1, "the message may still be on its way"
+            relay.forget()
+        await paying
+
+
+async def test_a_node_that_responds_only_to_probes_is_left(market: Market, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "MAX_TRANSFER_S", TIMEOUT_S)
+    market.cluster.leader.manners.append(Manner.HANG)
+    async with market.new_client(attempt_timeout_s=TIMEOUT_S) as client:
+        await pay(market, client)
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == ROWS
+
+
+async def test_a_large_message_is_not_sent_to_a_follower(market: Market) -> None:
+    leader = market.cluster.leader
+    followers = [each for each in market.cluster.nodes if each is not leader]
+    async with market.new_client(endpoints=[x.address for x in (*followers, leader)]) as client:
+        await pay(market, client)
+    assert not any(each.messages for each in followers)
