@@ -7,7 +7,7 @@ One envelope's error never stands for the batch. Once any envelope may be commit
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 from tallystick import limits
@@ -59,7 +59,7 @@ async def send_batch(
         BatchInterrupted: An envelope failed, and some rows may have been paid.
         TallystickError: The batch paid nothing.
     """
-    window = connection.submitter.window
+    window, lookups = connection.submitter.window, asyncio.Lock()
     failures: list[TallystickError] = []
     not_sent = TallystickError("The batch ended before this row was sent.", advice="Send it again.")
 
@@ -74,7 +74,10 @@ async def send_batch(
             return BatchPart(indexes, error)
         finder = connection.key_finder(payer.principal, payer, deadline_s)
         own_keys = keys[first_row : first_row + len(indexes)]
-        return await with_repeats(BatchPart(indexes, receipt), records, finder, own_keys)
+        # The nodes' responses are several times as large as the rows. Together on a thin link, the
+        # lookups of all envelopes would miss their deadlines.
+        async with lookups if window.size_bytes < limits.MAX_IN_FLIGHT_BYTES else nullcontext():
+            return await with_repeats(BatchPart(indexes, receipt), records, finder, own_keys)
 
     parts = await _send_paced(_cut(envelopes, window) if adaptive else envelopes, send, window)
     if failures:
