@@ -29,8 +29,10 @@ from tests.simulator.simulation import RECOVERY_S, Simulation
 
 import tallystick as ts
 from tallystick.building import transfer_batches
+from tallystick.transport.send_window import SendWindow
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, RECORD_BYTES
 from tallystick_ledger.records import decode
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.state import State
@@ -187,7 +189,7 @@ class Programs:
     async def payout(self) -> None:
         """Runs a batch with keys again, until every row is paid."""
         amounts = [self._amount("payout", may_fail=False) for _ in range(_ROWS)]
-        run = partial(self._payers.transfer_many, amounts, idempotency_keys=amounts)
+        run = partial(self._payers.transfer_many, amounts, idempotency_keys=amounts, adaptive=True)
         since, statuses = self._claims.now, {ts.RowStatus.KEY_USED}
         while ts.RowStatus.KEY_USED in statuses:
             result = await self._retry(lambda: run(**self._deadline()))
@@ -367,6 +369,7 @@ async def check_claims(simulation: Simulation) -> None:
     round_trip_s = 0.01 + 2 * simulation.network.round_trip_s
     with (  # so that a small batch takes several envelopes and round trips
         patch.object(transfer_batches, "MAX_RECORDS", 2),
+        patch.object(SendWindow, "share_bytes", ENVELOPE_PREFIX_BYTES + RECORD_BYTES),
         patch.object(ts.limits, "BATCH_ENVELOPES_AT_ONCE", 2),
     ):
         for outage in outages.shuffled():

@@ -31,7 +31,7 @@ from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Node
 from tallystick.transport.retry import Backoff
-from tallystick.transport.send_window import SendWindow
+from tallystick.transport.send_window import Departure, SendWindow
 from tallystick.transport.submit_outcomes import (
     ELSEWHERE,
     FULL,
@@ -112,7 +112,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         self._window = SendWindow(limits.STREAM_WINDOW)
         self._window_changed = asyncio.Event()
         self._send_order = asyncio.Lock()  # keeps a small message from overtaking a large one
-        self._sent_s: dict[asyncio.Future[MessageOutcome], float] = {}
+        self._departures: dict[asyncio.Future[MessageOutcome], Departure] = {}
         self._unanswered: list[PendingEnvelope[MessageOutcome]] = []  # oldest first
         self._changed = asyncio.Event()
         self._backoff = Backoff(surroundings.jitter)
@@ -176,7 +176,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         return future
 
     def _on_finished(self, future: "asyncio.Future[MessageOutcome]") -> None:
-        self._sent_s.pop(future, None)
+        self._departures.pop(future, None)
         self._window.remove(future)
         self._window_changed.set()
 
@@ -240,7 +240,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                 self._unanswered[:] = [each for each in self._unanswered if each is not sent]
             else:
                 sent.under_way = True
-                self._sent_s[sent.future] = asyncio.get_running_loop().time()
+                self._departures[sent.future] = self._window.on_send(sent.stored.size_bytes)
                 await call.write(sent.stored.envelope)
 
     def _handle_response(self, response: wire.SubmitResponse, source: str) -> Step | None:
@@ -255,9 +255,8 @@ class SubmitStream(Delivery[MessageOutcome]):
         if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
             del self._unanswered[0]
             self._backoff.reset()  # this node works
-            if sent.future in self._sent_s:
-                sent_s = self._sent_s[sent.future]
-                self._window.on_response(response, sent_s, sent.stored.size_bytes)
+            if departure := self._departures.get(sent.future):
+                self._window.on_response(response, departure)
             outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)
             if outcome.ok or sent.is_lone or self._lookup is None:
                 sent.succeed(outcome)

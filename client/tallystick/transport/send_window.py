@@ -11,12 +11,21 @@ confirmation of a rejection. It leaves the window, and counts against a separate
 
 import asyncio
 from collections.abc import Hashable
+from typing import NamedTuple
 
 from tallystick import limits
 from tallystick.results import OUTCOME
 from tallystick_ledger.codes import Code
 from tallystick_proto.transport import wire
 from tallystick_proto.transport.pacing import Pacer
+
+
+class Departure(NamedTuple):
+    """When a message was sent, its size, and the bytes then in flight, including its own."""
+
+    sent_s: float
+    size_bytes: int
+    in_flight_bytes: int
 
 
 class SendWindow:
@@ -84,14 +93,18 @@ class SendWindow:
         self._in_flight_bytes -= self._in_flight.pop(key, 0)
         self._parked_bytes -= self._parked.pop(key, 0)
 
-    def on_response(self, response: wire.SubmitResponse, sent_s: float, size_bytes: int) -> None:
+    def on_send(self, size_bytes: int) -> Departure:
+        return Departure(asyncio.get_running_loop().time(), size_bytes, self._in_flight_bytes)
+
+    def on_response(self, response: wire.SubmitResponse, departure: Departure) -> None:
         """Measures the path, unless the node may have responded without a commit."""
         if len(response.outcomes) >= OUTCOME.size:
             code, _, _, sequence, _ = OUTCOME.unpack_from(response.outcomes)
             if code == Code.OK and sequence:
+                sent_s, size_bytes, in_flight_bytes = departure
                 now_s = asyncio.get_running_loop().time()
                 self._pacer.record(now_s - sent_s, now_s)
-                self._pacer.record_throughput(size_bytes, now_s - sent_s, self._in_flight_bytes)
+                self._pacer.record_throughput(size_bytes, now_s - sent_s, in_flight_bytes)
 
     def on_failure(self) -> None:
         """Starts again with a small window, because the link may have become slower."""

@@ -266,13 +266,14 @@ class Submitter(Delivery[Receipt]):
     async def _exchange(
         self, node: Node, batch: list[PendingEnvelope[Receipt]]
     ) -> wire.SubmitResponse:
-        message, sent_s = _send(batch), asyncio.get_running_loop().time()
+        message = _send(batch)
+        departure = self._window.on_send(len(message))
         try:
             response = await node.submit(message, timeout=self._attempt_timeout_s)
         except grpc.aio.AioRpcError:
             self._window.on_failure()
             raise
-        self._window.on_response(response, sent_s, len(message))
+        self._window.on_response(response, departure)
         return response
 
     def _confirm_separately(self, step: Step, source: str) -> None:
