@@ -19,6 +19,7 @@ from tallystick.cli.support.membership_file_matching import (
     origin_in_restored,
 )
 from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.cli.support.progress import progress
 from tallystick.errors import InvalidArgument
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.timestamps import format_instant
@@ -32,7 +33,6 @@ from tallystick_admin.commands.audit_start import (
     start_of_audit,
 )
 from tallystick_admin.commands.error_conversion import command_errors, error_text
-from tallystick_admin.commands.progress import progress
 from tallystick_admin.cross_ledger_audit.extract import Extract
 from tallystick_admin.cross_ledger_audit.reconcile import (
     Payment,

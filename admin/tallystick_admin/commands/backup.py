@@ -17,6 +17,7 @@ from tallystick import Client
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.cli.support.progress import progress
 from tallystick.errors import (
     AccessDenied,
     ConfigurationError,
@@ -33,7 +34,6 @@ from tallystick_admin.backup_repair import repair, repair_from
 from tallystick_admin.commands.audit import open_store
 from tallystick_admin.commands.backup_follow import Follower
 from tallystick_admin.commands.error_conversion import command_errors, error_text
-from tallystick_admin.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.archiver import Archiver

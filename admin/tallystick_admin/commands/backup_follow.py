@@ -10,11 +10,11 @@ import typer
 
 from tallystick import Client
 from tallystick.cli.support.options import Options
+from tallystick.cli.support.progress import progress
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
 from tallystick.texts.escaping import for_terminal
 from tallystick_admin.archiving import Scrubber, collect_signatures, extend_archive
 from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.commands.progress import progress
 from tallystick_node.backups.archiver import Archiver
 from tallystick_node.backups.files import Backup
 from tallystick_node.errors import NodeError

@@ -14,6 +14,7 @@ from typing import Annotated
 import typer
 
 from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.cli.support.progress import progress
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.commands.addresses import read_places, settings
@@ -24,7 +25,6 @@ from tallystick_admin.commands.install import install, request, save_keys
 from tallystick_admin.commands.join import invite, join, remove
 from tallystick_admin.commands.meet import meet
 from tallystick_admin.commands.move import move
-from tallystick_admin.commands.progress import progress
 from tallystick_admin.commands.recover import approve, recover
 from tallystick_admin.commands.rekey import rekey
 from tallystick_admin.commands.renew import renew

@@ -14,12 +14,12 @@ import typer
 
 from tallystick import Client
 from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.cli.support.progress import progress
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import find_profile, load_profile, members_path
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
-from tallystick_admin.commands.progress import progress
 from tallystick_admin.local_cluster import LocalCluster, find_local_cluster
 from tallystick_admin.node_status import all_statuses
 from tallystick_ledger.errors import SavedTextError

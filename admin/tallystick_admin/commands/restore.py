@@ -12,6 +12,7 @@ from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
+from tallystick.cli.support.progress import progress
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import find_key
 from tallystick.texts.escaping import for_terminal
@@ -19,7 +20,6 @@ from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.commands.audit_start import describe_trust
 from tallystick_admin.commands.backup import AcceptLoss, describe_backup, describe_extent
 from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.commands.progress import progress
 from tallystick_admin.restore.damage import (
     describe_damage,
 )

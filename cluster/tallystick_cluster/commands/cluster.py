@@ -15,12 +15,12 @@ import typer
 
 from tallystick.cli.commands.status import compare_digests
 from tallystick.cli.support.output import Report, Table
+from tallystick.cli.support.progress import progress
 from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
 from tallystick.profile import FILE_NAME, PATH_VARIABLE, find_profile, write_profile
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_admin.commands.progress import progress
 from tallystick_admin.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_admin.node_status import STATUS_TIMEOUT_S
 from tallystick_cluster import manage

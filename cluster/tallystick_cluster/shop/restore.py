@@ -23,12 +23,12 @@ from tallystick import ConfigurationError, TallystickError
 from tallystick.cli.support.formatting import moment
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
+from tallystick.cli.support.progress import progress
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import locked, write_text
 from tallystick_admin.backup_locations import read_members
 from tallystick_admin.commands.backup import backup as back_up_ledger
 from tallystick_admin.commands.error_conversion import error_text
-from tallystick_admin.commands.progress import progress
 from tallystick_admin.commands.recover import recover_node
 from tallystick_admin.restore.ledger import Callbacks, Request, restore_ledger
 from tallystick_cluster import manage
