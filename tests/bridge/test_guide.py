@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import run
+from tests.client.cli.command_line import run
 from tests.cluster.test_first_payment import cluster_directory
 from tests.manual import FENCE
 

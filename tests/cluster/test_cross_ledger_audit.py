@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import run
+from tests.client.cli.command_line import run
 from tests.cluster.two_ledgers import AMOUNT, PRICE, Side, Trip, reserve, side
 from tests.node.history_tools import until_ended
 from tests.stalls import with_short_life

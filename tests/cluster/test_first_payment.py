@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 
 from tallystick.profile import CLUSTER_DIRECTORY
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout

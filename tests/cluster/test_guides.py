@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 from tests.cluster.test_first_payment import cluster_directory
 from tests.gateway import fake_model
 from tests.gateway.processes import gateway

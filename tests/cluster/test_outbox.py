@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import shutil
 import signal
 import sqlite3
@@ -38,8 +39,8 @@ submitter.apply_response = kill_and_apply
 @pytest.fixture
 def examples():
     guide = section("guides/payments.md", "Paying exactly once")
-    _, table, outbox, payout = re.findall(r"```\w+\n(.*?)```", guide, re.DOTALL)
-    return table, outbox, payout
+    _, table, outbox, _, command, _ = re.findall(r"```\w*\n(.*?)```", guide, re.DOTALL)
+    return table, outbox, command
 
 
 def run_program(program: str, *, kill_at: int = 0, pid: int = 0) -> str:
@@ -97,12 +98,17 @@ def test_the_outbox_survives_kills_a_failover_and_a_restore(layout, examples):
 
 @pytest.mark.usefixtures("layout")
 def test_a_payout_that_is_killed_three_times_pays_each_row_once(examples):
-    *_, payout = examples
-    amounts = range(1, 40_001)
-    Path("payout.csv").write_text("".join(f"row-{each},shop.usd,{each}\n" for each in amounts))
+    *_, command = examples
+    payout = f"import sys, tallystick.cli\nsys.argv = {shlex.split(command, comments=True)}\n"
+    payout += "tallystick.cli.main()"
+    amounts = range(1, 20_001)
+    rows = [f"row-{each},shop.usd,0.{each:09}\n" for each in amounts]
+    Path("payout.csv").write_text("".join(["key,payee,amount\n", *rows]))
     for commit in (1, 2, 1):
         run_program(payout, kill_at=commit)
-    Path("payout.csv").write_text(Path("payout.csv").read_text(), encoding="utf-8-sig")
-    reported = [int(line.split()[1]) for line in run_program(payout).splitlines()]
+    Path("payout.csv").write_text("".join(["key,payee,amount\n", *reversed(rows)]), "utf-8-sig")
+    lines = [line.split("\t") for line in run_program(payout).splitlines() if "\t" in line]
+    assert {line[4] for line in lines} == {"paid", "paid before"}
+    reported = [int(line[5]) for line in lines]
     assert len(set(reported)) == len(amounts)
-    assert dict(zip(reported, amounts, strict=True)) == payments()
+    assert dict(zip(reported, reversed(amounts), strict=True)) == payments()

@@ -1,7 +1,5 @@
 """Reads a provider's request log: JSON Lines, a JSON array, or CSV."""
 
-import csv
-import io
 import json
 import re
 from collections.abc import Iterator, Mapping
@@ -9,7 +7,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 from functools import partial
-from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +17,8 @@ from tallystick.prices.adapters import detect, read_usage
 from tallystick.prices.errors import UsageRefused
 from tallystick.prices.meters import Group
 from tallystick.prices.usage import Usage
-from tallystick.texts.text_files import find_header, read_text
+from tallystick.texts.csv_tables import read_csv
+from tallystick.texts.text_files import read_text
 from tallystick.texts.timestamps import parse_instant
 from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import SavedTextError
@@ -58,7 +56,6 @@ _TIME_FORMATS: Final = (
     "%d/%b/%Y:%H:%M:%S %z",
     *(f"{day} %H:%M{s}" for day in ("%Y/%m/%d", "%d.%m.%Y", "%d %b %Y") for s in (":%S", "")),
 )
-_MAX_TITLE_LINES: Final = 20
 _MAX_PROBE_EVENTS: Final = 16  # the Responses API sends about ten events for one token
 _DETAILS: Final = {
     Group.INPUT_TOKENS: re.compile(r"cache\w*': \d"),
@@ -191,26 +188,20 @@ def _array_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, objec
 def _csv_rows(path: Path, text: str) -> Iterator[tuple[int, Mapping[str, object]]]:
     if not text.strip():
         return
-    first_lines = islice(io.StringIO(text, newline=""), _MAX_TITLE_LINES)
-    if not (found := find_header(first_lines, lambda cell: _field_name(cell) in _ID)):
-        raise InvalidRequestLog(path, 1, "the header has no request_id column")
-    skipped, delimiter, _ = found
-    lines = islice(io.StringIO(text, newline=""), skipped, None)
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
     try:
-        header = next(reader)
-        for row in reader:
-            if row == header or not "".join(row).strip():  # joined files repeat the header
-                continue
-            if len(row) != len(header):
-                reason = f"expected {len(header)} columns, but found {len(row)}"
-                raise InvalidRequestLog(path, skipped + reader.line_num, reason)
-            cells = dict(zip(header, row, strict=True))
+        table = read_csv(text, lambda cell: _field_name(cell) in _ID)
+        if table is None:
+            raise InvalidRequestLog(path, 1, "the header has no request_id column")
+        for line, row in table.rows:
+            if len(row) != len(table.header):
+                reason = f"expected {len(table.header)} columns, but found {len(row)}"
+                raise InvalidRequestLog(path, line, reason)
+            cells = dict(zip(table.header, row, strict=True))
             ids = (cell for name, cell in cells.items() if _field_name(name) in _ID)
             if not _TOTAL.fullmatch(row[0]) or any(ids):
-                yield skipped + reader.line_num, cells
-    except csv.Error as error:
-        raise InvalidRequestLog(path, skipped + reader.line_num, f"invalid CSV: {error}") from error
+                yield line, cells
+    except SavedTextError as error:
+        raise InvalidRequestLog(path, error.line, error.reason) from error
 
 
 def _field_name(key: str) -> str:

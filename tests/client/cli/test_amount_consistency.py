@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, run
+from tests.client.cli.command_line import Run, cluster, run
 from tests.client.fake_node import FakeCluster
 from tests.client.spelled_amounts import spelled
 

@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick.blocking_groups import BlockingPayments, BlockingProofs
 from tallystick.cli.command_table import entries, load

@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick import CaptureSource, Client, parse_usage
 from tallystick.cli.support.cited_records import find_record

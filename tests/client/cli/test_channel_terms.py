@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 __all__ = ["cluster", "market", "run"]
 

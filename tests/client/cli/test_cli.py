@@ -6,19 +6,14 @@ import json
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
-from tests.client.cluster_profile import cluster_in, open_market
+from tests.client.cli.command_line import Run, cluster, market, run
 from tests.client.fake_node import FakeCluster, Manner
 from tests.ledger.receipt_samples import GENESIS, note
 from tests.stalls import short_deadline
 
-from tallystick import cli
 from tallystick.base import blocking_calls
 from tallystick.cli.command_table import entries, load
 from tallystick.cli.support.address_book import FILE_NAME
@@ -31,54 +26,7 @@ from tallystick_ledger.ids import AccountId, Amount, ClaimId, TimestampNs
 from tallystick_ledger.state_rows import ClaimRow, ClaimStatus
 from tallystick_node.peers.identity import transport_identity
 
-
-@dataclass
-class Ran:
-    """The result of running a command line."""
-
-    exit_code: int
-    out: str
-    err: str
-
-    @property
-    def json(self) -> Any:
-        return json.loads(self.out)
-
-
-Run = Callable[..., Ran]
-_load_once = cache(load)  # building a command takes typer as long as running most of them
-
-
-@pytest.fixture
-def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("TALLYSTICK_PROFILE", raising=False)
-    monkeypatch.setattr("tallystick.cli.command_table.load", lambda name, *_: _load_once(name))
-
-    def run_command(*arguments: str) -> Ran:
-        monkeypatch.setattr(sys, "argv", ["tallystick", *arguments])
-        try:
-            cli.main()
-            exit_code = 0
-        except SystemExit as end:
-            exit_code = end.code if isinstance(end.code, int) else 0
-        captured = capsys.readouterr()
-        return Ran(exit_code, captured.out, captured.err)
-
-    return run_command
-
-
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[FakeCluster]:
-    with cluster_in(tmp_path) as made:
-        yield made
-
-
-@pytest.fixture
-def market(cluster: FakeCluster, run: Run, tmp_path: Path, request: Any) -> FakeCluster:
-    """Alice issues USD and has 100; Bob has an account."""
-    open_market(cluster, run, tmp_path, request.module.__name__)
-    return cluster
+__all__ = ["cluster", "market", "run"]  # fixtures
 
 
 def test_every_subcommand_has_help(run: Run) -> None:

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe
 from tallystick.errors import ConnectionFailed

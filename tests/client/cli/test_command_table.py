@@ -1,7 +1,7 @@
 """The command list: each command is in one group, loads lazily, and has shell completion."""
 
 import pytest
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 
 from tallystick.cli.command_table import OVERVIEW, entries, panels
 from tallystick_gateway.cli.help_panels import PANELS

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick import Client, Destination
 

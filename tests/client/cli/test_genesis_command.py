@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 from tests.differential.book import Book
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, run
+from tests.client.cli.command_line import Run, cluster, run
 from tests.client.fake_node import FakeCluster
 
 from tallystick_cluster.commands.cluster import _next_steps

@@ -4,7 +4,7 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick.cli.commands import grant as commands
 

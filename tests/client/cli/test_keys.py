@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick.cli.support.address_book import FILE_NAME
 

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 from tests.manual import section
 
 from tallystick import Client

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import typer
 from tests.client import fake_node
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 from tests.client.cluster_profile import cluster_in
 from tests.client.fake_node import FakeCluster, FakeLedger, make_genesis
 from tests.client.fake_orders import orders_of

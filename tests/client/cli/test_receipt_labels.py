@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.client.cli.test_cli import run
+from tests.client.cli.command_line import run
 from tests.client.test_real_cluster import layout
 
 from tallystick import Client, ConnectionFailed, Signer, SigningKey

@@ -1,6 +1,6 @@
 """Detects references that were paid again after their idempotency window expired."""
 
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 from tests.client.fake_node import FakeCluster
 
 from tallystick import Client

@@ -1,7 +1,7 @@
 """`tallystick rows`."""
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 
 __all__ = ["cluster", "market", "run"]
 

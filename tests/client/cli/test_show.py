@@ -1,7 +1,7 @@
 """`tallystick show` reports on the whole ledger, or says whose view it is limited to."""
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, market, run
+from tests.client.cli.command_line import Run, cluster, market, run
 from tests.client.fake_node import FakeCluster
 
 from tallystick.client import Client

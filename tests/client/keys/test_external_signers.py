@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import run  # noqa: F401 - a fixture
+from tests.client.cli.command_line import run  # noqa: F401 - a fixture
 from tests.gateway import processes
 
 from tallystick import (

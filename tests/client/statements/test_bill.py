@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, run
+from tests.client.cli.command_line import Run, cluster, run
 from tests.client.cli.test_market_commands import at_once
 
 from tallystick.texts.address_book import load_book

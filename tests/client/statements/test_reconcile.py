@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from tests.client.cli.test_cli import cluster, market, run
+from tests.client.cli.command_line import cluster, market, run
 from tests.client.statements.hub import NO_CARD, PRICES, Hub
 
 from tallystick import Client, SigningKey

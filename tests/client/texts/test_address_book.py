@@ -5,7 +5,7 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from tests.client.cli.test_cli import Run, cluster, run
+from tests.client.cli.command_line import Run, cluster, run
 from tests.client.fake_node import FakeCluster
 
 from tallystick.cli.support.address_book import (

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, note, receipt
 
 from tallystick.cli.support.address_book import FILE_NAME as BOOK

@@ -10,7 +10,7 @@ from datetime import UTC
 
 import httpx
 import pytest
-from tests.client.cli.test_cli import run
+from tests.client.cli.command_line import run
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick.cli.support.options import session

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import run
+from tests.client.cli.command_line import run
 from tests.client.cluster_profile import cluster_in
 from tests.gateway.processes import TALLYSTICK
 

@@ -7,7 +7,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from tests.client.cli.test_cli import Run, run
+from tests.client.cli.command_line import Run, run
 from tests.cluster.test_first_payment import cluster_directory
 
 from tallystick_gateway.settings import PaymentLink, Settings, Stripe, TopUp

@@ -1,13 +1,14 @@
 """The `issue`, `burn`, `credit` and `transfer` commands."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from tallystick.building.references import resolve_idempotency_key
-from tallystick.cli.commands import cross_ledger
+from tallystick.cli.commands import cross_ledger, payout
 from tallystick.cli.support.amounts import AmountCommand, ParsedAmount
 from tallystick.cli.support.options import (
     MAX_DAYS,
@@ -31,6 +32,26 @@ transfer_app = typer.Typer(help="Pay from one account to another.")
 
 _Unit = Annotated[
     str, typer.Option(help="Unit symbol or ID. Needed only if the amount has no unit.")
+]
+_Payee = Annotated[
+    str | None,
+    typer.Argument(
+        help="Account to pay, by name or ID, or NAME@LEDGER for a payee on another ledger."
+    ),
+]
+_AmountUnlessFile = Annotated[
+    list[str] | None,
+    typer.Argument(
+        help="Amount with a unit, such as 12.50 USD, or a whole number of minor units.",
+        metavar="AMOUNT",
+    ),
+]
+_PayoutFile = Annotated[
+    Path | None,
+    typer.Option(
+        help="CSV file with the columns key, payee and amount, instead of PAYEE and AMOUNT. "
+        "Amounts are in whole units, such as 12.50. Running it again pays no row twice."
+    ),
 ]
 
 
@@ -114,13 +135,9 @@ def credit(
 def transfer(
     options: AmountOptions,
     payer: Annotated[str, typer.Argument(help="Your account to pay from, by name or ID.")],
-    payee: Annotated[
-        str,
-        typer.Argument(
-            help="Account to pay, by name or ID, or NAME@LEDGER for a payee on another ledger."
-        ),
-    ],
-    amount: AmountArgument,
+    payee: _Payee = None,
+    amount: _AmountUnlessFile = None,
+    file: _PayoutFile = None,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
@@ -158,7 +175,8 @@ def transfer(
         ),
     ] = None,
     dry_run: Annotated[
-        bool, _abroad("Show the terms of the cross-ledger payment without paying.", "--dry-run")
+        bool,
+        typer.Option("--dry-run", help="Check a file, or show a relayer's terms, without paying."),
     ] = False,
 ) -> None:
     """Transfer AMOUNT to another account of the same unit, or to another ledger.
@@ -170,6 +188,16 @@ def transfer(
     """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     terms = cross_ledger.CrossLedgerOptions(at_most, via, held_days, wait_s, out, dry_run)
+    if file is not None:
+        _require_only_file(payee, reference, unique, terms)
+        payout.pay_file(options, payer, file, dry_run=dry_run)
+        return
+    if payee is None or not amount:
+        raise InvalidArgument(
+            f"Missing argument {'AMOUNT' if payee else 'PAYEE'}. Nothing was paid.",
+            advice="Write: tallystick transfer PAYER PAYEE 12.50 USD. To pay the rows of a file, "
+            "write: tallystick transfer PAYER --file FILE.",
+        )
     if "@" in payee and payee not in options.book().accounts:
         cross_ledger.transfer(options, (payer, payee), amount, terms, reference, unique=unique)
         return
@@ -189,6 +217,18 @@ def transfer(
         sides = [opened.book.account_name(each) for each in (debit, credit)]
         did = f"Paid {opened.format_for(steps, debit)} from {sides[0]} to {sides[1]}"
     options.posted(receipt, did, debit=debit, credit=credit, amount=str(steps))
+
+
+def _require_only_file(
+    payee: str | None, reference: str, unique: bool, terms: cross_ledger.CrossLedgerOptions
+) -> None:
+    if payee is not None or reference != "0" or unique:
+        raise InvalidArgument(
+            "--file has the payees, amounts and keys. Nothing was paid.",
+            advice="Omit PAYEE, AMOUNT, --reference and --idempotency-key.",
+        )
+    if replace(terms, dry_run=False) != cross_ledger.CrossLedgerOptions():
+        raise InvalidArgument("Cross-ledger options do not apply to --file. Nothing was paid.")
 
 
 def _parse_amount(

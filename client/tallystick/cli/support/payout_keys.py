@@ -1,0 +1,61 @@
+"""Checks that an idempotency key survives a spreadsheet.
+
+A spreadsheet saves whatever looks like a number, a date or a formula in its own spelling. The saved
+key would be a new one, and its row would be paid again.
+"""
+
+import re
+from typing import Final
+
+# Excel saves a longer number in scientific notation.
+_MAX_DIGITS: Final = 11
+_MAX_CHARACTERS: Final = 200
+_CONSTANTS: Final = re.compile(r"true|false|wahr|falsch|vrai|faux|#[a-z/0]+[!?]?", re.IGNORECASE)
+_SCIENTIFIC: Final = re.compile(r"[0-9.,]+e[+-]?[0-9]+", re.IGNORECASE)
+# The words in dates and times, with English, German, French and Spanish abbreviations of months.
+_DATE_WORDS: Final = re.compile(
+    r"jan(uary?|v)?|feb(ruary?)?|mar(ch|s)?|apr(il)?|ma[yi]|jun[ei]?|jul[yi]?|aug(ust)?"
+    r"|sep(t|tember)?|o[ck]t(ober)?|nov(ember)?|de[cz](ember)?|mrz|avr|juin|juil|ene|abr|ago|dic"
+    r"|[ap]m",
+    re.IGNORECASE,
+)
+_TIME: Final = re.compile(r"[0-9/.-]+T[0-9:.,+-]+Z?|[0-9:]+ [ap]", re.IGNORECASE)
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+# How UTF-8's byte-order mark reads in UTF-8, and in Windows-1252.
+BYTE_ORDER_MARKS: Final = ("\N{BYTE ORDER MARK}", "\xef\xbb\xbf")
+
+
+def key_problem(key: str) -> str:
+    """Returns why a spreadsheet could change the key, or "" if it would not."""
+    if len(key) > _MAX_CHARACTERS:
+        return f"has more than {_MAX_CHARACTERS} characters"
+    if not key.isprintable():
+        return "has an invisible character"
+    if not key.isascii():
+        return "has a character outside ASCII, which a spreadsheet can change"
+    if key == "0":
+        return "is zero"
+    resemblance = _resemblance(key)
+    return resemblance and f"looks like {resemblance}, which a spreadsheet would change"
+
+
+def _resemblance(key: str) -> str:
+    if key.isdecimal() and key.startswith("0"):
+        return "a number with leading zeros"
+    if key.isdecimal():
+        return f"a number of more than {_MAX_DIGITS} digits" if len(key) > _MAX_DIGITS else ""
+    if key.startswith(("=", "+", "-", "@", "'")) or _CONSTANTS.fullmatch(key):
+        return "a formula"
+    if _SCIENTIFIC.fullmatch(key):
+        return "a number in scientific notation"
+    return "a date or a number" if _is_date_or_number(key) else ""
+
+
+def _is_date_or_number(key: str) -> bool:
+    if _UUID.fullmatch(key):
+        return False
+    words = re.findall("[A-Za-z]+", key)
+    has_digit = any(map(str.isdecimal, key))
+    if words and not has_digit:
+        return False
+    return bool(_TIME.fullmatch(key)) or all(map(_DATE_WORDS.fullmatch, words))

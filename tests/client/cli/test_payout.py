@@ -1,0 +1,223 @@
+"""`transfer --file` pays each row of a file once, or refuses the file with the cause."""
+
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+from tests.client.cli.command_line import run
+from tests.gateway import processes
+from tests.manual import section
+
+from tallystick import AmbiguousKeyWarning, Client, ConnectionFailed, limits
+from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick.resources import payments
+
+__all__ = ["run"]  # a fixture
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+CLEAN = "key,payee,amount\npay-1,shop,12.50\npay-2,shop,3\n"
+TOTAL = 15_500_000_000
+HEADER = "key,payee,amount\n"
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("payout") / "ledger"
+    with processes.ledger(directory, 1):
+        yield directory
+
+
+@pytest.fixture
+def pay(run, home):
+    """Gives a new principal, Alice, 100 USD in `till`, and a new Bob the account `shop`."""
+    shutil.copytree(home, ".", ignore=shutil.ignore_patterns("node-*"), dirs_exist_ok=True)
+    issuer = KeyFile(processes.SHOP, processes.whose(home, "shop"))
+    write_key_file(Path("keys/issuer.key"), issuer)
+    for line in (
+        "principal new alice bob",
+        "account open --unit USD --name till -k alice",
+        "account open --unit USD --name shop -k bob",
+        "issue till 100 USD -k issuer",
+    ):
+        ran = run(*line.split())
+        assert ran.exit_code == 0, ran.err
+
+    def pay_file(text, *flags, encoding="utf-8"):
+        Path("payout.csv").write_text(text, encoding, newline="")
+        return run("transfer", "till", "--file", "payout.csv", *flags)
+
+    return pay_file
+
+
+def received():
+    with Client.from_profile(key="bob") as client:
+        return client.accounts.balance("shop")
+
+
+def statuses(ran):
+    return [row["status"] for row in ran.json["rows"]]
+
+
+def pay_by_sdk(key, amount):
+    with Client.from_profile(key="alice") as client:
+        return client.payments.transfer("till", "shop", amount, idempotency_key=key).sequence
+
+
+SAME_PAYOUT = [
+    "\ufeff" + CLEAN,
+    CLEAN.replace("\n", "\r\n"),
+    CLEAN.replace(",", "\t"),
+    CLEAN.replace(",", ";").replace(".", ","),
+    CLEAN.replace(",", " , "),
+    CLEAN.replace("12.50", "12.5").replace(",3", ",3.00"),
+    CLEAN.replace("12.50", "12.50 USD"),
+    CLEAN.replace("\n", ",,\n") + ",,,,\n\n",
+    CLEAN.replace("key,payee,amount", "Idempotency Key,Recipient,Amount (USD)"),
+    "sep=,\nPayout for April 2031,,\n\n" + CLEAN,
+    CLEAN + "Total,,15.50\n",
+    CLEAN + ",,15.5\n",
+    HEADER + "pay-2,shop,3\n" + HEADER + "pay-1,shop,12.50",
+    'amount,note,payee,key,currency\n3,"a, b",shop,pay-2,usd\n"12,50",,shop,"pay-1",USD\n',
+    ",key,payee,amount,from\n0,pay-1,shop,12.5,till\n1,pay-2,shop,3.0,till\n",
+]
+
+
+def test_each_ordinary_form_is_the_same_payout(pay):
+    for text in SAME_PAYOUT:
+        rows = pay(text, "--dry-run", "--json").json["rows"]
+        amounts = {row["key"]: (row["amount"], row["status"]) for row in rows}
+        assert amounts == {"pay-1": ("12500000000", "DUE"), "pay-2": ("3000000000", "DUE")}, text
+    assert received() == 0
+    assert statuses(pay(CLEAN, "--json")) == ["PAID"] * 2
+    for text in SAME_PAYOUT:
+        assert statuses(pay(text, "--json")) == ["PAID_BEFORE"] * 2, text
+    assert statuses(pay(CLEAN, "--json", encoding="utf-16")) == ["PAID_BEFORE"] * 2
+    assert received() == TOTAL
+
+
+REFUSED = {
+    "pay-1,shop,100\npay-2,shop,200\n": "1000000000 minor units are 1.00 USD",
+    "payee,amount\nshop,1\n": "line 1: the header has no column key",
+    "id,payee,amount\n1,shop,1\n": "line 1: the header has no column key",
+    "key,payee,amount,amount (net)\nk,shop,2,1\n": "could be the amount",
+    "key,payee,amount_cents\nk,shop,1\n": "line 1: the heading 'amount_cents'",
+    "key,payee,amount (EUR)\nk,shop,1\n": "line 1: the heading 'amount (EUR)'",
+    "All amounts in EUR\n" + CLEAN: "line 1: the title may mean another unit",
+    "In thousands\n" + CLEAN: "line 1: the title may mean another unit",
+    "a-1,shop,1\n" + CLEAN: "line 1: a row is above the header",
+    HEADER: "no rows",
+    CLEAN + 'k,shop,"1\n': "line 4: invalid CSV",
+    CLEAN + 'k,shop,"1,500"\n': "Line 4: '1,500' is ambiguous",
+    "key;payee;amount\nk;shop;1.500\n": "Line 2: '1.500' is ambiguous",
+    "key;payee;amount\nk;shop;1.500\nl;shop;2,5\nm;shop;0.5\n": "Line 2: '1.500' is ambiguous",
+    CLEAN + "k,shop,1,50\n": "Line 4: It has more cells",
+    "key,payee,amount,,\nk,shop,1,50,\n": "Line 2: It has more cells",
+    CLEAN + "k,shop,1E-05\n": "Line 4: '1E-05' is in scientific notation",
+    CLEAN + "k,shop,-1\n": "Line 4: '-1' is negative, which is not allowed. Write a positive",
+    CLEAN + "k,shop,0.00\n": "Line 4: The amount is zero",
+    CLEAN + "k,shop,0.1234567891\n": "Line 4: '0.1234567891' has too many decimals",
+    CLEAN + "k,shop\n": "Line 4: It has no amount",
+    CLEAN + ",shop,1\n": "Line 4: It has no key",
+    CLEAN + "k,shpo,1\n": "Line 4: 'shpo' is not an account",
+    CLEAN + "k,till,1\n": "Line 4: 'till' is the paying account",
+    CLEAN + "pay-1,shop,12.50\n": "Line 4: Line 2 has the key 'pay-1' too",
+    CLEAN + "007,shop,1\n": "Line 4: The key '007' looks like a number with leading zeros",
+    CLEAN + "\ufeffk,shop,1\n": "has an invisible character",
+    CLEAN + "Total,,16\n": "Line 4: It has no payee, and 16.00 USD is not the total of 15.50",
+    "key,payee,amount,unit\nk,shop,1,EUR\n": "Line 2: The amount is in 'EUR'",
+    "key,payee,amount,payer\nk,shop,1,shop\n": "Line 2: Its payer is 'shop'",
+    CLEAN + "k,shop,90\n": "till has 100.00 USD available, but the unpaid rows need 105.50 USD",
+}
+
+
+def test_a_file_with_a_problem_pays_nothing(pay):
+    for text, cause in REFUSED.items():
+        ran = pay(text)
+        assert (ran.exit_code, cause in ran.err) == (2, True), (text, ran.err)
+    assert received() == 0
+
+
+def test_the_report_has_each_row_the_total_and_the_period(pay):
+    guide = section("guides/payments.md", "Paying exactly once")
+    (example,) = re.findall(r"```csv\n(.*?)```", guide, re.DOTALL)
+    ran = pay(re.sub(r"\w+\.usd", "shop", example))
+    assert "To pay from till: 2 rows, 15.50 USD." in ran.err
+    first, second, total, summary = ran.out.splitlines()
+    assert first.split("\t")[:5] == ["2", "salary-2031-04-bob", "shop", "12.50 USD", "paid"]
+    assert int(second.split("\t")[5]) == int(first.split("\t")[5]) + 1
+    assert total == "paid  2 rows, 15.50 USD"
+    assert summary.startswith("All rows are paid. The ledger retains keys for 100 days. Until 2")
+
+
+def test_a_terminal_asks_first(pay, monkeypatch):
+    def decline(*_, **__):
+        raise KeyboardInterrupt
+
+    for stream in (sys.stdin, sys.stderr):
+        monkeypatch.setattr(type(stream), "isatty", lambda _: True)
+    monkeypatch.setattr("typer.confirm", decline)
+    assert pay(CLEAN).exit_code != 0
+    assert received() == 0
+    assert pay(CLEAN, "--yes").exit_code == 0
+    assert received() == TOTAL
+
+
+@pytest.mark.parametrize("mark", ["\ufeff", "\xef\xbb\xbf"])
+def test_a_row_that_was_paid_with_a_byte_order_mark_is_not_paid_again(pay, mark, recwarn):
+    sequence = pay_by_sdk(f"{mark}pay-2", 3 * 10**9)
+    assert all(each.category is AmbiguousKeyWarning for each in recwarn)
+    ran = pay(CLEAN, "--json")
+    assert statuses(ran) == ["PAID", "PAID_BEFORE"]
+    assert ran.json["rows"][1]["sequence"] == sequence
+    assert received() == TOTAL
+
+
+def test_minor_units_under_a_new_header_pay_nothing(pay):
+    sequence = pay_by_sdk("pay-1", 7)
+    ran = pay(HEADER + "pay-2,shop,8\npay-1,shop,7\n")
+    assert f"Line 3: Record {sequence} has used the key 'pay-1' for 0.000000007 USD" in ran.err
+    assert (ran.exit_code, received()) == (2, 7)
+
+
+def test_a_paid_row_is_not_advised_to_get_a_new_key(pay):
+    sequence = pay_by_sdk("dec-30", 10**9)
+    ran = pay(HEADER + "".join(f"dec-{day},shop,1\n" for day in range(1, 31)))
+    first, second = ran.err.splitlines()[2:4]
+    assert first.endswith(f"Record {sequence} has used this key, so delete the row.")
+    assert "Use a key such as pay-1042" in second
+    assert "and 10 more" in ran.err
+
+
+def test_a_rejected_row_does_not_stop_the_others(pay):
+    ran = pay(HEADER + f"k,{'ab' * 16},1\n" + CLEAN, "--json")
+    assert (ran.exit_code, statuses(ran)) == (3, ["NOT_PAID", "PAID", "PAID"])
+    assert ran.json["rows"][0]["reason"]
+    assert not ran.json["ok"]
+
+
+def test_a_payout_that_fails_midway_reports_and_resumes(pay, monkeypatch):
+    send, calls = payments.send_batch, []
+
+    async def fail_second(*arguments, **keywords):
+        calls.append(None)
+        if len(calls) == 2:
+            raise ConnectionFailed("No node responds.")
+        return await send(*arguments, **keywords)
+
+    monkeypatch.setattr(limits, "PAYOUT_ROWS_PER_CALL", 1)
+    monkeypatch.setattr(payments, "send_batch", fail_second)
+    ran = pay(CLEAN + "pay-3,shop,1\n", "--json")
+    assert (ran.exit_code, statuses(ran)) == (3, ["PAID", "NOT_PAID", "NOT_PAID"])
+    ran = pay(CLEAN + "pay-3,shop,1\n", "--json")
+    assert (ran.exit_code, statuses(ran)) == (0, ["PAID_BEFORE", "PAID", "PAID"])
+    assert received() == TOTAL + 10**9
+
+
+def test_a_file_excludes_the_other_arguments(pay, run):
+    for flags in (("shop",), ("--idempotency-key", "k"), ("--via", "agent")):
+        assert pay(CLEAN, *flags).exit_code == 2
+    assert "Missing argument PAYEE" in run("transfer", "till").err
+    assert "Missing argument AMOUNT" in run("transfer", "till", "shop").err
+    assert received() == 0
