@@ -46,6 +46,7 @@ _FULL_SIZES: Final = (
 # CI runs the same scenario with another database, distance, time zone or fault.
 _FURTHER_VARIANTS: Final = (
     "cluster/test_backups.py::test_trial_restore",
+    "cluster/test_backups_after_changes.py::test_a_repair_asks",
     "cluster/test_backups_after_changes.py::test_a_restore_asks",
     "cluster/test_backups_after_changes.py::test_a_restore_counts_a_new_voter",
     "cluster/test_backups_after_changes.py::test_a_restore_uses_the_current_majority",

@@ -65,16 +65,20 @@ def repair(
         nodes=[partial(_blocks_of_node, client, pace, each) for each in client.endpoints],
         on_epoch=on_epoch,
     )
-    return repaired + repair_from(storage, scope, accept_loss=accept_loss)
+    return repaired + repair_from(storage, scope, accept_loss=accept_loss, is_agreed=True)
 
 
-def repair_from(storage: Storage, scope: Scope, *, accept_loss: bool) -> list[str]:
+def repair_from(
+    storage: Storage, scope: Scope, *, accept_loss: bool, is_agreed: bool = False
+) -> list[str]:
     """Stores what a survey recovers, and returns the names of the files that it has written.
+
+    `is_agreed` means that a quorum of the nodes reports the restores in `scope`.
 
     Raises:
         BackupError: Log is lost, and `accept_loss` is not set. Nothing was written.
     """
-    _check_new_restores(storage, scope.restores or ())
+    _check_new_restores(storage, scope.restores or (), is_trusted=is_agreed or accept_loss)
     with survey(storage, scope) as found:
         if found.losses and not accept_loss:
             raise BackupError(
@@ -86,27 +90,36 @@ def repair_from(storage: Storage, scope: Scope, *, accept_loss: bool) -> list[st
         return found.files.commit()
 
 
-def _check_new_restores(storage: Storage, reported: Sequence[Note]) -> None:
-    """Raises `BackupError` if a restore would discard log that shows its signers out of office.
+def _check_new_restores(storage: Storage, reported: Sequence[Note], *, is_trusted: bool) -> None:
+    """Raises `BackupError` if the backup shows that a restore's signers were out of office.
 
-    A backup that is too damaged for a replay cannot show that.
+    A backup that is too damaged for a replay cannot show that. It then gives up log only if the
+    report `is_trusted`.
     """
     try:
         backup = Backup(storage)
         known = {each.text for each in backup.restorations}
-        new = [each for each in reported if each.text not in known]
-        decided = [Restoration.parse(each.text) for each in new]
-        size = min((each.size for each in decided), default=backup.contents.tree.size)
-        if size >= backup.contents.tree.size:
-            return
+    except NodeError:
+        return
+    if not (new := [each for each in reported if each.text not in known]):
+        return
+    decided = [Restoration.parse(each.text) for each in new]
+    size = min(each.size for each in decided)
+    try:
         earlier = sum(each.tree_size <= size for each in backup.epochs.summaries)
         start = backup.epochs.newest_intact_snapshot(earlier) if earlier else 0
         offices = audit_backup(backup, backup.genesis, start, signed={}, decisions=decided).offices
-    except NodeError:
-        return
+    except NodeError as error:
+        if is_trusted or size >= backup.contents.tree.size:
+            return
+        raise BackupError(
+            "the node reports a restore that discards a part of this backup, which is too damaged "
+            "to show who was in office. If the other operators confirm it, add --accept-loss"
+        ) from error
     try:
         offices.check_at_points(new)
         offices.check_at_times(new)
+        offices.check_later(new[-1])
     except ProofError as error:
         raise BackupError(f"the backup contradicts the node's restore decision: {error}") from error
 

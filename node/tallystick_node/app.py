@@ -421,7 +421,7 @@ class Node:
                 *common,
                 offers=self.offers,
                 proofs=self.steps.proofs,
-                named=lambda: self.steps.history.authorities or (),
+                named=lambda: self.steps.history.authorities_by_age,
             ),
             OperatorService(
                 *common,

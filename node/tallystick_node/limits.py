@@ -59,6 +59,10 @@ SILENT_LINK_S: Final = 15.0
 # How long before expiry to warn about the certificate, and how often to check.
 CERTIFICATE_WARNING_DAYS: Final = 60
 CERTIFICATE_CHECK_S: Final = 600.0
+# A newer CA can replace a certificate that expires later, but must leave at least this much time.
+MIN_REPLACEMENT_LIFETIME_S: Final = 365 * 86_400.0
+# For this long, an older CA cannot replace a newer CA's certificate. A proposal is open as long.
+NEWER_CA_PRECEDENCE_S: Final = 7 * 86_400.0
 # Enough for all CAs plus a few node certificates. P-256 takes 600 bytes, RSA 2,000.
 MAX_OFFERED_CERTIFICATES: Final = 8
 MAX_CERTIFICATE_BYTES: Final = 4096

@@ -1,9 +1,11 @@
 """Providers join, leave and replace keys on a real node, also when somebody cheats or gives up."""
 
 import json
+import re
 import shutil
 import time
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 from tests.admin.founders import Founders, founded
@@ -14,7 +16,10 @@ from tallystick.cli.support.provider_proofs import ProviderProof, save_proofs
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick_admin import pki
 from tallystick_admin.bundles import prove_provider
-from tallystick_admin.commands import install
+from tallystick_admin.certificates import Nodes, authorities_in
+from tallystick_admin.commands import install, provider
+from tallystick_admin.commands.newcomer import new_operator
+from tallystick_admin.errors import ClusterError
 from tallystick_ledger.records import Quorum
 from tallystick_node.admin.join import JoinFile
 from tallystick_node.peers.identity import NodeIdentity
@@ -237,6 +242,118 @@ def test_a_proof_overrules_the_order_in_which_a_cheat_completes_two_joins(founde
         client.submit(draft.seal()).require_ok()
     _, revocation = founders.run("b", "provider remove 2")["changes"]
     assert founders.public_key("d/operator.key") in revocation
+
+
+def with_other_operator(founders: Founders, file: str) -> tuple[str, str]:
+    """Returns the command that admits a request with another operator key, and that key."""
+    genuine, key = read(founders, file), founders.run("d", "key new second.key")["public_key"]
+    operator = new_operator(genuine.genesis, founders.directory / "d/second.key")
+    second = replace(genuine, operator_order=operator.encode())
+    return f"node admit {write(founders, second)} {second.fingerprint}", key
+
+
+def test_a_newcomer_with_two_requests_does_not_get_two_votes(founders):
+    file, fingerprint = founders.request("d", 2)
+    admit_second, second_key = with_other_operator(founders, file)
+    founders.run("b", admit_second)
+    assert any(second_key in each for each in founders.run("c", "provider list")["warnings"])
+    admit = f"node admit {file} {fingerprint}"
+    founders.run("a", admit)
+    assert second_key in founders.stderr
+    assert second_key in founders.error_of("c", admit)
+    assert len(founders.scopes()) == 3
+
+
+def test_a_provider_that_has_joined_cannot_repeat_its_request_with_another_key(founders):
+    join(founders, "d", 2)
+    admit_second, _ = with_other_operator(founders, "../d/node/request.json")
+    assert "could be a second vote" in founders.error_of("b", admit_second)
+    assert founders.run("b", "proposal list")["orders"] == []
+
+
+def test_two_newcomers_at_once_join_as_advised(founders):
+    requests = [founders.request(party, raft_id) for party, raft_id in (("d", 2), ("e", 3))]
+    admit, other = (f"node admit {file} {fingerprint}" for file, fingerprint in requests)
+    for line in (admit, other):
+        founders.run("b", line)
+    assert "adds a vote too" in founders.stderr
+    for name in re.findall(r"\b\d+-[0-9a-f]{40}", founders.error_of("a", admit)):
+        founders.run("a", f"proposal sign {name}")
+    assert [founders.run("a", each)["missing_signatures"] for each in (admit, other)] == [0, 0]
+    assert len(founders.scopes()) == 5
+
+
+def replace_key(founders: Founders, party: str) -> str:
+    """Asks for a new operator key, and returns the command that approves it."""
+    old = founders.public_key(f"{party}/operator.key")
+    (key,) = (x for x in founders.run("c", "provider list")["keys"] if x["public_key"] == old)
+    founders.run(party, "key new new.key")
+    made = founders.run(party, f"provider request-key new.key --replaces {key['principal']}")
+    return f"provider approve-key ../{party}/{made['file']} {made['fingerprint']}"
+
+
+def test_what_a_stolen_key_has_proposed_is_pointed_out(founders):
+    founders.run("b", "rules quorum 1")
+    approve = replace_key(founders, "b")
+    for party in "ac":
+        founders.run(party, approve)
+        assert "set the quorum to 1 operator" in founders.stderr
+    (warning,) = founders.run("a", "proposal list")["warnings"]
+    assert "a former key may have signed it" in warning
+    founders.sign_all("a")
+    assert warning in founders.stderr
+
+
+def test_a_key_that_is_added_during_a_removal_is_not_overlooked(founders, monkeypatch):
+    join(founders, "d", 2)
+    key = founders.run("d", "key add late --scope audit")["public_key"]
+    assert any(key in each for each in founders.run("c", "provider remove 2")["warnings"])
+
+    def complete_the_key(*_):
+        with Client.from_profile(founders.directory / "b") as client:
+            client.orders.sign(client.orders()[0])
+
+    with monkeypatch.context() as patch:
+        patch.setattr(provider, "review", complete_the_key)
+        assert founders.run("a", "provider remove 2")["deferred"] == 1
+    for party in "ac":
+        founders.run(party, "provider remove 2")
+    assert key not in founders.scopes()
+
+
+def test_a_decoy_does_not_divert_a_removal(founders):
+    file, fingerprint = founders.request("d", 2)
+    founders.run("d", "key new decoy.key")
+    decoy = prove_provider(2, founders.directory / "d/node", founders.directory / "d/decoy.key")
+    altered = write(founders, replace(read(founders, file), providers=(decoy.text,)))
+    for party in "ba":
+        founders.run(party, f"node admit {altered} {fingerprint}")
+    save_proofs(founders.directory / "c", [decoy])
+    for party in "bc":
+        _, revocation = founders.run(party, "provider remove 2")["changes"]
+        assert founders.public_key("d/operator.key") in revocation
+
+
+def test_a_ca_cannot_prevent_its_end_and_cannot_frame_a_provider(founders, monkeypatch):
+    ca, now_ns = pki.read_ca(founders.directory / "a/authority"), time.time_ns()
+    node = NodeIdentity.load(founders.directory / "node-1", 1)
+    member = replace(node.member, client_address=founders.address)
+    with monkeypatch.context() as patch:
+        patch.setattr(pki, "NODE_LIFETIME", timedelta(days=3_000))
+        lasting = pki.replace_certificate(ca, node.certificate_pem, 1, now_ns=now_ns)
+    new = pki.make_ca(now_ns=now_ns, cluster_name="provider-1")
+    pki.write_ca(founders.directory / "b/authority", new)
+    nodes = Nodes(ca.certificate_pem + new.certificate_pem, ())
+    nodes.offer(member, [lasting])
+    founders.run("b", "authority add authority")
+    (listed,) = authorities_in(new.certificate_pem)
+    founders.run("c", f"authority add ../b/authority/ca.pem {listed.fingerprint.hex()}")
+    assert "names provider-1 as its holder, but" in founders.stderr
+    assert founders.run("b", "authority renew")["nodes"] == [{"raft_id": 1, "error": None}]
+    with pytest.raises(ClusterError, match="did not accept"):
+        nodes.offer(member, [lasting], within_s=0)
+    end = "authority end ../a/authority/ca.pem"
+    assert [founders.run(each, end)["missing_signatures"] for each in "bc"] == [1, 0]
 
 
 def test_proposals_can_be_made_with_only_the_ledgers_id(founders):

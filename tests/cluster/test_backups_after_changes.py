@@ -252,3 +252,12 @@ def test_saved_keys_are_usable_after_a_ca_rotation(home: Path, tmp_path: Path) -
     run("node", "renew", *lost, "--authority", new, "--backup", backup)
     run("cluster", "up")
     run("principal", "new", "alice")
+
+
+def test_a_repair_asks_a_majority_about_restores(home: Path, tmp_path: Path) -> None:
+    backup = tmp_path / "backup"
+    run("backup", backup, "-k", "auditor")
+    (backup / "genesis.bin").unlink()
+    lose(home, 2, 3)
+    assert "was restored" in refused("backup", backup, "--repair", "-k", "auditor")
+    assert not (backup / "genesis.bin").exists()

@@ -17,6 +17,7 @@ import typer
 from tallystick.cli.support.consequences import review
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
+from tallystick.cli.support.pending_votes import require_one_newcomer
 from tallystick.cli.support.proposals import propose
 from tallystick.cli.support.provider_proofs import parse_proofs, save_proofs
 from tallystick.cli.support.providers import Providers
@@ -216,16 +217,35 @@ def _sign_proposals(providers: Providers, found: JoinFile, *, is_recorded: bool)
         is_operator = any(each.principal == operator.principal for each in providers.keys)
         if not (is_recorded if providers.powers is None else is_operator):
             records.insert(0, found.operator_order)  # this order links the operator to the node
+            if is_recorded:
+                _require_pending(providers, found)
     if not records:
         return 0
-    review(providers, [*map(decode, records)], asks=operator is not None)
+    decoded = [*map(decode, records)]
+    require_one_newcomer(providers, decoded)
+    review(providers, decoded, asks=operator is not None)
     return propose(providers.opened, records).receipt.missing_signatures
+
+
+def _require_pending(providers: Providers, found: JoinFile) -> None:
+    """Raises `JoiningError` if a node that has joined asks for a further operator."""
+    if all(each.record != found.operator for each in providers.opened.client.orders()):
+        raise JoiningError(
+            f"node {found.raft_id} has already been approved, but not with the operator key in "
+            "this file, which could be a second vote for its provider. If it has no operator, it "
+            "can ask for one with `tallystick provider request-key`"
+        )
 
 
 def _for_newcomer(providers: Providers, found: JoinFile, membership: Membership) -> JoinFile:
     """Adds what a new node and its provider must know about the ledger, and names the provider."""
     opened, node = providers.opened, (found.raft_id, found.details.keys.ledger_key)
-    own = [x for x in parse_proofs(found.providers) if (x.raft_id, x.ledger_key) == node]
+    proved = (*node, found.operator and found.operator.key)
+    own = [
+        each
+        for each in parse_proofs(found.providers)
+        if (each.raft_id, each.ledger_key, each.operator_key) == proved
+    ]
     with suppress(OSError):  # the profile may be read-only
         save_proofs(opened.directory, own)
     proofs = dict.fromkeys((*found.providers, *(each.text for each in providers.proofs)))

@@ -19,12 +19,14 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Table
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.proposals import propose
 from tallystick.cli.support.providers import Providers, is_provider_name
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument, RecordRefused
 from tallystick.limits import MEMBERS_EVERY_S
 from tallystick.profile import load_profile
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.text_files import write_text
 from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes, authorities_in, parse_ca_bundle
@@ -39,6 +41,10 @@ from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
 from tallystick_node.peers.certificates import is_issued_by
 
 _NO_CA: Final = "The profile has no TLS certificate authority."
+_NEWEST_CA_WINS: Final = (
+    "If a CA that was added later has certified it, add a new CA with `tallystick authority add`, "
+    "and renew with that one"
+)
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -73,7 +79,14 @@ def renew(
             shown = nodes.fetch_certificate(member)
             now_ns = time.time_ns()
             signed = pki.replace_certificate(authority, shown, member.raft_id, now_ns=now_ns)
-            nodes.offer(member, [signed])
+            try:
+                nodes.offer(member, [signed])
+            except ClusterError as error:
+                if is_issued_by(
+                    *parse_ca_bundle(shown), *parse_ca_bundle(authority.certificate_pem)
+                ):
+                    raise
+                raise ClusterError(f"{error}. {_NEWEST_CA_WINS}") from error
 
         done = _run_on_each_node(nodes, sign)
     _report_results(options, done, "renewed", "The certificates are renewed")
@@ -109,6 +122,7 @@ def add(
         present = [x for x in trusted if x != new and (x in in_use or _was_named(opened, x))]
         _describe("keep trusting", [each for each in present if not _was_named(opened, each)])
         _describe("trust", [new])
+        _warn_of_other_holder(opened, new)
         missing = max(
             _propose_ca_change(opened, AuthorityOperation.ADD, each) for each in (*present, new)
         )
@@ -253,6 +267,20 @@ def _describe(verb: str, authorities: list[x509.Certificate]) -> None:
         holder = f", which names {each.holder} as its holder" if each.holder else ""
         what = f"{verb} the certificate authority {each.fingerprint.hex()}{holder}"
         typer.echo(f"To sign: {what}.", err=True)
+
+
+def _warn_of_other_holder(opened: Session, new: x509.Certificate) -> None:
+    """Warns if a CA names another holder than the operator who has proposed it."""
+    (listed,) = authorities_in(_pem([new]))
+    record = Authority(AuthorityOperation.ADD, listed.fingerprint)
+    for order in try_read(opened.client.orders, []):
+        if listed.holder and order.record == record and order.signers:
+            proposer = Providers.read(opened).name(order.signers[0])
+            if proposer != listed.holder:
+                warning = (
+                    f"This CA names {listed.holder} as its holder, but {proposer} proposed it."
+                )
+                typer.echo(for_terminal(f"Warning: {warning}"), err=True)
 
 
 def _warn_if_recent(opened: Session, authorities: list[x509.Certificate]) -> None:

@@ -17,6 +17,7 @@ from tallystick.cli.support.consequences import review
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options, ProfileOption
 from tallystick.cli.support.output import Report
+from tallystick.cli.support.pending_votes import require_one_newcomer
 from tallystick.cli.support.proposals import describe, propose
 from tallystick.cli.support.provider_proofs import read_proofs
 from tallystick.cli.support.providers import Providers, provider_number
@@ -115,6 +116,7 @@ def approve_key(
         records, later = _changes(providers, powers, new)
         changes, missing, facts = [describe(providers, x) for x in records], 0, []
         if records:
+            require_one_newcomer(providers, records)
             review(providers, records)
             signed = propose(opened, records)
             missing, facts = signed.receipt.missing_signatures, signed.facts

@@ -6,6 +6,8 @@ from typing import Final
 from tallystick.cli.support.consequences import quorum_warnings
 from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.pending_votes import adds_vote, summarize
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.providers import Providers, provider_name
 from tallystick.errors import AccessDenied
 from tallystick.limits import MAX_PAGE_RECORDS
@@ -130,7 +132,10 @@ def _warnings(providers: Providers, authorities: list[ListedAuthority]) -> Itera
     else:
         yield from _key_warnings(providers, providers.powers)
     holders = join_names([each.holder or "an unknown holder" for each in authorities])
-    yield f"A certificate authority can impersonate nodes to clients alone: {holders}."
+    yield (
+        f"A certificate authority can impersonate nodes to clients alone: {holders}. Each CA names "
+        "its holder itself."
+    )
 
 
 def _key_warnings(providers: Providers, powers: Powers) -> Iterator[str]:
@@ -141,6 +146,9 @@ def _key_warnings(providers: Providers, powers: Powers) -> Iterator[str]:
                 f"{providers.name(each.principal)} is no longer an operator, but its "
                 f"{each.scope.name} key still works. Run `tallystick key revoke {each.key.hex()}`."
             )
+    for order in try_read(providers.opened.client.orders, []):
+        if adds_vote(order.record, powers):
+            yield f"Proposal {summarize(providers, order)} would add a vote."
     if issuers := describe_issuers(providers):
         yield f"An issuer alone can issue any amount, and its unit is a claim on it: {issuers}."
     if len(powers.units) >= MAX_PAGE_RECORDS:

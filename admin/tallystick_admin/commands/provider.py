@@ -14,6 +14,8 @@ from tallystick.cli.support.consequences import quorum_warnings, review
 from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
+from tallystick.cli.support.pending_votes import summarize
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.proposals import describe, propose
 from tallystick.cli.support.providers import Providers, provider_name
 from tallystick.cli.support.session import Session
@@ -96,6 +98,7 @@ def remove(
             )
         warnings = [
             *_unknown_keys(providers, raft_id, keys, named),
+            *_pending_keys(providers, raft_id, keys),
             *_other_nodes(providers, membership, raft_id, keys),
             *_other_powers(providers, raft_id, keys, authorities),
         ]
@@ -108,19 +111,25 @@ def remove(
             return
         review(providers, records, warnings)
         signed = propose(opened, records, may_defer=True)
-    missing = signed.receipt.missing_signatures
+        missing = signed.receipt.missing_signatures
+        left = 0 if missing or signed.deferred else _keys_left(opened, keys)
     summary = (
         f"{name} is removed, and its node will shut down. Its accounts and money stay its own. "
         "Earlier backups need this node's keys, so make a new one once `provider list` no longer "
         "shows the node."
     )
+    command = " --holds ".join((f"tallystick provider remove {raft_id}", *(holds or ())))
+    if left:
+        summary = (
+            f"{name} has added {counted(left, 'key')} meanwhile, and is not yet removed. A quorum "
+            f"must run `{command}` again."
+        )
     if missing:
-        command = " --holds ".join((f"tallystick provider remove {raft_id}", *(holds or ())))
         summary = f"Not in force yet: {counted(missing, 'more operator')} must run `{command}`."
     if signed.deferred:
         later = f"{counted(signed.deferred, 'change')} did not fit, so all must run it once more."
         summary = f"{summary if missing else 'Only a part is done.'} {later}"
-    data |= {"missing_signatures": missing, "deferred": signed.deferred}
+    data |= {"missing_signatures": missing, "deferred": signed.deferred or left}
     options.report(data, summary, signed.facts)
 
 
@@ -218,10 +227,31 @@ def _unknown_keys(
         )
 
 
+def _leaving_operators(revoked: Sequence[KeyRow]) -> set[PrincipalId]:
+    return {each.principal for each in revoked if each.scope is Scope.OPERATE}
+
+
+def _keys_left(opened: Session, revoked: Sequence[KeyRow]) -> int:
+    """Returns the number of keys that the removed operators have now."""
+    operators = _leaving_operators(revoked)
+    keys = Providers.read(opened).keys
+    return sum(each.principal in operators and each not in revoked for each in keys)
+
+
+def _pending_keys(providers: Providers, raft_id: int, revoked: Sequence[KeyRow]) -> Iterator[str]:
+    for order in try_read(providers.opened.client.orders, []):
+        key = order.record
+        if isinstance(key, Key) and key.scope and key.principal in _leaving_operators(revoked):
+            yield (
+                f"Proposal {summarize(providers, order)} could give {provider_name(raft_id)} "
+                "another key. Do not sign it, and check `provider list` after the removal."
+            )
+
+
 def _other_nodes(
     providers: Providers, membership: Membership, raft_id: int, revoked: Sequence[KeyRow]
 ) -> Iterator[str]:
-    operators = {each.principal for each in revoked if each.scope is Scope.OPERATE}
+    operators = _leaving_operators(revoked)
     for other, operator in providers.operator_of.items():
         if other != raft_id and operator in operators and _has_node(membership, other):
             yield f"This operator also runs node {other}: `tallystick provider remove {other}`."
@@ -236,7 +266,8 @@ def _other_powers(
         ca = f"the certificate authority {each.fingerprint.hex()}"
         holds = f"{name} holds {ca}, so"
         if each.holder != name:
-            holds = f"If {name} has the key of {ca}, whose holder is {each.holder or 'unknown'},"
+            named = f"names {each.holder or 'nobody'} as its holder"
+            holds = f"If {name} has the key of {ca}, which {named},"
         yield f"{holds} it can impersonate nodes to clients until that CA is replaced."
     auditors = [each for each in providers.keys if each.scope is Scope.AUDIT]
     if any(each in revoked for each in auditors):

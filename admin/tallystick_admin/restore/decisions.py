@@ -128,6 +128,11 @@ class Decisions:
         return any(restore.signers_among(x, self._genesis, self.present.operators) for x in notes)
 
     @property
+    def open_since_ns(self) -> int | None:
+        """The time of the open decision for the backup's end, if there is one."""
+        return Restoration.parse(self.notes[-1].text).time_ns if self._is_last_open else None
+
+    @property
     def missing(self) -> Missing | None:
         """What the decision for the backup's end still lacks, or None if there is no decision."""
         if not self._is_last_here:
@@ -219,7 +224,10 @@ class Decisions:
         decided, earlier = Restoration.parse(self.notes[-1].text), self.notes[:-1]
         latest_ns = max(time.time_ns(), self._not_before_ns) + _MAX_CLOCK_SKEW_NS
         is_next = decided.before == (restore.hash_of(earlier[-1]) if earlier else b"")
-        return self._is_last_open and is_next and decided.time_ns <= latest_ns
+        # An earlier time would not excuse the lost log, and would not stop the old nodes.
+        end_ns = self._offices.end_ns if self._offices.end_ns <= self._now_ns else 0
+        earliest_ns = max(self._not_before_ns, end_ns - _MAX_CLOCK_SKEW_NS)
+        return self._is_last_open and is_next and earliest_ns <= decided.time_ns <= latest_ns
 
     @property
     def _missing_operators(self) -> int:

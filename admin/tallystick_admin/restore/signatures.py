@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.formatting import counted, moment
 from tallystick.errors import InvalidArgument
 from tallystick_admin.restore.decisions import Decisions, Missing
 from tallystick_ledger.governance.members_file import History
@@ -40,6 +40,8 @@ def describe_signatories(
         who += f", with the key backups of {present.majority} of the nodes {voters}"
         who += ", and a release after 0.6.0"
     facts.append(("can restore", who))
+    if (decided_ns := decisions.open_since_ns) is not None:
+        facts.append(("decided at", f"{moment(decided_ns)}, which must be after the nodes stopped"))
     if history.newest.number < present.membership_number:
         facts.append(("warning", _LACKS_CHANGE.format(present.membership_number)))
     for principal, keys in operators.items():

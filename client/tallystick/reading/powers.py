@@ -23,6 +23,7 @@ class Powers:
         joined_with: By Raft ID, the operator that took office directly before that node was
             invited, as `tallystick node admit` arranges it. This is only a hint, because the last
             signer of two pending requests chooses their order.
+        ever_in_office: The present and former operators.
     """
 
     quorum: int
@@ -30,6 +31,7 @@ class Powers:
     units: tuple[UnitRow, ...]
     node_keys: Mapping[int, tuple[bytes, ...]] = field(hash=False)
     joined_with: Mapping[int, PrincipalId] = field(hash=False)
+    ever_in_office: frozenset[PrincipalId]
 
     @property
     def operators(self) -> frozenset[PrincipalId]:
@@ -42,11 +44,8 @@ def decode_powers(response: ledger_pb2.GetOrdersResponse, now_ns: int) -> Powers
     rows = response.powers
     keys = [x for x in decode_present_rows(KeyRow, rows.keys) if not 0 < x.until_ns <= now_ns]
     # `node admit` puts the operator's PRINCIPAL record directly before the node's invitation.
-    operator_before = {
-        each.registered_at + 1: each.principal
-        for each in decode_present_rows(PrincipalRow, rows.operators)
-        if each.registered_at
-    }
+    operators = [*decode_present_rows(PrincipalRow, rows.operators)]
+    operator_before = {x.registered_at + 1: x.principal for x in operators if x.registered_at}
     invited_at = ((each.raft_id, each.invited_at) for each in rows.nodes)
     return Powers(
         response.operator_quorum,
@@ -54,4 +53,5 @@ def decode_powers(response: ledger_pb2.GetOrdersResponse, now_ns: int) -> Powers
         tuple(decode_present_rows(UnitRow, rows.units)),
         {each.raft_id: tuple(each.ledger_keys) for each in rows.nodes},
         {x: operator_before[at] for x, at in invited_at if at in operator_before},
+        frozenset(each.principal for each in operators),
     )

@@ -99,6 +99,12 @@ class History:
         named = [record for _, _, record in self.steps if isinstance(record, Authority)]
         return frozenset(each.certificate_hash for each in named) - (self.authorities or set())
 
+    @property
+    def authorities_by_age(self) -> list[bytes]:
+        """The hashes of the trusted certificate authorities, in the order of their addition."""
+        named = (x.certificate_hash for _, _, x in self.steps if isinstance(x, Authority))
+        return [each for each in dict.fromkeys(named) if each in (self.authorities or ())]
+
     def named(self, certificates: Iterable[bytes]) -> tuple[bytes, ...]:
         """Returns the DER certificates that belong to currently trusted certificate authorities,
         without duplicates.

@@ -5,7 +5,7 @@ Anyone may offer a certificate; the sender's identity does not matter. A node ac
 1. A CA certificate whose hash operators have recorded in the ledger with an AUTHORITY proposal. The
    node then trusts that CA as well.
 2. A certificate for its own key that is signed by a trusted CA, names the same hosts as the current
-   one and expires later.
+   one and expires later. Between two CAs, the newer one has precedence (`_supersedes`).
 3. A certificate for the keys that `tallystick node rekey` has staged, signed by a trusted CA.
 
 An operator can thus rotate the CA and renew all certificates without copying files to each machine.
@@ -28,9 +28,14 @@ from tallystick_ledger.governance.members_file import History
 from tallystick_node.admin.key_backup import refresh_certificates
 from tallystick_node.admin.key_rotation import save_certificate
 from tallystick_node.directory_sync import replace_file
-from tallystick_node.limits import MEMBERS_CHECK_S
+from tallystick_node.limits import (
+    MEMBERS_CHECK_S,
+    MIN_REPLACEMENT_LIFETIME_S,
+    NEWER_CA_PRECEDENCE_S,
+)
 from tallystick_node.peers.certificates import (
     current_certificate,
+    is_issued_by,
     is_valid_certificate,
     trusted_authorities,
 )
@@ -51,7 +56,7 @@ class CertificateUpdates:
 
         Args:
             certificates: DER-encoded certificates.
-            named: The SHA-256 hashes of the CAs that operators have approved.
+            named: The SHA-256 hashes of the CAs that operators have approved, oldest first.
 
         Raises:
             OSError: A file cannot be written.
@@ -97,12 +102,12 @@ class CertificateUpdates:
         if offered in known:
             return True
         if offered.fingerprint(SHA256()) not in named:
-            return self._renew(offered)
+            return self._renew(offered, named)
         self._write([*known, offered])
         _log.info("operators added a certificate authority", authorities=len(known) + 1)
         return True
 
-    def _renew(self, offered: x509.Certificate) -> bool:
+    def _renew(self, offered: x509.Certificate, named: Collection[bytes]) -> bool:
         identity, pem = self._identity, offered.public_bytes(Encoding.PEM)
         key, authorities = identity.member.transport_identity, trusted_authorities(identity)
         now = x509.load_pem_x509_certificate(current_certificate(identity))
@@ -110,7 +115,7 @@ class CertificateUpdates:
             identity.certificate_path.parent.parent, pem, authorities
         ):
             return True
-        is_newer = offered.not_valid_after_utc > now.not_valid_after_utc
+        is_newer = self._supersedes(offered, now, named)
         has_begun = offered.not_valid_before_utc.timestamp() <= time.time()
         is_same = _alternative_names(offered) == _alternative_names(now)
         is_good = is_valid_certificate(pem, key, authorities)
@@ -119,6 +124,28 @@ class CertificateUpdates:
         self._install(identity.certificate_path, pem)
         _log.info("the certificate was renewed", until=str(offered.not_valid_after_utc.date()))
         return True
+
+    def _supersedes(
+        self, offered: x509.Certificate, present: x509.Certificate, named: Collection[bytes]
+    ) -> bool:
+        """Returns whether to prefer the offered certificate.
+
+        Operators end a CA only once no node uses it. If the later expiry always won, that CA's
+        holder could prevent this by offering certificates of its own.
+        """
+        trusted = {each.fingerprint(SHA256()): each for each in self._trusted_cas()}
+        by_age = [trusted[each] for each in named if each in trusted]
+        offered_rank, present_rank = (
+            next((rank for rank, ca in enumerate(by_age) if is_issued_by(each, ca)), -1)
+            for each in (offered, present)
+        )
+        now_s, least_s = time.time(), present.not_valid_after_utc.timestamp()
+        if offered_rank > present_rank:
+            least_s = min(least_s, now_s + MIN_REPLACEMENT_LIFETIME_S)
+        age_s = now_s - present.not_valid_before_utc.timestamp()
+        if offered_rank < present_rank and age_s < NEWER_CA_PRECEDENCE_S:
+            return False
+        return offered.not_valid_after_utc.timestamp() > least_s
 
     def _trusted_cas(self) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(trusted_authorities(self._identity))

@@ -22,11 +22,12 @@ class Offices:
 
     Attributes:
         latest: The operators and voters at the end, once the replay has finished.
+        end_ns: The log's time at the end, likewise.
     """
 
     def __init__(self, kernel: Kernel, genesis: Genesis, decisions: Sequence[Restoration]) -> None:
         self.genesis, self._kernel, start = genesis, kernel, kernel.status()
-        self.latest = self._read()
+        self.latest, self.end_ns = self._read(), start.min_next_timestamp_ns
         self._at_point: dict[Restoration, tuple[Signatories, int]] = {}
         self._at_time: dict[Restoration, Signatories] = {}
         self._pending = {
@@ -41,7 +42,7 @@ class Offices:
 
     def finish(self, tree_size: int) -> None:
         self._note(tree_size, MAX_U64)
-        self.latest = self._read()
+        self.latest, self.end_ns = self._read(), self._kernel.status().min_next_timestamp_ns
 
     def has_passed(self, note: Note) -> bool:
         """Returns whether the replay has passed a decision's restore point."""
@@ -72,6 +73,19 @@ class Offices:
                     f"the operators who decided to go back to record {decided.last_sequence:,} "
                     "had left office by then"
                 )
+
+    def check_later(self, note: Note) -> None:
+        """Raises `ProofError` if revoked keys of the genesis decided about a point after the end.
+
+        A revocation is permanent, so they were not in office there either.
+        """
+        if isinstance(note, ProvedDecision) or self.has_passed(note):
+            return
+        signers = restore.signers_among(note, self.genesis, self.latest.operators)
+        if len(signers) < self.genesis.operator_quorum and restore.missing_in_office(
+            note, self.genesis, self.latest
+        ):
+            raise ProofError("the operators who signed a restore decision had left office before")
 
     def _read(self) -> Signatories:
         return read_signatories(self._kernel, self.genesis)

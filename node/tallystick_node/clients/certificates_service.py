@@ -24,7 +24,7 @@ class CertificatesService(ReadService):
     Attributes:
         offers: Validates and installs certificates.
         proofs: Provides a thread with a fair queue per host, as the RPC is unauthenticated.
-        named: Returns the SHA-256 hashes of the CAs that operators have approved.
+        named: Returns the SHA-256 hashes of the CAs that operators have approved, oldest first.
     """
 
     offers: CertificateUpdates

@@ -301,8 +301,14 @@ def test_a_rollback_that_excuses_nothing_is_reported_but_does_not_prevent_a_rest
 
 @pytest.mark.parametrize(
     "fields",
-    [{"last_sequence": 1}, {"last_sequence": 10**6}, {"time_ns": 2**63}, {"before": bytes(32)}],
-    ids=str,
+    [
+        {"last_sequence": 1},
+        {"last_sequence": 10**6},
+        {"time_ns": 2**63},
+        {"before": bytes(32)},
+        {"time_ns": time.time_ns() - VALID_NS // 2},
+    ],
+    ids=["earlier record", "later record", "future", "other predecessor", "past"],
 )
 def test_an_operator_does_not_sign_false_values_that_another_has_chosen(fields):
     backup, note = Backup(Path("left")), forged("left", "d", **fields)
@@ -316,22 +322,52 @@ def test_an_audit_compares_the_last_sequence_number():
     assert "names record 1, but its log ends" in attempt("audit joined --restored false")
 
 
-@pytest.mark.parametrize("backup", ["joined", "left"])
-def test_one_node_cannot_put_a_restore_into_the_backup(backup):
-    if backup == "left":  # by the revoked founders
-        note = forged("joined", *"ab")
-    else:  # by an invented voter
-        note, genesis = forged("joined", "f"), Backup(Path(backup)).genesis
-        key = KEYS["f"].public_key
-        listed = Signatories({key: key[:16]}, 1, {1: key}, 0)
-        text = listed.encode(restore.hash_of(note))
-        proof = Note(text, (listed.cosign(text, genesis, 1, KEYS["f"], 1),))
-        note = ProvedDecision(note.text, note.signatures, proof)
+def by_an_invented_voter():
+    note, genesis = forged("joined", "f", size=999), Backup(Path("joined")).genesis
+    key = KEYS["f"].public_key
+    listed = Signatories({key: key[:16]}, 1, {1: key}, 0)
+    text = listed.encode(restore.hash_of(note))
+    proof = Note(text, (listed.cosign(text, genesis, 1, KEYS["f"], 1),))
+    return ProvedDecision(note.text, note.signatures, proof)
+
+
+def refusal_to_take(note, backup, line="backup {} --from cluster/old"):
+    """Puts a decision into the node's directory, and returns why the backup stays unchanged."""
     Path("cluster/old/RESTORED").write_text(note.encode())
     files = contents_of(Path(backup))
-    refusal = attempt(f"backup {backup} --from cluster/old")
-    assert ("had left office" if backup == "left" else "not from the voters") in refusal
+    refusal = attempt(line.format(backup))
     assert contents_of(Path(backup)) == files
+    return refusal
+
+
+def test_one_node_cannot_put_a_restore_into_the_backup():
+    assert "not from the voters" in refusal_to_take(by_an_invented_voter(), "joined")
+    assert "had left office" in refusal_to_take(forged("joined", *"ab"), "left")
+    assert "2 more needed" in refusal_to_take(forged("left", *"ab"), "left")
+    assert "had left office" in refusal_to_take(forged("left", *"ab", size=999), "left")
+    log = next(Path("left/log").iterdir())
+    log.write_bytes(log.read_bytes()[:100])
+    assert "too damaged" in refusal_to_take(forged("joined", *"ab"), "left")
+
+
+def test_an_invented_voter_convinces_neither_a_final_backup_nor_an_outsider():
+    shutil.rmtree("cluster/old")
+    shutil.copytree("joined", "spare")
+    decide("spare", "a")
+    decide("spare", "b", str(NODE))
+    with running():  # a node directory that is not a copy
+        for line in ("principal new alice", "unit new USD --issuer alice"):
+            run(f"{line} -p cluster")
+        run("account open alice --unit USD -p cluster")
+        sequence = run("issue alice.usd 1 USD -p cluster")["receipt"]["sequence"]
+        run(f"receipt alice.usd {sequence} --out paid.tlog-proof -p cluster")
+    NODE.rename("cluster/old")
+    note = by_an_invented_voter()
+    line = "restore {} --decide --yes -k cluster/keys/d.key --ended cluster/old"
+    assert "not from the voters" in refusal_to_take(note, "joined", line)
+    assert not Path("cluster/old/REPLACED").exists()
+    line = "verify paid.tlog-proof --genesis left/genesis.bin --restored cluster/old/RESTORED"
+    assert "not a valid restore decision" in attempt(line)
 
 
 def test_only_an_operator_in_office_can_sign_for_a_log_that_nodes_have_not_signed():

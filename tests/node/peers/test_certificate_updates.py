@@ -1,8 +1,10 @@
 """Which offered certificates a node accepts."""
 
 import ssl
+import time
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -110,6 +112,26 @@ def test_trusted_cas_follow_operator_proposals(identity: NodeIdentity, now_ns: i
     assert trusted_authorities(identity) == new
     offers.remove_cas({hash_of(new)})  # would leave no trusted CA
     assert trusted_authorities(identity) == new
+
+
+def test_the_newer_ca_has_precedence_but_cannot_make_a_certificate_expire(
+    identity: NodeIdentity, now_ns: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    second, offers = pki.make_ca(now_ns=now_ns), CertificateUpdates(identity)
+    named = [hash_of(each.certificate_pem) for each in (AUTHORITY, second)]
+    offers.install([der(second.certificate_pem)], named)
+
+    def is_taken(ca, lifetime_days: int) -> bool:
+        monkeypatch.setattr(pki, "NODE_LIFETIME", timedelta(days=lifetime_days))
+        issued = pki.replace_certificate(ca, identity.certificate_pem, 4, now_ns=time.time_ns())
+        return offers.install([der(issued)], named) == 1
+
+    assert is_taken(AUTHORITY, 1_000)
+    assert not is_taken(second, 1)
+    assert is_taken(second, 825)
+    assert not is_taken(AUTHORITY, 1_000)
+    monkeypatch.setattr("tallystick_node.admin.certificate_updates.NEWER_CA_PRECEDENCE_S", 0)
+    assert is_taken(AUTHORITY, 1_000)
 
 
 def test_forged_certificate_is_not_accepted_for_renewal(

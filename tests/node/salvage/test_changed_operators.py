@@ -60,7 +60,8 @@ def require_no_rollback_by_the_founder():
     Path("forged").write_text(encode_all([first, sign(later.encode(), backup.genesis, founder)]))
     run("audit archive --resume progress")
     assert "had left office" in attempt("audit archive --resume progress --restored forged")
-    assert isinstance(attempt("audit archive --from-epoch --restored forged"), str)
+    run("audit archive --from-epoch")
+    assert "later restore point" in attempt("audit archive --from-epoch --restored forged")
 
 
 @pytest.mark.usefixtures("empty_site")

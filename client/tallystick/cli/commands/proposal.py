@@ -9,6 +9,7 @@ from tallystick.cli.support.consequences import warn
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table
+from tallystick.cli.support.pending_votes import replaced_key_warnings
 from tallystick.cli.support.proposals import describe
 from tallystick.cli.support.providers import Providers
 from tallystick.errors import InvalidArgument
@@ -38,6 +39,7 @@ def list_orders(options: Options) -> None:
             )
             for order in waiting
         ]
+        warnings = [x for order in waiting for x in replaced_key_warnings(providers, order)]
     options.report(
         {
             "orders": [
@@ -51,9 +53,11 @@ def list_orders(options: Options) -> None:
                     "fingerprint": order.fingerprint,
                 }
                 for order, row in zip(waiting, rows, strict=True)
-            ]
+            ],
+            "warnings": warnings,
         },
         f"{counted(len(rows), 'proposal')} waiting for more signatures.",
+        [("warning", each) for each in warnings],
         table=Table(("proposal>", "what", "signed by", "missing>", "until", "fingerprint"), rows),
     )
 

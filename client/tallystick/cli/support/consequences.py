@@ -7,6 +7,8 @@ import typer
 
 from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.keyring import key_name
+from tallystick.cli.support.pending_votes import pending_warnings
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.proposals import describe
 from tallystick.cli.support.providers import Providers
 from tallystick.texts.escaping import for_terminal
@@ -52,6 +54,7 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
     if (count, quorum) != (len(powers.operators), powers.quorum):
         warnings += quorum_warnings(count, quorum)
     warnings += _genesis_warnings(providers, before, after, quorum)
+    warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
     for key in sorted(after.keys() - before.keys()):
         is_new = after[key] not in powers.operators
         vote = "a new vote" if is_new else f"the vote of {providers.label(after[key])}"

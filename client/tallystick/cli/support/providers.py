@@ -74,6 +74,8 @@ class Providers:
         node_keys |= {} if powers is None else powers.node_keys
         saved = try_read(lambda: read_proofs(opened.directory), [])
         proofs = [each for each in saved if each.ledger_key in node_keys.get(each.raft_id, ())]
+        if powers is not None:  # a node could name a decoy, so that its removal misses its operator
+            proofs = [x for x in proofs if x.operator(genesis) in powers.ever_in_office]
         proved = {each.raft_id: each.operator(genesis) for each in reversed(proofs)}
         hints = {} if powers is None else powers.joined_with
         hinted = {raft_id: each for raft_id, each in hints.items() if each not in proved.values()}
