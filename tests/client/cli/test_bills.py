@@ -193,3 +193,12 @@ def test_a_refund_after_a_full_payout_says_what_is_missing(run: Run, charged: st
     ran = run("refund", charged, "0.0001", "USD", "-k", "bob")
     assert "shop has 0.00 USD available, 0.0001 USD is needed" in ran.err
     assert "Keep a reserve" in ran.err
+
+
+@pytest.mark.usefixtures("charged")
+def test_a_bill_says_which_transfers_it_leaves_out(run: Run) -> None:
+    assert "Not included" not in run("bill", "-k", "bob").out
+    assert run("transfer", "till", "shop", "7", "USD").exit_code == 0
+    for customer in ((), ("till",)):
+        assert "Not included: 7.00 USD" in run("bill", *customer, "-k", "bob").out
+    assert "Not included" not in run("bill", "-k", "alice").out

@@ -357,7 +357,7 @@ def test_an_invented_voter_convinces_neither_a_final_backup_nor_an_outsider():
     decide("spare", "b", str(NODE))
     with running():  # a node directory that is not a copy
         for line in ("principal new alice", "unit new USD --issuer alice"):
-            run(f"{line} -p cluster")
+            run(f"{line} -p cluster -k d")
         run("account open alice --unit USD -p cluster")
         sequence = run("issue alice.usd 1 USD -p cluster")["receipt"]["sequence"]
         run(f"receipt alice.usd {sequence} --out paid.tlog-proof -p cluster")

@@ -3,6 +3,7 @@
 import atexit
 import gc
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import date
 from functools import cache
@@ -35,11 +36,11 @@ from tallystick.reading.posting import Side
 from tallystick.statements.bills import Bill, bills_from, purchases_from
 from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, by_name
-from tallystick.statements.reports import Selection, invoice_sums
+from tallystick.statements.reports import Dimension, EntryKind, Selection, invoice_sums, sums
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.timestamps import in_zone, parse_zone
-from tallystick_ledger.ids import AccountId
+from tallystick_ledger.ids import AccountId, UnitId, issuance_account
 
 app = typer.Typer(help="Show customers' charges for a month.")
 
@@ -97,6 +98,7 @@ def bill(
                 found, purchases, is_buyer = _read(
                     opened, kept, accounts, period, customer, by_model=options.as_json
                 )
+                transfers = "" if is_buyer else _transfers(opened, kept, accounts, period, customer)
         found = purchases if is_buyer else found
         names = Names.of(opened)
         texts = _model_and_meter_names(opened, found)
@@ -121,6 +123,8 @@ def bill(
             f" As a customer, you were charged {_format_total(purchases, 'total')}: "
             f"tallystick bill {own_name} --month {month}"
         )
+    if transfers:
+        summary += f" Not included: {transfers} that you received by transfers."
     table = _model_table(found, names, texts) if customer else _customer_table(found, names)
     options.print(Report({}, summary, table=table))
 
@@ -157,7 +161,7 @@ def _read(
 ) -> tuple[_Bills, _Bills, bool]:
     """Returns the sales, the purchases, and whether `customer` asks as a buyer."""
 
-    def sums(
+    def sums_of(
         of: list[AccountId], side: Side, sources: set[bytes] | None = None
     ) -> Iterator[tuple[Exported, Any]]:
         for each in iter_exports(opened, kept, of, period):
@@ -175,13 +179,35 @@ def _read(
     is_self = bool(customer) and customer in own_names
     wanted = set(paying) if is_self else _customer_accounts(opened, customer)
     sources = {each for each in (*wanted, *payers) if payers.get(each, each) in wanted}
-    found = bills_from(sums(accounts, Side.CREDIT, sources if customer else None), payers, own)
+    found = bills_from(sums_of(accounts, Side.CREDIT, sources if customer else None), payers, own)
     named = [each for each in paying if each in wanted]
     is_buyer = bool(named) and (is_self or not found)
-    purchases = purchases_from(sums(named or paying, Side.DEBIT)) if is_buyer or not found else {}
-    if is_buyer and not purchases and (sold := bills_from(sums(named, Side.CREDIT), payers, own)):
+    purchases = (
+        purchases_from(sums_of(named or paying, Side.DEBIT)) if is_buyer or not found else {}
+    )
+    if (
+        is_buyer
+        and not purchases
+        and (sold := bills_from(sums_of(named, Side.CREDIT), payers, own))
+    ):
         return sold, {}, False  # a seller named itself or its account
     return found, purchases, is_buyer
+
+
+def _transfers(
+    opened: Session, kept: Projection, accounts: list[AccountId], period: Period, customer: str
+) -> str:
+    """Returns the total that a customer, or all others, paid without a charge, or else ""."""
+    own_names = (opened.book.principal_name(opened.client.principal), opened.client.principal.hex())
+    is_named = customer not in {"", opened.client.signer.name, *own_names}
+    payers = _customer_accounts(opened, customer) if is_named else None
+    kinds, bounds = [EntryKind.TRANSFER], (period.from_ns, period.to_ns)
+    selection = Selection(accounts, *bounds, counterparties=payers, kinds=kinds)
+    totals, own = Counter[UnitId](), set[bytes | None](accounts)
+    for group, total in sums(kept, selection, Dimension.COUNTERPARTY).items():
+        if group.counterparty not in own and group.counterparty != issuance_account(group.unit):
+            totals[group.unit] += total.charged
+    return ", ".join(opened.format_amount(total, unit) for unit, total in totals.items())
 
 
 def _month_range(month: str) -> tuple[str, str]:
