@@ -150,6 +150,17 @@ wheel: $(TOOLS_STAMP)
 		2>build/auditwheel.log || { cat build/auditwheel.log >&2; exit 1; }
 	@ls "$(WHEELS)"/tallystick-*.whl
 
+# Adds the SDK's pure wheel, the source archive and checksums to the wheels in WHEELS.
+.PHONY: release
+release: $(TOOLS_STAMP)
+	@ls "$(WHEELS)"/tallystick-*-manylinux*.whl >/dev/null || { \
+		echo "First run: make wheel" >&2; exit 1; }
+	@rm -rf build
+	@TALLYSTICK_CORE=no $(BIN)/python -c 'import sys; from setuptools import build_meta; \
+		folder = sys.argv[1]; build_meta.build_sdist(folder); build_meta.build_wheel(folder)' \
+		"$(WHEELS)" >/dev/null
+	@cd "$(WHEELS)" && sha256sum tallystick-* | tee SHA256SUMS
+
 .PHONY: demo
 demo: build
 	@$(BIN)/tallystick demo

@@ -149,6 +149,8 @@ _FURTHER_INSTALLATIONS: Final = (
     "client/test_without_core.py::test_remaining_sdk_tests_pass_without_native_core",
     "project/test_install.py::*[git]",
     "project/test_install.py::*unpinned",
+    "project/test_install.py::test_the_released_sdk_wheel",
+    "project/test_portability.py::test_the_demo_runs",
     "project/test_litellm.py",
     "project/test_packaging.py",
 )

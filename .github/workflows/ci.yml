@@ -42,6 +42,40 @@ jobs:
           path: .build/reports
           include-hidden-files: true
 
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: make demo
+
+  windows-sdk:
+    runs-on: windows-2025
+    timeout-minutes: 20
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: pip install -c constraints.txt .
+      - name: Import the SDK, and create and read a key
+        working-directory: ${{ runner.temp }}
+        run: |
+          python -c 'from tallystick import AsyncClient, Client'
+          tallystick key new a.key
+          tallystick key show a.key
+
   containers:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

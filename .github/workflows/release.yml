@@ -52,3 +52,31 @@ jobs:
         with:
           name: image
           path: tallystick-image.tar.gz
+
+  publish:
+    needs: [wheels, image]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: wheel-*
+          merge-multiple: true
+          path: dist
+      - run: make release
+      - name: Publish the files with the version's section of the changelog
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          awk -v title="## ${GITHUB_REF_NAME#v}" '/^## /{on = $0 == title; next} on' CHANGELOG.md \
+            > "$RUNNER_TEMP/notes.md"
+          test -s "$RUNNER_TEMP/notes.md"
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file "$RUNNER_TEMP/notes.md" dist/*

@@ -31,6 +31,7 @@ from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY
+from tallystick_node.portability import process_identity
 from tallystick_node.process_setup import launch_environment
 from tallystick_proto.v1 import ledger_pb2
 
@@ -47,8 +48,6 @@ STOP_TIMEOUT_S: Final = 30.0
 # A node with a long log to replay can take longer than this.
 START_TIMEOUT_S: Final = 10.0
 START_TOLERANCE_S: Final = 1.0
-# index of starttime in /proc/PID/stat, counted after the name: field 22 in proc(5)
-_START_TICKS: Final = 19
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,22 +75,9 @@ def _is_same(process: psutil.Process, noted: dict[str, float | str]) -> bool:
     """Returns whether a process is the one that the PID file recorded, and not a later process that
     reused the PID.
     """
-    if "start" in noted:
-        return _process_identity(process.pid) == noted["start"]
+    if noted.get("start"):
+        return process_identity(process.pid) == noted["start"]
     return abs(process.create_time() - float(noted["started"])) < START_TOLERANCE_S
-
-
-def _process_identity(pid: int) -> str:
-    """Returns a process's boot ID and start time, which together identify it.
-
-    Unlike a wall-clock time, this is not affected by clock changes.
-
-    Raises:
-        FileNotFoundError: The process does not exist.
-    """
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    return f"{boot}/{fields[_START_TICKS]}"
 
 
 def start_node(
@@ -124,7 +110,7 @@ def start_node(
         )
     try:
         started = psutil.Process(process.pid).create_time()
-        noted = {"pid": process.pid, "started": started, "start": _process_identity(process.pid)}
+        noted = {"pid": process.pid, "started": started, "start": process_identity(process.pid)}
         _write_pid_file(directory / PID_FILE, json.dumps(noted), process)
     except BaseException:
         process.kill()  # without a PID file, the process would be orphaned

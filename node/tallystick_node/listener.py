@@ -9,6 +9,7 @@ from typing import Final
 import structlog
 
 from tallystick_node.limits import BACKLOG, CONNECTIONS_AT_ONCE, PEER_HANDSHAKE_TIMEOUT_MS
+from tallystick_node.portability import defer_accept
 
 _log = structlog.get_logger(__name__)
 
@@ -39,7 +40,7 @@ class Listener:
         self._listening = listen(address)
         for each in self._listening:
             if not self._waits_for_data:
-                each.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 0)
+                defer_accept(each, 0)
             self._start_accepting(each)
         port: int = self._listening[0].getsockname()[1]
         return port
@@ -105,6 +106,5 @@ def _bind_socket(
         where, family=family, backlog=BACKLOG, dualstack_ipv6=dualstack_ipv6
     )
     made.setblocking(False)
-    if hasattr(socket, "TCP_DEFER_ACCEPT"):
-        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, _SPEAKS_WITHIN_S)
+    defer_accept(made, _SPEAKS_WITHIN_S)
     return made

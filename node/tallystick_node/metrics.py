@@ -10,17 +10,21 @@ import socket
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from itertools import accumulate
+from socketserver import ThreadingMixIn
+from threading import Thread
 from typing import Final
-from wsgiref.types import StartResponse, WSGIEnvironment
+from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 import grpc
-from prometheus_client import CollectorRegistry, Counter, Gauge, make_wsgi_app, start_http_server
+from prometheus_client import CollectorRegistry, Counter, Gauge, make_wsgi_app
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_node.errors import AddressTakenError, StartRefusedError
+from tallystick_node.listener import listen
 
 _NOT_OURS: Final = frozenset({errno.EADDRINUSE, errno.EADDRNOTAVAIL})
 # From 50 µs (a small verification) to 10 s (a disk in trouble).
@@ -284,9 +288,7 @@ def serve_metrics(
     """
     host, _, port = address.rpartition(":")
     try:
-        server, thread = start_http_server(
-            int(port), host.strip("[]") or "127.0.0.1", registry=metrics.registry
-        )
+        sockets = listen(f"{host or '127.0.0.1'}:{port}")
     except OSError as error:
         if error.errno in _NOT_OURS or isinstance(error, socket.gaierror):
             raise AddressTakenError("listen_metrics", address) from error
@@ -305,11 +307,34 @@ def serve_metrics(
         start_response(status, [("Content-Type", "text/plain; charset=utf-8")])
         return [f"not ready: {reason}\n".encode() if reason else b"ready\n"]
 
-    server.set_app(route)
+    servers = [_MetricsServer(each, route) for each in sockets]
+    threads = [Thread(target=each.serve_forever, daemon=True) for each in servers]
+    for thread in threads:
+        thread.start()
 
     def stop() -> None:
-        server.shutdown()
-        server.server_close()
-        thread.join()
+        for server, thread in zip(servers, threads, strict=True):
+            server.shutdown()
+            server.server_close()
+            thread.join()
 
     return stop
+
+
+class _SilentHandler(WSGIRequestHandler):
+    def log_message(self, *_: object) -> None:
+        """Keeps each scrape out of the node's log."""
+
+
+class _MetricsServer(ThreadingMixIn, WSGIServer):
+    """Serves on a socket of the node's own listener, which takes IPv6 on 0.0.0.0 too."""
+
+    daemon_threads = True
+
+    def __init__(self, listening: socket.socket, application: WSGIApplication) -> None:
+        self.address_family = listening.family
+        super().__init__(listening.getsockname(), _SilentHandler, bind_and_activate=False)
+        self.socket.close()
+        self.socket, (self.server_name, self.server_port) = listening, listening.getsockname()[:2]
+        self.setup_environ()
+        self.set_app(application)

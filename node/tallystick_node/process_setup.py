@@ -22,6 +22,7 @@ from typing import Final
 
 from tallystick_node.errors import StartRefusedError
 from tallystick_node.limits import FEWEST_FILES, MAX_CLIENT_LINKS, MAX_CONNECTIONS, OWN_FILES
+from tallystick_node.portability import usable_processor_count
 
 OWN_GROUPS_FILE: Final = Path("/proc/self/cgroup")
 GROUPS_DIRECTORY: Final = Path("/sys/fs/cgroup")
@@ -57,7 +58,7 @@ def reexec_process() -> None:
 def processor_count() -> int:
     """Returns the number of usable CPUs, given CPU affinity and cgroup quotas."""
     quotas = [math.ceil(quota) for group in _control_groups() if (quota := _cpu_quota(group)) > 0]
-    return min([len(os.sched_getaffinity(0)), *quotas])
+    return min([usable_processor_count(), *quotas])
 
 
 def _control_groups() -> Iterator[Path]:

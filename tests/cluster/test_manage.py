@@ -180,7 +180,7 @@ def test_node_process_is_found_after_a_system_clock_change(
     started = psutil.Process(pid).create_time()
     noted: dict[str, object] = {"pid": pid, "started": started}
     if has_start:  # an hour ago, by the clock at the time
-        noted |= {"started": started - 3600, "start": manage._process_identity(pid)}
+        noted |= {"started": started - 3600, "start": manage.process_identity(pid)}
     (cluster.node_directory(1) / PID_FILE).write_text(json.dumps(noted))
     process = process_of(cluster, 1)
     (cluster.node_directory(1) / PID_FILE).unlink()  # so that this process is not stopped

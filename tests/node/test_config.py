@@ -3,10 +3,12 @@
 import errno
 import os
 import resource
+import socket
 import sys
+from contextlib import closing
 from dataclasses import replace
+from http.client import HTTPConnection
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from tests.client.fake_node import make_genesis
@@ -17,6 +19,7 @@ from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
 from tallystick_node.fair_queue import ConnectionTable
+from tallystick_node.listener import listen
 from tallystick_node.process_setup import (
     LAUNCH_ENV,
     launch_environment,
@@ -324,14 +327,27 @@ def test_metrics_server_binds_configured_address(
     monkeypatch: pytest.MonkeyPatch, address: str, host: str
 ) -> None:
     asked = []
-
-    def start(port: int, addr: str, **_: object) -> tuple[object, None]:
-        asked.append((addr, port))
-        return SimpleNamespace(set_app=lambda _: None), None
-
-    monkeypatch.setattr(metrics, "start_http_server", start)
+    monkeypatch.setattr(metrics, "listen", lambda where: asked.append(where) or [])
     metrics.serve_metrics(metrics.NodeMetrics(), address, str)
-    assert asked == [(host, 7601)]
+    assert [each.replace("[", "").replace("]", "") for each in asked] == [f"{host}:7601"]
+
+
+def test_the_metrics_port_on_any_address_takes_ipv4_and_ipv6(monkeypatch) -> None:
+    opened = []
+
+    def listen_and_note(address: str) -> list[socket.socket]:
+        opened.extend(listen(address))
+        return opened
+
+    monkeypatch.setattr(metrics, "listen", listen_and_note)
+    stop = metrics.serve_metrics(metrics.NodeMetrics(), "0.0.0.0:0", str)
+    try:
+        assert (opened[0].family == socket.AF_INET6) is socket.has_dualstack_ipv6()
+        with closing(HTTPConnection("127.0.0.1", opened[0].getsockname()[1])) as http:
+            http.request("GET", "/ready")
+            assert http.getresponse().read() == b"ready\n"
+    finally:
+        stop()
 
 
 @pytest.mark.parametrize(
@@ -344,7 +360,7 @@ def test_metrics_bind_error_reports_address_and_cause(
     def start(*_: object, **__: object) -> None:
         raise OSError(number, os.strerror(number))
 
-    monkeypatch.setattr(metrics, "start_http_server", start)
+    monkeypatch.setattr(metrics, "listen", start)
     with pytest.raises(StartRefusedError, match=rf"127\.0\.0\.1:7601 \(listen_metrics\): {said}"):
         metrics.serve_metrics(metrics.NodeMetrics(), "127.0.0.1:7601", str)
 

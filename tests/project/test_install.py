@@ -24,6 +24,7 @@ import pytest
 from packaging.requirements import Requirement
 from tests.cluster.nodes import until
 from tests.gateway.processes import ledger
+from tests.gateway.upstreams.small_tokenizer import write_tokenizer
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
 
@@ -219,3 +220,42 @@ def test_the_unpinned_sdk_pays_on_the_newest_python(
 
 def test_the_demo_runs(place: Place) -> None:
     assert "exactly once" in place.run("tallystick", "demo")
+
+
+COUNT_TOKENS = """
+from pathlib import Path
+from tallystick_gateway.upstreams.tokenizer import Tokenizer
+count = Tokenizer.load(".", Path()).count_one
+print(count("hello" * 9), count("<|im_end|>"), count("<|im_end|>", special_as_text=True))
+"""
+
+
+def test_the_tokenizers_extra_counts_tokens(place: Place) -> None:
+    """The oldest version has the interface that vLLM and transformers require."""
+    write_tokenizer(place.directory)
+    if "tokenizers" in place.extras:
+        assert place.run("python", "-c", COUNT_TOKENS).split() == ["9", "1", "10"]
+    else:
+        with pytest.raises(AssertionError, match="needs tokenizers, which is not installed"):
+            place.run("python", "-c", COUNT_TOKENS)
+
+
+def test_the_released_sdk_wheel_pays_without_a_compiler(
+    repository_root: Path, tmp_path: Path, wheel: Path
+) -> None:
+    made, files = Place(tmp_path, repository_root), shutil.copytree(wheel.parent, tmp_path / "dist")
+    made.run("make", "-C", str(repository_root), "release", f"WHEELS={files}")
+    checked = made.run("sh", "-c", "cd dist && sha256sum --check SHA256SUMS")
+    assert len(checked.splitlines()) == len([*files.iterdir()]) - 1 == 3
+    venv.create(tmp_path / "environment")
+    (pure,) = files.glob("*-py3-none-any.whl")
+    made.run(*made.pip, "install", "-q", "--no-compile", "--only-binary=:all:", str(pure))
+    nodes = str(Path(sys.executable).with_name("tallystick"))
+    made.run(nodes, "cluster", "up", "--dir", "my-cluster", "--nodes", "1")
+    try:
+        (example,) = re.findall(
+            r"```python\n(.*?)```", (repository_root / "README.md").read_text(), re.DOTALL
+        )
+        assert made.run("python", "-c", example).split()[1:] == ["7250", "2750"]
+    finally:
+        made.run(nodes, "cluster", "down", "--dir", "my-cluster")

@@ -1,9 +1,13 @@
 """The product works without the functions that some builds of Python lack."""
 
 import os
+import re
 import subprocess
 import sys
 import time
+from pathlib import Path
+
+import pytest
 
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.peers.certificates import TlsContexts
@@ -39,3 +43,38 @@ def test_a_node_loads_its_certificate_without_memfd_or_a_temporary_folder(tmp_pa
     monkeypatch.delattr(os, "memfd_create", raising=False)
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
     assert TlsContexts(NodeIdentity.load(layout.node_directory(1), 1)).for_clients().get_ca_certs()
+
+
+# Every Python process of the test loads this, as `sitecustomize`.
+AS_ON_MACOS = """
+import os, pathlib, socket
+del os.sched_getaffinity, os.posix_fallocate, os.posix_fadvise, os.POSIX_FADV_DONTNEED, os.fdatasync
+del socket.TCP_USER_TIMEOUT, socket.TCP_KEEPIDLE, socket.TCP_DEFER_ACCEPT
+
+def hiding_proc(method):
+    def call(path, *arguments, **keywords):
+        return method(pathlib.Path(str(path).replace("/proc", "/none", 1)), *arguments, **keywords)
+    return call
+
+pathlib.Path.stat, pathlib.Path.open = map(hiding_proc, (pathlib.Path.stat, pathlib.Path.open))
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.cluster
+def test_the_demo_runs_without_the_calls_that_only_linux_has(tmp_path):
+    (tmp_path / "sitecustomize.py").write_text(AS_ON_MACOS)
+    variables = os.environ | {"PYTHONPATH": str(tmp_path)}
+    is_hidden = "import os, pathlib; assert not pathlib.Path('/proc').exists()"
+    subprocess.run([sys.executable, "-c", is_hidden], env=variables, check=True)
+    demo = [Path(sys.executable).with_name("tallystick"), "demo", "--requests", "200"]
+    subprocess.run(demo, cwd=tmp_path, env=variables, check=True)
+
+
+def test_only_one_module_of_the_node_has_calls_that_macos_lacks(repository_root):
+    linux_only = re.compile(r"os\.(sched_getaffinity|posix_fa|fdatasync)|socket\.TCP_(USER|DEFER)")
+    folders = (repository_root / each for each in ("node", "admin", "cluster", "gateway", "client"))
+    files = (file for folder in folders for file in folder.rglob("*.py"))
+    assert [each.name for each in files if linux_only.search(each.read_text())] == [
+        "portability.py"
+    ]

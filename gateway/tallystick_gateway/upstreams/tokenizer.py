@@ -5,28 +5,27 @@ Encoding runs in a thread, so it keeps no other call waiting.
 
 import asyncio
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self
+from typing import Any, Final, Self, TypeAlias
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.upstreams.chat_template import ChatTemplate
 
-if TYPE_CHECKING:
-    from tokenizers import CompiledTokenizer
-
 _FILE: Final = "tokenizer.json"
 _PATH_PREFIXES: Final = ("/", ".", "~")
+# Counts a text's tokens. The flag says whether the names of special tokens count as text.
+_Count: TypeAlias = Callable[[str, bool], int]
 
 
 class Tokenizer:
-    def __init__(self, encoder: "CompiledTokenizer", template: ChatTemplate | None) -> None:
+    def __init__(self, count: _Count, template: ChatTemplate | None) -> None:
         self._template = template
-        self._encoder = encoder
+        self._count = count
 
     @classmethod
     def load(cls, name: str, home: Path) -> Self:
@@ -35,7 +34,7 @@ class Tokenizer:
         `name` is a folder with `tokenizer.json`, relative to `home`, or a model on huggingface.co.
 
         Raises:
-            ConfigurationError: It cannot be loaded, or `tokenizers` is missing or too old.
+            ConfigurationError: It cannot be loaded, or `tokenizers` is missing.
         """
         # Otherwise the download describes this machine's software. It is read at the first import.
         os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
@@ -44,23 +43,19 @@ class Tokenizer:
         except ModuleNotFoundError as error:
             raise ConfigurationError(
                 f"The tokenizer {name} needs {error.name}, which is not installed.",
-                advice="Run: pip install 'tokenizers>=1'",
+                advice="Run: pip install tokenizers",
             ) from error
-        if tokenizers.__version__.startswith("0."):
-            raise ConfigurationError(
-                f"The tokenizer {name} needs tokenizers>=1, not {tokenizers.__version__}.",
-                advice="Upgrade the package. With LiteLLM, which pins an older version, remove the "
-                "`tokenizer` setting instead.",
-            )
         folder = home / Path(name).expanduser()
         try:
             if folder.is_dir() or name.startswith(_PATH_PREFIXES):
-                encoder = tokenizers.Tokenizer.from_file(folder / _FILE).compile()
-                return cls(encoder, ChatTemplate.load(name, lambda file: folder / file))
-            encoder = tokenizers.Tokenizer.from_pretrained(name).compile()
+                count = _counter(tokenizers.Tokenizer.from_file(str(folder / _FILE)))
+                return cls(count, ChatTemplate.load(name, lambda file: folder / file))
+            count = _counter(tokenizers.Tokenizer.from_pretrained(name))
             download = partial(import_module("huggingface_hub").hf_hub_download, name)
-            return cls(encoder, ChatTemplate.load(name, download))
-        except (OSError, ValueError) as error:
+            return cls(count, ChatTemplate.load(name, download))
+        except ConfigurationError:
+            raise
+        except Exception as error:  # which is what tokenizers raises before version 1
             reason = str(error.__cause__ or error).partition("\n")[0].rstrip(".")
             raise ConfigurationError(
                 f"The tokenizer {name} cannot be loaded: {reason}.",
@@ -94,11 +89,21 @@ class Tokenizer:
         """Like `count`, but it blocks."""
         # JSON allows unpaired surrogates, which reach the model as replacement characters.
         valid = text.encode("utf-8", "surrogatepass").decode("utf-8", "replace")
-        tokens = self._encoder.encode(
-            valid,
-            add_special_tokens=False,
-            encode_special_tokens=special_as_text,
-            padding=None,
-            truncation=None,
+        return self._count(valid, special_as_text)
+
+
+def _counter(loaded: Any) -> _Count:  # noqa: ANN401 - the class differs between versions
+    """Supports tokenizers before version 1 too, which vLLM, transformers and LiteLLM require."""
+    if hasattr(loaded, "compile"):
+        encode = partial(
+            loaded.compile().encode, add_special_tokens=False, padding=None, truncation=None
         )
-        return len(tokens)
+        return lambda text, as_text: len(encode(text, encode_special_tokens=as_text))
+    loaded.no_padding()
+    loaded.no_truncation()
+    encoders = {False: loaded, True: type(loaded).from_str(loaded.to_str())}
+    encoders[True].encode_special_tokens = True
+    # Only the functions for batches release the GIL.
+    return lambda text, as_text: len(
+        encoders[as_text].encode_batch_fast([text], add_special_tokens=False)[0]
+    )

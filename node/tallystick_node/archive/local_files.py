@@ -25,6 +25,7 @@ from tallystick_node.limits import (
     READ_CHUNK_BYTES,
 )
 from tallystick_node.object_store.storage import DirectoryStorage, Storage, StorageError
+from tallystick_node.portability import evict_from_page_cache
 
 _T = TypeVar("_T")
 _FOLDER: Final = "epochs"
@@ -183,6 +184,6 @@ class EpochFiles:
 
     def _verify(self, path: str, name: bytes, rest: Rest) -> None:
         with suppress(OSError), self._local.open(path) as file:  # the cache would hide a bad disk
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            evict_from_page_cache(file.fileno())
         for _ in TableFile(self._local.read_range, path, name).scrub():
             rest()

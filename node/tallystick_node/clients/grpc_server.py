@@ -51,6 +51,7 @@ from tallystick_node.limits import (
     RETRY_AFTER_MS,
 )
 from tallystick_node.listener import Listener
+from tallystick_node.portability import set_user_timeout
 from tallystick_node.process_setup import max_client_connections
 from tallystick_node.writing.responses import reject_message
 from tallystick_proto.transport.wire import SUBMIT_METHOD, WireError
@@ -169,7 +170,7 @@ class ClientServer:
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 # Ends a connection whose client takes no data, which a ping could not overtake.
                 timeout_ms = self._limits.keepalive_timeout // timedelta(milliseconds=1)
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+                set_user_timeout(connection, timeout_ms)
                 self._commands().adopt(connection, name, self._certificate())
                 self._connection_count += 1
 

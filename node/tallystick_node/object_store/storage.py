@@ -13,6 +13,7 @@ from typing import IO, Final, Protocol
 
 from tallystick_node.directory_sync import owner_only_opener, replace_file, sync_directory
 from tallystick_node.errors import NodeError
+from tallystick_node.portability import evict_from_page_cache
 
 CONTENTS_FILE: Final = "backup.json"
 # Limits the file size, because every run rereads the last file.
@@ -124,7 +125,7 @@ class DirectoryStorage:
         file.flush()
         os.fsync(file.fileno())
         # The caller verifies the file next, which must read the disk instead of the page cache.
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        evict_from_page_cache(file.fileno())
         sync_directory((self.path / name).parent)
         sync_directory(self.path)
 

@@ -35,6 +35,7 @@ from tallystick_node.peers.identity import (
     NodeIdentity,
     transport_identity,
 )
+from tallystick_node.portability import descriptor_path
 
 _DAY_S: Final = 86_400
 _RENEW: Final = "renew it with `tallystick node renew`"
@@ -195,7 +196,7 @@ def _as_file(content: bytes) -> Iterator[str]:
         with os.fdopen(writing, "wb") as pipe:
             os.set_blocking(writing, False)  # more than the pipe's 64 KiB raises OSError
             pipe.write(content)
-        yield f"/proc/self/fd/{reading}"
+        yield descriptor_path(reading)
     finally:
         os.close(reading)
 

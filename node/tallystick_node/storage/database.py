@@ -78,6 +78,7 @@ from tallystick_node.limits import (
     MAX_WAL_BYTES,
     TABLE_WRITE_BUFFER_BYTES,
 )
+from tallystick_node.portability import evict_from_page_cache
 from tallystick_node.process_setup import raise_file_limit
 from tallystick_node.storage.indexes import Index, must_rebuild, schedule_rebuild
 from tallystick_node.storage.row_encoding import index_key
@@ -209,7 +210,7 @@ class Database:
             with suppress(OSError), path.open("rb", buffering=0) as file:  # RocksDB may delete it
                 size = os.fstat(file.fileno()).st_size - _CACHED_END_BYTES
                 if size > 0:
-                    os.posix_fadvise(file.fileno(), 0, size, os.POSIX_FADV_DONTNEED)
+                    evict_from_page_cache(file.fileno(), size)
 
     def is_flushing(self) -> bool:
         """Returns whether RocksDB is flushing a memtable, which may slow down a sync."""

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick_node.limits import MARGIN_SHARE, MAX_MARGIN_BYTES, RESERVE_STEP_BYTES
+from tallystick_node.portability import preallocate
 
 RESERVE_FILE: Final = "RESERVE"
 _LOW_MARGINS: Final = 3
@@ -81,7 +82,7 @@ class DiskSpace:
             return
         # If the file system cannot preallocate, run without a reserve.
         with contextlib.suppress(OSError), path.open("ab") as file:
-            os.posix_fallocate(file.fileno(), 0, wanted)
+            preallocate(file.fileno(), wanted)
 
     def reserve_bytes(self) -> int:
         """Returns the size of the reserve file, or 0 if there is none."""

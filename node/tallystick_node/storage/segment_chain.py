@@ -13,7 +13,6 @@ Startup reads only the `sealed` row, however many segments exist. In the default
 | `segment` ‖ first index (8, big-endian) | the segment's hash (32) |
 """
 
-import os
 import struct
 import threading
 from bisect import bisect_right
@@ -27,6 +26,7 @@ from typing import Final, NamedTuple, Self, TypeVar
 from rocksdict import WriteBatch
 
 from tallystick_node.errors import DamagedLogError, DamagedSegmentError
+from tallystick_node.portability import evict_from_page_cache
 from tallystick_node.storage.damage_reports import DamageReports
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.row_encoding import (
@@ -273,7 +273,7 @@ class SealedLog:
         """Opens a segment after evicting it from the page cache, which would hide a bad disk."""
         path = self._path(named)
         with suppress(OSError), path.open("rb") as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            evict_from_page_cache(file.fileno())
         return Segment.open(path)
 
     def _list_segments(self, low: int) -> list[_SegmentRef]:

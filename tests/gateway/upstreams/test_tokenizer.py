@@ -10,7 +10,8 @@ from typing import Any
 import openai
 import pytest
 from tests.gateway.conftest import INPUT, Place
-from tokenizers import Tokenizer, Truncation, models
+from tests.gateway.upstreams.small_tokenizer import write_tokenizer
+from tokenizers import Tokenizer
 
 from tallystick import ConfigurationError
 from tallystick_gateway import Gateway, limits
@@ -45,16 +46,8 @@ CHATS: list[dict[str, Any]] = [
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    """A tokenizer with 256 byte tokens and `hello`, configured to truncate prompts."""
-    letters = [chr(code) for code in (*range(33, 127), *range(161, 173), *range(174, 324))]
-    merges = [("h", "e"), ("he", "l"), ("hel", "l"), ("hell", "o")]
-    texts = [*letters, *("".join(pair) for pair in merges)]
-    vocabulary = {text: number for number, text in enumerate(texts)}
-    made = Tokenizer(models.BPE(vocabulary, merges, byte_level=True))
-    made.add_special_tokens(["<|im_start|>", "<|im_end|>"])
-    made.truncation = Truncation(5)
     (tmp_path / "m").mkdir()
-    made.save(tmp_path / "m" / "tokenizer.json")
+    write_tokenizer(tmp_path / "m")
     return tmp_path / "m"
 
 

@@ -108,16 +108,7 @@ def bill(
         data = {"month": month, "time_zone": zone, "view": view, "bills": bills}
         options.report(data | {"providers": _providers_json(found, names, texts)}, "")
         return
-    title = f"{customer or 'all customers'}, {month}, {zone}"
-    summary = f"{title}: {_format_total(found, 'total') or 'nothing'}."
-    if customer and not (found or is_buyer):
-        summary = (
-            f"{title}: no charges by your accounts. This key cannot see what {customer} paid other "
-            "sellers, such as a hub's providers: use the console's invoice, or the customer's key."
-        )
-    if estimates := sum(each.estimates for each in found.values()):
-        amount = _format_total(found, "estimated")
-        summary += f" Includes {counted(estimates, 'estimated charge')} ({amount})."
+    summary = _summary(found, customer, f"{month}, {zone}", is_buyer=is_buyer)
     if purchases and not is_buyer:
         summary += (
             f" As a customer, you were charged {_format_total(purchases, 'total')}: "
@@ -127,6 +118,20 @@ def bill(
         summary += f" Not included: {transfers} that you received by transfers."
     table = _model_table(found, names, texts) if customer else _customer_table(found, names)
     options.print(Report({}, summary, table=table))
+
+
+def _summary(found: _Bills, customer: str, period: str, *, is_buyer: bool) -> str:
+    title = f"{customer or 'all customers'}, {period}"
+    summary = f"{title}: {_format_total(found, 'total') or 'nothing'}."
+    if customer and not (found or is_buyer):
+        summary = (
+            f"{title}: no charges by your accounts. This key cannot see what {customer} paid other "
+            "sellers, such as a hub's providers: use the console's invoice, or the customer's key."
+        )
+    if estimates := sum(each.estimates for each in found.values()):
+        amount = _format_total(found, "estimated")
+        summary += f" Includes {counted(estimates, 'estimated charge')} ({amount})."
+    return summary
 
 
 def _model_and_meter_names(opened: Session, bills: _Bills) -> dict[bytes, str]:

@@ -207,6 +207,18 @@ def transfer(
             advice="--at-most, --via, --held-days, --wait-s, --out and --dry-run are for payees "
             "such as provider@north.",
         )
+    _transfer_here(options, (payer, payee), amount, reference, unique=unique)
+
+
+def _transfer_here(
+    options: AmountOptions,
+    accounts: tuple[str, str],
+    amount: Sequence[str],
+    reference: str,
+    *,
+    unique: bool,
+) -> None:
+    payer, payee = accounts
     with options.session(sends=True, owner=payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         parsed = opened.amount(amount, debit)
