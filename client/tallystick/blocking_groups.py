@@ -225,6 +225,7 @@ class BlockingProofs(Blocking[Proofs]):
     receipt = waits(Proofs.receipt)
     labeled = waits(Proofs.labeled)
     checkpoint = waits(Proofs.checkpoint)
+    consistency = waits(Proofs.consistency)
     restorations = waits(Proofs.restorations)
     members = waits(Proofs.members)
     authorities = waits(Proofs.authorities)

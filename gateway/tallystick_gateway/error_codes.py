@@ -54,6 +54,7 @@ CALL_ERRORS: Final = {
     (404, "model_not_found"): "The gateway does not sell the model.",
     (404, "unsupported_endpoint"): "The model's server lacks this API.",
     (404, "call_not_found"): "The API key has no call with this receipt.",
+    (404, "payment_not_found"): "The customer has no top-up or debit with this receipt.",
     (404, "unknown_url"): "The path is unknown, or the admin API is off because it has no token.",
     (405, "method_not_allowed"): "The path does not accept this HTTP method.",
     (408, "request_timeout"): "The body took more than 60 s to arrive.",

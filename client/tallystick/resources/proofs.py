@@ -43,6 +43,7 @@ from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.consistency import ConsistencyProof
 from tallystick_ledger.proofs.labels import Bundle, Labels
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
@@ -215,6 +216,43 @@ class Proofs(Resource):
                 await self._raise_if_restored(since, old, answer, within_s)
             await self._raise_fork(since, old, within_s)
         return await self._collect_signatures(note, history, quorum, within_s)
+
+    async def consistency(
+        self,
+        old_size: int,
+        size: int | None = None,
+        *,
+        quorum: int | None = None,
+        deadline_s: float | None = None,
+    ) -> ConsistencyProof:
+        """Returns a proof with which a third party can compare receipts or checkpoints offline.
+
+        Save it as text with `proof.encode()`, for `tallystick verify --consistency`.
+
+        Args:
+            old_size: The log size in the earlier checkpoint.
+            size: The log size in the later checkpoint. Defaults to the latest.
+            quorum: The number of node signatures required. Defaults to all members at that time.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            InvalidArgument: The log is shorter, or has never had `size` envelopes.
+            ConnectionFailed: No node responded, or fewer than `quorum` signed.
+            LedgerForked: Two nodes signed different histories.
+            ProtocolError: A node's checkpoint failed verification.
+            ConfigurationError: The client was not given the genesis.
+        """
+        latest = Checkpoint.parse((await self.checkpoint(quorum=1, deadline_s=deadline_s)).text)
+        size = latest.size if size is None else size
+        if not 0 < old_size <= size <= latest.size:
+            raise InvalidArgument(
+                f"Invalid log sizes: {old_size} and {size}. The log has {latest.size} envelopes."
+            )
+        history, within_s = self._connection.members.history, self._connection.within_s(deadline_s)
+        request = ledger_pb2.GetCheckpointRequest(size=size, old_size=old_size)
+        answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+        note = await self._collect_signatures(_read(answer, history)[0], history, quorum, within_s)
+        return ConsistencyProof(old_size, _hashes(answer.consistency), note)
 
     async def restorations(
         self, *, quorum: int = 1, deadline_s: float | None = None
@@ -548,12 +586,15 @@ def _verify_note(note: Note, history: History) -> Checkpoint:
         raise InvalidArgument(f"The earlier checkpoint failed verification: {error}.") from error
 
 
+def _hashes(proof: bytes) -> tuple[bytes, ...]:
+    return tuple(proof[at : at + HASH_BYTES] for at in range(0, len(proof), HASH_BYTES))
+
+
 def _extends(new: Checkpoint, old: Checkpoint, proof: bytes) -> bool:
     if not old.size:
         return True  # every tree extends the empty tree
-    steps = [proof[at : at + HASH_BYTES] for at in range(0, len(proof), HASH_BYTES)]
     try:
-        merkle.verify_consistency(old.size, old.root, new.size, new.root, steps)
+        merkle.verify_consistency(old.size, old.root, new.size, new.root, _hashes(proof))
     except ProofError:
         return False
     return True

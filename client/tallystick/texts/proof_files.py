@@ -6,10 +6,12 @@ em dash. This is safe, because the signatures are still verified.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
 from tallystick_ledger.config.text_files import decode_text, strip_lines
+from tallystick_ledger.governance import restore
+from tallystick_ledger.proofs.signed_notes import Note
 
 _T = TypeVar("_T")
 _QUOTED: Final = re.compile(r"^> ?", re.MULTILINE)
@@ -25,6 +27,11 @@ def parse_sent(data: bytes, parse: Callable[[str], _T]) -> _T:
         ProofError: The text is invalid even after cleanup.
     """
     return parse(restored(decode_text(data)))
+
+
+def encode_decisions(decisions: Sequence[Note]) -> str:
+    """Returns restore decisions as a file for `tallystick verify --restored`."""
+    return restore.encode_all(decisions)
 
 
 def restored(text: str) -> str:

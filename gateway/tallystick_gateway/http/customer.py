@@ -1,7 +1,8 @@
-"""What a customer can read with only its API key: `/v1/balance`, `/v1/calls`, and receipts."""
+"""What a customer can read with only its API key: its balance, calls, payments and proofs."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Final
 
 from tallystick import (
@@ -9,19 +10,25 @@ from tallystick import (
     AsyncClient,
     CaptureSource,
     ConnectionFailed,
+    InvalidArgument,
     LimitRow,
     TallystickError,
 )
+from tallystick.texts.proof_files import encode_decisions
 from tallystick_gateway import limits, refusals
+from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import Payer, read_limits, read_mandate
 from tallystick_gateway.calls.authenticate import Authenticator
 from tallystick_gateway.customers.call_history import Call, CallHistory, history_views
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.customers.payment_list import Payment, payments_of
+from tallystick_gateway.errors import ApiError, DatabaseUnavailable, invalid_request
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
+from tallystick_gateway.store.async_database import AsyncDatabase
+from tallystick_gateway.store.members import MAIN
 
 _NS_PER_S: Final = 1_000_000_000
 
@@ -34,12 +41,14 @@ class CustomerApi:
         providers: ProviderRegistry,
         amounts: AmountFormat,
         slots: CallSlots,
+        database: AsyncDatabase,
     ) -> None:
         self._authenticator = authenticator
         self._client = client
         self._providers = providers
         self._amounts = amounts
         self._slots = slots
+        self._database = database
         self._history = CallHistory(client)
         self._reads = RateLimit(limits.MAX_READS_PER_MINUTE)
 
@@ -55,20 +64,79 @@ class CustomerApi:
     async def receipt(self, exchange: Exchange, sequence: str) -> None:
         async with self._payer(exchange) as payer:
             receipt = await self._receipt(payer, int(sequence))
-            headers = {
-                "content-type": "text/plain; charset=utf-8",
-                "content-disposition": f'attachment; filename="{int(sequence)}.tlog-proof"',
-            }
-            await exchange.responder.json(200, receipt.encode(), headers)
+            await _send_file(exchange, f"{int(sequence)}.tlog-proof", receipt)
+
+    async def payments(self, exchange: Exchange) -> None:
+        async with self._payer(exchange, must_lead=True) as payer:
+            size = exchange.number("limit", 20, 100)
+            before = exchange.number("cursor", 2**63, 2**63)
+            found = [each for each in await self._payments(payer) if each.sequence < before]
+            data = [
+                {
+                    "receipt": each.sequence,
+                    "kind": each.kind,
+                    "created": each.created_at_ns // _NS_PER_S,
+                    "amount": self._amounts.decimal(each.amount),
+                    "unit": self._amounts.symbol,
+                }
+                for each in found[:size]
+            ]
+            cursor = str(found[size - 1].sequence) if found[size:] else None
+            page = {"object": "list", "data": data, "has_more": bool(cursor), "next_cursor": cursor}
+            await exchange.responder.json(200, dumps(page))
+
+    async def payment_receipt(self, exchange: Exchange, number: str) -> None:
+        async with self._payer(exchange, must_lead=True) as payer:
+            proofs, sequence, signer = self._client.proofs, int(number), payer.signer
+            is_payment = any(each.sequence == sequence for each in await self._payments(payer))
+            receipt = None
+            if is_payment and signer:
+                receipt = await proofs.receipt(payer.account, sequence, signer=signer)
+            if receipt is None:
+                message = f"This customer has no top-up or debit with the receipt {sequence}."
+                if signer is None:
+                    message = "The gateway cannot read this account. Run `tallystick receipt`."
+                raise ApiError(404, "payment_not_found", message)
+            with suppress(ConnectionFailed):  # it is valid without labels
+                receipt = await proofs.labeled(receipt, payer.account, signer=signer)
+            await _send_file(exchange, f"{sequence}.tlog-proof", receipt.encode())
+
+    async def consistency(self, exchange: Exchange) -> None:
+        async with self._payer(exchange):
+            old_size, size = (exchange.number(name, 0, 2**63) for name in ("from", "to"))
+            if not old_size:
+                raise invalid_request("from", "Missing from. Expected a receipt's log size.")
+            try:
+                proof = await self._client.proofs.consistency(old_size, size or None)
+            except InvalidArgument as error:
+                advice = (
+                    "If a receipt names that size, request one proof for each receipt: omit to."
+                )
+                message = f"{error.details} {advice}" if size else error.details
+                raise invalid_request("to" if size else "from", message) from error
+            await _send_file(exchange, "log.consistency", proof.encode())
+
+    async def restores(self, exchange: Exchange) -> None:
+        async with self._payer(exchange):
+            decisions = await self._client.proofs.restorations()
+            await _send_file(exchange, "RESTORED", encode_decisions(decisions))
+
+    async def _payments(self, payer: Payer) -> list[Payment]:
+        return await self._database.run(
+            partial(payments_of, self._database.blocking, payer.account)
+        )
 
     @asynccontextmanager
-    async def _payer(self, exchange: Exchange) -> AsyncIterator[Payer]:
+    async def _payer(self, exchange: Exchange, *, must_lead: bool = False) -> AsyncIterator[Payer]:
         """Yields who pays for the request's API key, and turns the ledger's errors into HTTP's."""
         caller = await self._authenticator.authenticate(exchange.headers)
         if caller.payer is None:
             raise refusals.unauthorized()
+        if must_lead and not (caller.key and _leads(caller.key)):
+            message = "Only the customer's main key and its leads' keys may read its payments."
+            raise refusals.forbidden("not_permitted", message)
         if wait_s := self._reads.wait_s(caller.family):
-            message = "Too many requests to /v1/balance and /v1/calls. Retry later."
+            message = "Too many requests for the balance, calls, payments and proofs. Retry later."
             raise refusals.rate_limited(message, wait_s)
         self._reads.add(caller.family)
         with self._slots.slot(caller.family), exchange.keep_open():
@@ -77,7 +145,7 @@ class CustomerApi:
                 yield caller.payer
             except AccessDenied:
                 raise refusals.forbidden("not_permitted", refusals.SPEND_KEY_REVOKED) from None
-            except ApiError:
+            except (ApiError, DatabaseUnavailable):
                 raise
             except TallystickError as error:
                 raise refusals.ledger_unreachable() from error
@@ -178,3 +246,15 @@ class CustomerApi:
         raise ApiError(
             404, "call_not_found", f"This API key has no call with the receipt {sequence}."
         )
+
+
+def _leads(key: ApiKey) -> bool:
+    return (key.is_lead or key.member == MAIN) and not (key.parent or key.acts_for)
+
+
+async def _send_file(exchange: Exchange, name: str, text: str) -> None:
+    headers = {
+        "content-type": "text/plain; charset=utf-8",
+        "content-disposition": f'attachment; filename="{name}"',
+    }
+    await exchange.responder.json(200, text.encode(), headers)

@@ -18,6 +18,8 @@ _PARAMETERS: Final[dict[str, Json]] = {
     "name": {"type": "string", "pattern": "^[A-Za-z0-9_.-]{1,64}$"},
     "receipt": {"type": "integer", "minimum": 1},
     "limit": {"type": "integer", "minimum": 1},
+    "from": {"type": "integer", "minimum": 1},
+    "to": {"type": "integer", "minimum": 1},
 }
 _ABOUT: Final = (
     "Amounts are decimal strings in the gateway's unit, and times are seconds since 1970. Ignore "
@@ -76,6 +78,14 @@ class Call(Reply):
     unit: str
 
 
+class Payment(Reply):
+    receipt: int
+    kind: str
+    created: int
+    amount: str
+    unit: str
+
+
 class _Terms(Reply):
     context_length: int | None
     max_output_tokens: int
@@ -122,6 +132,23 @@ def operations() -> list[Operation]:
         Operation("/v1/balance", "get_balance", "Returns the balance and the limits.", Balance),
         Operation("/v1/calls", "list_calls", "Lists the API key's calls.", PageOf[Call], PAGED),
         Operation("/v1/calls/{receipt}/receipt", "get_receipt", "Returns a signed receipt.", None),
+        Operation(
+            "/v1/payments", "list_payments", "Lists top-ups and debits.", PageOf[Payment], PAGED
+        ),
+        Operation(
+            "/v1/payments/{receipt}/receipt",
+            "get_payment_receipt",
+            "Returns the signed receipt of a top-up or debit.",
+            None,
+        ),
+        Operation(
+            "/v1/log/consistency",
+            "get_consistency_proof",
+            "Returns a proof that the log has only grown.",
+            None,
+            ("from", "to"),
+        ),
+        Operation("/v1/log/restores", "get_restores", "Returns the restore decisions.", None),
         Operation("/v1/models", "list_models", "Lists the models with their prices.", Models),
         *(
             Operation(

@@ -172,7 +172,9 @@ class Components:
             pipeline,
             TokenCounter(authenticator, pipeline, self.router, upstreams, budgets),
             ModelsApi(authenticator, catalog, upstreams, ledger, amounts, budgets),
-            CustomerApi(authenticator, self.client, self.providers, amounts, budgets.slots),
+            CustomerApi(
+                authenticator, self.client, self.providers, amounts, budgets.slots, self.database
+            ),
             StatusApi(catalog, upstreams, ledger, self.holds.journal, self.database, budgets),
             AdminApi(self.client, self.keys, self.database, catalog, amounts),
             StripeEvents(lambda: self.top_ups, settings) if has_stripe else None,

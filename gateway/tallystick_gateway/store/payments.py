@@ -242,6 +242,10 @@ class Payments:
     def unpaid(self, account: str) -> list[Credit]:
         return [*map(Credit.of, self._database.rows(CREDITS, account=account, sequence=0))]
 
+    def credited(self, account: AccountId) -> list[Credit]:
+        rows = self._database.rows(CREDITS, account=account.hex())
+        return [Credit.of(row) for row in rows if row["sequence"]]
+
     def with_note_ending(self, text: str) -> list[Credit]:
         return [*map(Credit.of, self._rows(CREDITS.c.note.endswith(text, autoescape=True)))]
 

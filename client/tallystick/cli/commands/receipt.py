@@ -1,10 +1,11 @@
 """The `receipt` and `verify` commands for signed receipts."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -18,6 +19,7 @@ from tallystick.cli.support.model_name_cache import (
 from tallystick.cli.support.options import JsonOption, Options, ProfileOption
 from tallystick.cli.support.output import CommandFailed, Report, json_amounts, json_fields
 from tallystick.cli.support.posted_records import try_read
+from tallystick.cli.support.receipt_comparison import compare_receipts
 from tallystick.cli.support.receipt_labels import ProvedLabels, proved_labels
 from tallystick.cli.support.record_descriptions import (
     Names,
@@ -39,6 +41,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.proofs.checkpoints import Checkpoint, Endorsement
 from tallystick_ledger.proofs.cross_ledger import Half, check_crossing
@@ -50,9 +53,21 @@ from tallystick_ledger.results import Cause
 app = typer.Typer(help="Save a signed receipt that anyone can verify.")
 verify_app = typer.Typer(help="Verify a signed receipt offline.")
 
+_PAIR: Final = 2  # the receipts of a cross-ledger payment
 _QuorumOption = Annotated[
     int | None,
     typer.Option(min=1, help="Number of node signatures required. Default: all."),
+]
+_RestoredOption = Annotated[
+    list[Path] | None,
+    typer.Option(
+        help="File with the operators' decisions to restore the ledger from a backup: from a "
+        "gateway's /v1/log/restores or `tallystick checkpoint`, or RESTORED in a node's directory."
+    ),
+]
+_ConsistencyOption = Annotated[
+    list[Path] | None,
+    typer.Option(help="Consistency proof from a gateway's /v1/log/consistency. Repeatable."),
 ]
 
 
@@ -112,8 +127,8 @@ def receipt(
 def verify(
     file: Annotated[Path, typer.Argument(help="Receipt file written by `tallystick receipt`.")],
     other: Annotated[
-        Path | None,
-        typer.Argument(help="Second receipt file, for a cross-ledger payment."),
+        list[Path] | None,
+        typer.Argument(help="Receipts to compare with it, or a cross-ledger payment's other half."),
     ] = None,
     genesis: Annotated[
         list[Path] | None,
@@ -130,45 +145,45 @@ def verify(
             "membership known to the profile and the address book."
         ),
     ] = None,
-    restored: Annotated[
-        list[Path] | None,
-        typer.Option(
-            help="File with the operators' decisions to restore the ledger from a backup: "
-            "written by `tallystick checkpoint`, or RESTORED in a node's directory."
-        ),
-    ] = None,
+    restored: _RestoredOption = None,
+    consistency: _ConsistencyOption = None,
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify a signed receipt offline, or both receipts of a cross-ledger payment.
+    """Verify signed receipts offline, and compare those of one ledger.
 
     Only the genesis file is needed. The nodes sign the unit and the names of the model and meters.
-    Account names come from your address book. Exits with code 1 if a receipt is invalid, or if two
-    receipts do not form one payment.
+    Account names come from your address book. Exits with code 1 if a receipt is invalid, if the
+    files prove a fork, or if receipts of two ledgers do not form one payment.
     """
     trusted = TrustedLedgers(genesis or (), profile)
-    files = [file] if other is None else [file, other]
+    files = [file, *(other or ())]
     read = [_read(each) for each in files]
     ledgers = trusted.match_geneses(
         [(each, origin) for each, (_, origin) in zip(files, read, strict=True)]
     )
-    among, checked = [*ledgers, *trusted.given], []
+    among, checked, restorations = [*ledgers, *trusted.given], [], list[Restoration]()
     for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
         history = trusted.history(ledger, among, members)
-        endorsement, proved = _verify_signatures(path, found, history, quorum)
+        endorsement, proved, history = _verify_signatures(path, found, history, quorum)
         for decisions in files_for_ledger(ledger, among, restored, origin_in_restored):
-            _require_not_discarded(found, decisions, history)
+            restorations += _require_not_discarded(found, decisions, history)
         names, usage = trusted.names(ledger), cached_usage(trusted.directory, found, origin)
         if proved is not None:
             names, usage = names.with_labels(proved.labels), proved_usage(proved.labels, found)
+        name = trusted.name(ledger)
         checked.append(
-            _VerifiedReceipt(path, found, endorsement, trusted.name(ledger), names, usage, proved)
+            _VerifiedReceipt(path, found, endorsement, history, name, names, usage, proved)
         )
-        if other is not None and (destination := checked[-1].destination):
+        if other and (destination := checked[-1].destination):
             trusted.require_one(destination)
-    (_single_receipt_report(*checked) if other is None else _verify_receipt_pair(*checked)).print(
-        as_json=as_json
-    )
+    if len({origin for _, origin in read}) > 1:
+        report = _verify_receipt_pair(*_require_pair(checked, consistency))
+    elif other or consistency:
+        report = _comparison_report(checked, consistency or (), restorations, quorum)
+    else:
+        report = _single_receipt_report(*checked)
+    report.print(as_json=as_json)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,6 +196,7 @@ class _VerifiedReceipt:
     file: Path
     receipt: SignedReceipt
     endorsement: Endorsement
+    history: History
     ledger_name: str
     names: Names
     usage: NamedUsage | None
@@ -217,7 +233,8 @@ class _VerifiedReceipt:
 
 def _verify_signatures(
     file: Path, read: SignedReceipt, history: History, quorum: int | None
-) -> tuple[Endorsement, ProvedLabels | None]:
+) -> tuple[Endorsement, ProvedLabels | None, History]:
+    """Returns the signers, the labels, and the membership history with the receipt's changes."""
     endorsement = None
     try:
         if bundle := Bundle.of(read):
@@ -238,7 +255,7 @@ def _verify_signatures(
         raise CommandFailed(
             f"{file} failed verification: {error}.", advice="Do not trust its contents."
         ) from error
-    return endorsement, proved
+    return endorsement, proved, history
 
 
 def _single_receipt_report(checked: _VerifiedReceipt) -> Report:
@@ -252,6 +269,44 @@ def _single_receipt_report(checked: _VerifiedReceipt) -> Report:
         f"record {cited} of ledger {destination.ledger.hex()}…"
     )
     return checked.report(summary, {"end_to_end": False})
+
+
+def _comparison_report(
+    checked: Sequence[_VerifiedReceipt],
+    proof_files: Sequence[Path],
+    restorations: Sequence[Restoration],
+    quorum: int | None,
+) -> Report:
+    """Compares receipts of one ledger. Raises `CommandFailed` if they prove a fork."""
+    history = max((each.history for each in checked), key=lambda each: len(each.steps))
+    receipts = [(each.file, each.receipt) for each in checked]
+    compared = compare_receipts(receipts, proof_files, history, restorations, quorum)
+    if len(checked) == _PAIR and any(each.destination for each in checked):
+        return _verify_receipt_pair(*checked)  # which says why this is not the other half
+    reports = [each.report("", {}) for each in checked]
+    data = {
+        "verified": True,
+        "end_to_end": False,
+        "comparison": compared.result,
+        "receipts": [each.data for each in reports],
+    }
+    facts = [
+        fact
+        for each, report in zip(checked, reports, strict=True)
+        for fact in (("file", str(each.file)), *report.facts)
+    ]
+    return Report(data, f"Each receipt is valid. {compared.summary}", facts)
+
+
+def _require_pair(
+    checked: Sequence[_VerifiedReceipt], proof_files: Sequence[Path] | None
+) -> Sequence[_VerifiedReceipt]:
+    if len(checked) != _PAIR or proof_files:
+        raise InvalidArgument(
+            "These receipts are from several ledgers, so they cannot be compared.",
+            advice="Pass receipts of one ledger, or only the two of a cross-ledger payment.",
+        )
+    return checked
 
 
 def _verify_receipt_pair(one: _VerifiedReceipt, other: _VerifiedReceipt) -> Report:
@@ -291,15 +346,17 @@ def _verify_receipt_pair(one: _VerifiedReceipt, other: _VerifiedReceipt) -> Repo
     return Report(data, "Verified: paid once, end to end.", facts)
 
 
-def _require_not_discarded(receipt: SignedReceipt, file: Path, history: History) -> None:
-    """Raises `CommandFailed` if a restore from backup discarded the receipt's record.
+def _require_not_discarded(
+    receipt: SignedReceipt, file: Path, history: History
+) -> Sequence[Restoration]:
+    """Returns the restore decisions in a file.
 
-    Raises `InvalidArgument` if `file` contains no valid restore decision.
+    Raises:
+        CommandFailed: A restore discarded the receipt's record.
+        InvalidArgument: The file contains no valid restore decision.
     """
     try:
         notes = restore.parse_all(read_text(file, error_type=InvalidArgument))
-        if bundle := Bundle.of(receipt):
-            history = bundle.history(history)
         restorations = restore.check_all(notes, history.genesis, history)
     except UnknownNodesError as error:
         raise CommandFailed(f"Cannot verify {file}: {error}.", advice=GET_ONE) from error
@@ -314,6 +371,7 @@ def _require_not_discarded(receipt: SignedReceipt, file: Path, history: History)
             f"{found.last_sequence:,}.",
             advice="Ask the sender to submit it again, citing this receipt.",
         )
+    return restorations
 
 
 def _read(file: Path) -> tuple[SignedReceipt, str]:
