@@ -23,7 +23,6 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
     ("client/tallystick/cli/commands/card.py", "publish"): (85, _OPTIONS),
     ("client/tallystick/cli/commands/grant.py", "make"): (85, _OPTIONS),
     ("client/tallystick/cli/commands/history.py", "history"): (80, _OPTIONS),
-    ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
     ("client/tallystick/cli/commands/reserve.py", "reserve"): (81, _OPTIONS),
     ("proto/tallystick_proto/v1/ledger.proto", ""): (632, "one gRPC service and its messages"),
 }

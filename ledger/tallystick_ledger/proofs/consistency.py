@@ -1,7 +1,7 @@
 """A consistency proof with the signed checkpoint that it leads to, as text.
 
-The text is that of a C2SP tlog-witness request: the line `old SIZE`, the proof's hashes, an empty
-line, and the checkpoint. Source: https://c2sp.org/tlog-witness.
+The text has the form of a C2SP tlog-witness request: the line `old SIZE`, the proof's hashes, an
+empty line, and the checkpoint. Source: https://c2sp.org/tlog-witness.
 """
 
 import base64
