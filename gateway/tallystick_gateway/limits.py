@@ -329,6 +329,7 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 # The memory for all servers' model lists, and the models that are read from one list.
 MODEL_LISTS_BYTES: Final = 64 << 20
 MAX_LISTED_MODELS: Final = 2_000
+MAX_MODEL_LIST_PAGES: Final = 20  # a server could announce further pages forever
 # Comparisons to match one chunk's tool calls with earlier ones. It allows 600 calls in a chunk.
 MAX_TOOL_CALL_COMPARISONS: Final = 200_000
 # Events before the first token are buffered up to this size.

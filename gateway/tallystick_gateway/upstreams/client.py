@@ -11,7 +11,7 @@ import re
 import socket
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cache
 from typing import Final, Self
 
@@ -20,13 +20,14 @@ from aiohttp.abc import AbstractStreamWriter, ResolveResult
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
-from tallystick_gateway.apis.json_codec import Json, as_object, dumps, objects_in
+from tallystick_gateway.apis.json_codec import Json, dumps
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import MemoryBudget
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
+from tallystick_gateway.upstreams.model_list import ModelListReader, ServerStatus
 from tallystick_gateway.upstreams.networks import WrongNetwork, network_of
 from tallystick_proto.transport.http_settings import http_settings
 
@@ -34,8 +35,6 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
 # aiohttp's `trust_env` would repeat the lookup on every request.
 _http_settings: Final = cache(http_settings)
-_MODEL_CHARACTERS: Final = 256
-_MAX_CONTEXT: Final = 10**9  # as in the settings
 _CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
 _RUNNING_USAGE: Final = "continuous_usage_stats"
 _NUMBER: Final = re.compile(r"\b[0-9]{3,9}\b")
@@ -68,24 +67,6 @@ class _JsonBody(aiohttp.BytesPayload):
         await super().write_with_length(writer, content_length)
 
 
-@dataclass(frozen=True, slots=True)
-class ServerStatus:
-    """A model server's health. `is_up` is true if it responded, unless the response was an error
-    from a proxy or from a server still starting.
-
-    `status` is the HTTP status of the request for its `models`; 0 without a response.
-    `context_lengths` is by the server's name for each model, where it reports them.
-    """
-
-    status: int = 0
-    models: frozenset[str] = frozenset()
-    context_lengths: Mapping[str, int] = field(default_factory=dict)
-
-    @property
-    def is_up(self) -> bool:
-        return self.status not in {0, 502, 503, 504}
-
-
 class _RestrictedResolver(aiohttp.ThreadedResolver):
     def __init__(self, networks: frozenset[str]) -> None:
         super().__init__()
@@ -102,7 +83,7 @@ class _RestrictedResolver(aiohttp.ThreadedResolver):
 
 class Upstreams:
     def __init__(self, *, check_s: float | None = None, logs_refusals: bool = True) -> None:
-        """`check_s` replaces the short timeout of `check`."""
+        """`check_s` replaces the short timeout of `check`, which then also returns `entries`."""
         self._check_s = check_s
         self._refusal_level = logging.WARNING if logs_refusals else logging.DEBUG
         self._sessions: dict[frozenset[str] | None, aiohttp.ClientSession] = {}  # by networks
@@ -270,26 +251,22 @@ class Upstreams:
         return {address: await asyncio.shield(check) for address, check in checks.items()}
 
     async def _check(self, route: Route, share: ResponseBudget) -> ServerStatus:
-        status = ServerStatus()
+        reader = ModelListReader(self._get, route, share, is_probe=self._check_s is None)
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
-            async with (
-                asyncio.timeout(self._check_s or limits.UPSTREAM_CHECK_S),
-                self._session(route).get(
-                    f"{route.upstream}/models",
-                    headers=_base_headers(route),
-                    allow_redirects=False,
-                    proxy=_http_settings(route.upstream).proxy,
-                    ssl=_http_settings(route.upstream).tls or True,
-                ) as response,
-            ):
-                status = ServerStatus(response.status)
-                if response.status == 200:
-                    with closing(UpstreamBody(response, share)) as source:
-                        listing = source.parse(await source.read_all(limit=limits.MAX_EVENT_BYTES))
-                    models = objects_in(listing.get("data"))[: limits.MAX_LISTED_MODELS]
-                    names = frozenset(str(x.get("id"))[:_MODEL_CHARACTERS] for x in models)
-                    status = ServerStatus(200, names, _context_lengths(models))
-        return status
+            async with asyncio.timeout(self._check_s or limits.UPSTREAM_CHECK_S):
+                await reader.read()
+        return reader.status
+
+    async def _get(
+        self, route: Route, path: str, headers: Mapping[str, str]
+    ) -> aiohttp.ClientResponse:
+        return await self._session(route).get(
+            f"{route.upstream}/{path}",
+            headers={**_base_headers(route), **headers},
+            allow_redirects=False,
+            proxy=_http_settings(route.upstream).proxy,
+            ssl=_http_settings(route.upstream).tls or True,
+        )
 
 
 def _base_headers(route: Route) -> dict[str, str]:
@@ -334,18 +311,3 @@ def _accepted_cap(request: Request, error: UpstreamError) -> int:
 
 def _numbers(error: UpstreamError) -> list[int]:
     return [int(each) for each in _NUMBER.findall(re.sub(r",(?=[0-9]{3})", "", error.message))]
-
-
-def _context_lengths(models: list[Json]) -> dict[str, int]:
-    """Returns each model's context length from a model list in the format of vLLM, SGLang,
-    OpenRouter, Groq or llama.cpp.
-    """
-    found = {}
-    for model in models:
-        names = ("max_model_len", "context_length", "context_window")
-        lengths = (*map(model.get, names), as_object(model.get("meta")).get("n_ctx"))
-        if length := next((x for x in lengths if type(x) is int and 0 < x <= _MAX_CONTEXT), None):
-            found[str(model.get("id"))[:_MODEL_CHARACTERS]] = length
-            if len(models) == 1:
-                found[""] = length  # such a server often accepts any name
-    return found

@@ -7,7 +7,7 @@ from tallystick.texts.escaping import for_terminal
 from tallystick_gateway.settings import JoinedLimits, Route
 
 if TYPE_CHECKING:
-    from tallystick_gateway.upstreams.client import ServerStatus
+    from tallystick_gateway.upstreams.model_list import ServerStatus
 
 
 async def check_server(
