@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.client.cli.command_line import run
-from tests.cluster.test_first_payment import cluster_directory
+from tests.cluster.user_directory import cluster_directory
 from tests.manual import FENCE
 
 from tallystick_bridge import limits

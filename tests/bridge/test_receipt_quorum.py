@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 import pytest
-from tests.client.resources.test_proofs import RECEIPT, Teller, alone, asked, proof
+from tests.client.resources.proof_nodes import RECEIPT, Teller, alone, asked, proof
 from tests.ledger.receipt_samples import GENESIS, MINE
 
 from tallystick.errors import ConnectionFailed

@@ -6,11 +6,11 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.client.real_cluster import layout
 from tests.client.whole_command import output_of, run
 
 from tallystick import (
@@ -28,28 +28,16 @@ from tallystick import (
 )
 from tallystick.environment import Environment
 from tallystick.keys.keyfile import new_key_file, write_key_file
-from tallystick_cluster.layout import ClusterLayout, create_cluster
-from tallystick_cluster.manage import kill_node, start_node, stop_nodes, wait_ready
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.manage import kill_node, start_node, wait_ready
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Scope, Transfer
+
+__all__ = ["layout"]  # fixtures
 
 pytestmark = pytest.mark.cluster
 
 ALICE, BOB = SigningKey(b"\x51" * 32), SigningKey(b"\x52" * 32)
-
-
-@pytest.fixture(scope="module")
-def layout(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterLayout]:
-    made = create_cluster(
-        tmp_path_factory.mktemp("sdk") / "cluster", node_count=3, now_ns=time.time_ns()
-    )
-    try:
-        for node in made.nodes:
-            start_node(made, node.raft_id)
-        wait_ready(made, 60)
-        yield made
-    finally:
-        stop_nodes(made)
 
 
 @pytest.fixture(scope="module")

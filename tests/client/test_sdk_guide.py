@@ -17,7 +17,7 @@ import pytest_asyncio
 from tests.client import fastapi_stand_in
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import OPERATOR, START_NS, FakeCluster
-from tests.client.resources.test_market import Shop, _small_card
+from tests.client.resources.sellers import Shop, small_card
 from tests.manual import section
 
 from tallystick import AsyncClient, Customer, errors
@@ -71,7 +71,7 @@ async def served(
     async with FakeCluster(1) as cluster:
         market = await populate(cluster)
         shop = await Shop.open(market)
-        await _small_card(shop)
+        await small_card(shop)
         ahead_ns = time.time_ns() - cluster.clock.now_ns
         assert cluster.clock.now_ns >= START_NS
         assert ahead_ns > 0

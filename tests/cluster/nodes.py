@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shutil
 import signal
 import time
@@ -26,11 +27,13 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_loadtests.hardware_probes import require_disk
+from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,
     INCARNATION_FILE,
+    NodeIdentity,
     initialise,
 )
 from tallystick_proto.transport import wire
@@ -301,3 +304,19 @@ def nodes_in(directory: Path, *, max_lifetime_ns: int | None = None) -> Iterator
         yield nodes
     finally:
         nodes.put_away()
+
+
+def without_entry(nodes: Nodes, raft_id: int, of: int) -> None:
+    path = nodes.directory(raft_id) / "node.toml"
+    path.write_text(re.sub(rf"\[nodes\.{of}\]\n.*\n.*\n", "", path.read_text()))
+
+
+def is_connected(nodes: Nodes, raft_id: int, to: int) -> bool:
+    status = nodes.status(raft_id)
+    return status is not None and any(
+        peer.raft_id == to and peer.connected for peer in status.peers
+    )
+
+
+def identity_of(directory: Path) -> NodeIdentity:
+    return NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)

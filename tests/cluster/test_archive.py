@@ -2,24 +2,21 @@
 
 import asyncio
 import os
-import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from tests.admin.backup_commands import Shop, client_of
+from tests.cluster.archiving import AUDITOR, DAY_S, metric, publish, wait_for
 from tests.cluster.nodes import Nodes, nodes_in, until
-from tests.cluster.test_backups import Shop, client_of
 from tests.earlier_clock import earlier_clock
-from tests.node.archive_tools import archive_once
 
-from tallystick import Client, ConnectionFailed, Signer, errors
+from tallystick import ConnectionFailed, errors
 from tallystick_cluster.manage import LOG_FILE, stop_nodes
 from tallystick_cluster.membership import add_node
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.ids import operator_principal
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.records.kinds import Scope
-from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.repair import PeerChannels
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE
@@ -28,33 +25,6 @@ from tallystick_node.object_store.storage import CONTENTS_FILE
 from tallystick_node.peers.identity import NodeIdentity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-
-DAY_S = 86_400
-AUDITOR = SigningKey(b"\x63" * 32)
-
-
-def metric(nodes: Nodes, raft_id: int, name: str) -> float:
-    with urllib.request.urlopen(
-        f"http://{nodes.layout.nodes[raft_id - 1].metrics}/metrics"
-    ) as page:
-        lines = page.read().decode().splitlines()
-    return next(float(x.split()[1]) for x in lines if x.startswith(f"tallystick_{name} "))
-
-
-def wait_for(nodes: Nodes, name: str, at_least: int, *raft_ids: int) -> None:
-    until(lambda: all(metric(nodes, x, f"archive_{name}") >= at_least for x in raft_ids), name)
-
-
-def publish(nodes: Nodes, backup: Backup, *raft_ids: int) -> None:
-    layout = nodes.layout
-    auditor = Signer(AUDITOR, operator_principal(layout.ledger_id, 0))
-    with Client(layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=auditor) as client:
-        nodes.leader(*raft_ids)
-        ends = lambda: {nodes.must_say(each).applied_index for each in raft_ids}  # noqa: E731
-        until(lambda: len(ends()) == 1, "all nodes have the log")
-        for name in ("verified_epoch", "signed_epoch"):
-            archive_once(client, backup)
-            wait_for(nodes, name, backup.contents.epoch.number, *raft_ids)
 
 
 async def fetch_as_peer(nodes: Nodes, index: int) -> bytes:

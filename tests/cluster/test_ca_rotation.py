@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.cluster.nodes import Nodes, until
-from tests.cluster.test_joining import pay
-from tests.cluster.test_rekey import identity_of
+from tests.admin.join_commands import pay
+from tests.cluster.nodes import Nodes, identity_of, until
 from typer.testing import CliRunner
 
 from tallystick import Client, SigningKey

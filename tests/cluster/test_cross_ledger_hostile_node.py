@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import pytest
-from tests.client.cross_ledger.test_introductions import KEY, URL, made
+from tests.client.cross_ledger.introduction_samples import KEY, URL, made
 from tests.client.whole_command import tallystick
 from tests.cluster.nodes import Nodes
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.client.cross_ledger.test_introductions import KEY
+from tests.client.cross_ledger.introduction_samples import KEY
 from tests.client.spelled_amounts import spelled
 from tests.client.whole_command import output_of, run, tallystick
 from tests.cluster.fake_agent import MARGIN_S, World, ok, status, world_in

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.client.cli.command_line import Run, run
-from tests.cluster.test_first_payment import cluster_directory
+from tests.cluster.user_directory import cluster_directory
 from tests.gateway import fake_model
 from tests.gateway.processes import gateway
 from tests.manual import FENCE, section

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from anyio.from_thread import start_blocking_portal
 from tests.client.cli.command_line import Run, run
-from tests.cluster.test_first_payment import cluster_directory
+from tests.cluster.user_directory import cluster_directory
 from tests.earlier_clock import earlier_clock
 from tests.gateway import fake_model
 from tests.gateway.processes import gateway

@@ -1,6 +1,5 @@
 """A provider on another machine joins the ledger by exchanging a single file."""
 
-import json
 import os
 import subprocess
 import sys
@@ -8,13 +7,12 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
+from tests.admin.join_commands import pay, run
 from tests.cluster.nodes import Nodes, until
 from typer.testing import CliRunner
 
-from tallystick import Client, Signer, SigningKey
 from tallystick.cli import app
 from tallystick_admin import pki
 from tallystick_admin.agreed_membership import newest_status
@@ -65,13 +63,6 @@ def provider(tmp_path: Path) -> Iterator[Provider]:
         made.process.wait()
 
 
-def run(*arguments: object) -> dict[str, Any]:
-    """Run `tallystick node`."""
-    done = CliRunner().invoke(app, ["node", *map(str, arguments), "--json"])
-    assert done.exit_code == 0, (done.output, done.exception)
-    return json.loads(done.stdout)
-
-
 def voters(nodes: Nodes) -> frozenset[int]:
     layout = nodes.layout
     rows = newest_status(layout.ca_pem, layout.endpoints).nodes
@@ -116,18 +107,6 @@ def certify(nodes: Nodes, provider: Provider, sent: Path) -> None:
         authority, 4, answer.certificate, now_ns=time.time_ns(), names=["127.0.0.1"]
     )
     path.write_text(replace(answer, certificate=certificate).text)
-
-
-def pay(nodes: Nodes, symbol: str = "TOKEN") -> int:
-    """Pays 2 to a new account, and returns that account's balance."""
-    with Client.from_profile(nodes.layout.directory) as client:
-        key = SigningKey(os.urandom(32))
-        owner = Signer(key, client.principals.register(key).id)
-        unit = client.units.create(symbol, exponent=0, issuer=owner.principal).id
-        mine, theirs = (client.accounts.open(unit, signer=owner).id for _ in range(2))
-        client.units.issue(unit, mine, 5, signer=owner)
-        client.payments.transfer(mine, theirs, 2, signer=owner)
-        return client.accounts.balance(theirs, signer=owner)
 
 
 def test_one_of_two_operators_cannot_admit_a_node(changeable: Nodes, provider: Provider) -> None:

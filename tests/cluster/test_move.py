@@ -6,10 +6,9 @@ from itertools import permutations
 from pathlib import Path
 
 import pytest
+from tests.admin.join_commands import pay
 from tests.campaign.operator_actions import CommandError, run
-from tests.cluster.nodes import Nodes, until
-from tests.cluster.test_joining import pay
-from tests.cluster.test_moved_nodes import is_connected, without_entry
+from tests.cluster.nodes import Nodes, is_connected, until, without_entry
 
 from tallystick import SigningKey
 from tallystick.profile import FILE_NAME, write_profile

@@ -1,11 +1,10 @@
 """Nodes find a peer at the address in `node.toml` or in the ledger, whichever works."""
 
 import asyncio
-import re
 
 import pytest
 from tests.campaign.run import settle
-from tests.cluster.nodes import Nodes, until
+from tests.cluster.nodes import Nodes, is_connected, until, without_entry
 from tests.node.store_tools import break_payload
 from typer.testing import CliRunner
 
@@ -35,22 +34,10 @@ def grown(nodes: Nodes) -> Nodes:
     return Nodes(layout)
 
 
-def without_entry(nodes: Nodes, raft_id: int, of: int) -> None:
-    path = nodes.directory(raft_id) / "node.toml"
-    path.write_text(re.sub(rf"\[nodes\.{of}\]\n.*\n.*\n", "", path.read_text()))
-
-
 def set_entry(nodes: Nodes, raft_id: int, of: int, client: str, peer: str) -> None:
     without_entry(nodes, raft_id, of)
     with (nodes.directory(raft_id) / "node.toml").open("a") as file:
         file.write(f'\n[nodes.{of}]\nclient = "{client}"\npeer = "{peer}"\n')
-
-
-def is_connected(nodes: Nodes, raft_id: int, to: int) -> bool:
-    status = nodes.status(raft_id)
-    return status is not None and any(
-        peer.raft_id == to and peer.connected for peer in status.peers
-    )
 
 
 def test_configured_peer_address_is_a_fallback_for_the_recorded_one(changeable: Nodes) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.client import whole_command
-from tests.cluster.test_sql_mirror import layout
+from tests.cluster.example_ledger import layout
 from tests.distance.ledgers import run
 from tests.manual import section
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from tests.admin.prepare_commands import THREE, run
 from tests.cluster.nodes import until
 from typer.testing import CliRunner
 
@@ -29,18 +30,10 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import NodeIdentity
 
-THREE = "--host a.example --host b.example --host c.example"
-
 
 @pytest.fixture(autouse=True)
 def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-
-
-def run(line: str) -> dict:
-    done = CliRunner().invoke(app, [*line.split(), "--json"])
-    assert done.exit_code == 0, done.output
-    return json.loads(done.stdout)
 
 
 def error_of(line: str) -> str:

@@ -5,8 +5,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from tests.cluster.nodes import Nodes, until
-from tests.cluster.test_joining import pay, run
+from tests.admin.join_commands import pay, run
+from tests.cluster.nodes import Nodes, identity_of, until
 from typer.testing import CliRunner
 
 from tallystick.cli import app
@@ -19,13 +19,8 @@ from tallystick_node.admin.node_recovery import request_over_tls
 from tallystick_node.admin.previous_keys import FORMER_FILE
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
-from tallystick_node.peers.identity import NodeIdentity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-
-
-def identity_of(directory: Path) -> NodeIdentity:
-    return NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
 
 
 def test_leader_rotates_keys_while_another_node_is_down(changeable: Nodes) -> None:

@@ -4,8 +4,8 @@ import time
 from dataclasses import replace
 
 import pytest
-from tests.ledger.governance.test_members_file import genesis_of
-from tests.node.peers.test_certificate_updates import hash_of
+from tests.ledger.governance.membership_history import genesis_of
+from tests.node.peers.callers import hash_of
 
 from tallystick_admin import pki
 from tallystick_admin.saved_keys import LedgerKeys

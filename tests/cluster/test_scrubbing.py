@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.admin.backup_commands import Shop, client_of
 from tests.cluster.nodes import Nodes, nodes_in, until
-from tests.cluster.test_backups import Shop, client_of
 
 from tallystick import ConnectionFailed
 from tallystick_demo.node_store_checks import open_store

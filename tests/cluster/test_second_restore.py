@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from tests.cluster.test_backups_after_changes import decide_for, home, lose, refused, run
+from tests.admin.restore_commands import decide_for, home, lose, refused, run
 
 from tallystick import Client
 from tallystick_ledger.governance.restore import parse_all

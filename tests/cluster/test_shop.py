@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 from tests.cluster.shop_guide import Guide, Host, invoke, model  # noqa: F401
+from tests.console.actions import sell
 from tests.console.browsing import Visitor, tile
 from tests.console.conftest import eventually
-from tests.console.pages.test_models import sell
 from tests.gateway.fake_vendor import running_vendor
 from tests.gateway.monitoring.cures import cured, words_of
 

@@ -9,35 +9,17 @@ from contextlib import ExitStack, closing, suppress
 
 import pytest
 from tests.ageing.clock import wait_for
+from tests.cluster.example_ledger import layout
 from tests.distance.ledgers import run
 from tests.manual import section
 
 from tallystick import Client
 from tallystick_cluster import manage
-from tallystick_cluster.layout import ClusterLayout
+
+__all__ = ["layout"]  # fixtures
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(300)]
 ACCOUNTS = "shop.usd", "shop.spare"
-
-
-@pytest.fixture
-def layout(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    run("cluster", "up")
-    layout = ClusterLayout.open(tmp_path / "tallystick-cluster")
-    try:
-        for line in (
-            "principal new alice shop",
-            "unit new USD --issuer alice",
-            "account open alice shop --unit USD",
-            "account open shop --unit USD --name shop.spare",
-            "issue alice.usd 1000 USD -k alice",
-            "key add auditor --scope audit",
-        ):
-            run(*line.split())
-        yield layout
-    finally:
-        manage.stop_nodes(layout)
 
 
 def mirrored():

@@ -1,7 +1,10 @@
 """A stand-in for a browser: cookies, same-origin forms, and the text of tables."""
 
+import csv
 import html
+import io
 import re
+import time
 
 import httpx
 
@@ -53,3 +56,17 @@ def steps(amount: str) -> int:
     number = amount.removesuffix(" USD").replace(",", "").replace("\N{MINUS SIGN}", "-")
     whole, _, fraction = number.partition(".")
     return int(whole + fraction.ljust(9, "0"))
+
+
+def text_of(browser, path):
+    """Returns a page's text, once it no longer asks to be loaded again."""
+    deadline = time.monotonic() + 60
+    while "refresh" in (response := browser.get(path)).headers:
+        assert time.monotonic() < deadline
+    assert response.status_code == 200, response.text
+    text = re.sub("<[^>]*>", " ", re.sub("</?(small|span)>", "", response.text))
+    return " ".join(html.unescape(text).split())
+
+
+def rows_of(response) -> list[dict[str, str]]:
+    return [*csv.DictReader(io.StringIO(response.content.decode("utf-8-sig")))]

@@ -10,7 +10,7 @@ from tests.differential.builders import raw
 from tests.differential.builders.raw import KEY, PRINCIPAL
 from tests.differential.builders.raw_proposals import SUSPEND_KIND, UPGRADE
 from tests.differential.campaign import CHANGING, Tally, run_seed
-from tests.differential.rules.test_check_order import KINDS
+from tests.differential.rules.check_order import KINDS
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.results import Cause

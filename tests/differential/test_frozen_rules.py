@@ -10,7 +10,7 @@ from dataclasses import fields
 from typing import Final
 
 import pytest
-from tests.differential.test_vectors import load
+from tests.differential.vector_files import load
 
 from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.genesis import Genesis

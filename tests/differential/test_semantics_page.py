@@ -11,7 +11,7 @@ from tests.differential.book import SECOND_NS, Book, MakeEngine, Person
 from tests.differential.builders import raw, raw_exchange, raw_grants, raw_quotes, raw_recovery
 from tests.differential.cases.catalog import SIGNER, KindCases
 from tests.differential.cases.prices import names_of
-from tests.differential.rules.test_check_order import KINDS
+from tests.differential.rules.check_order import KINDS
 
 from tallystick_ledger import spec
 from tallystick_ledger.codes import Code

@@ -1,8 +1,6 @@
 """Runs the execution vectors in tests/vectors on both engines and through input validation."""
 
-import json
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 import tallystick_core
@@ -17,6 +15,7 @@ from tests.differential.builders.raw_proposals import (
     SUSPEND_KIND,
     UPGRADE,
 )
+from tests.differential.vector_files import DIRECTORY, load
 from tests.vectors import execution_cases, execution_story
 
 from tallystick_ledger.codes import Code
@@ -24,9 +23,6 @@ from tallystick_ledger.encoding import validation
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
-Json = dict[str, Any]
-
-DIRECTORY: Final = Path(__file__).resolve().parent.parent / "vectors"
 FILES: Final = ("execution.json", "execution_random.json", "execution_third.json")
 # The number of leading blocks that each release shipped, with the log root and state digest after
 # them. These never change: the files are regenerated, but existing ledgers are not.
@@ -63,11 +59,6 @@ RELEASED: Final = (
         "13e7e6d36de6ad37080c61696d9cd49af53ddcb526f081d94bba764135901d7f",
     ),
 )
-
-
-def load(name: str) -> Json:
-    content: Json = json.loads((DIRECTORY / name).read_text(encoding="utf-8"))
-    return content
 
 
 def test_vector_files_match_generator_output() -> None:

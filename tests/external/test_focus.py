@@ -4,7 +4,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from tests.client.statements.test_export import POSTING, focus_rows, focus_rows_of_every_cause
+from tests.client.statements.export_samples import POSTING, focus_rows, focus_rows_of_every_cause
 from tests.external.focus_model import CURRENCIES, MODEL, Verdict, check, summary
 
 from tallystick.statements import finops_focus_export

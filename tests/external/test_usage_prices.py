@@ -20,9 +20,10 @@ from fractions import Fraction
 from typing import Any
 
 import pytest
-from tests.client.prices.test_ledger_records import names_of
-from tests.client.prices.test_unknown_fields import plant_new_counts
+from tests.client.prices.name_ids import names_of
+from tests.client.prices.unknown_counts import plant_new_counts
 from tests.external import data
+from tests.external.usage_samples import EXPECTED, READ
 
 from tallystick.prices import (
     Dialect,
@@ -53,32 +54,10 @@ DEFAULTS = {
     "groq": Dialect.OPENAI_CHAT,
     "mistral": Dialect.OPENAI_CHAT,
 }
-# The count of each outcome. The comments give the reason for each rejection.
-EXPECTED = {
-    "exact": 1280,
-    "exact, with the compaction": 4,
-    "read by another API's reader": 230,  # detect() tells Anthropic's and OpenAI's bodies apart
-    "FOREIGN_COUNTS": 196,  # a chat completion read as an embedding: its output would be lost
-    "OTHER_MODEL": 4,  # tokens of an advisor, which is another model
-    "NULL_DETAILS": 4,  # a null details object: the token split is unknown
-    "NO_LINE": 2,  # ten web searches, for which that provider's price is missing
-    "UNKNOWN_MODEL": 1,  # empty price object: could be free or unknown
-}
 # With a catalog that was imported without any policy.
 BY_DEFAULT = EXPECTED | {
     "exact": 1262,
     "NO_LINE": 20,  # no catalog price for cached tokens (16), audio (2), searches (2)
-}
-# All bodies, priced or not, by API or by the reason that they cannot be parsed.
-READ = {
-    "gemini": 232,
-    "openai-chat": 207,
-    "openai-responses": 128,
-    "bedrock": 113,
-    "anthropic": 108,
-    "cohere": 8,
-    "NULL_DETAILS": 1,
-    "OTHER_MODEL": 1,
 }
 
 

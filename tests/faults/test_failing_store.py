@@ -15,7 +15,7 @@ import pytest
 import pytest_asyncio
 from tests.faults.libfiu import EARLY
 from tests.node.replica_tools import Cluster, Node
-from tests.node.test_node_process import write_settings
+from tests.node.settings_file import write_settings
 
 from tallystick_node.config import RaftSettings
 from tallystick_node.fatal_errors import ExitCode

@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import OPERATOR, FakeCluster
-from tests.client.resources.test_market import Shop, _small_card
+from tests.client.resources.sellers import Shop, small_card
 from tests.gateway import fake_model
 from tests.gateway.fake_model import FakeModel
 
@@ -149,7 +149,7 @@ async def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     async with FakeCluster(1) as cluster, fake_model.running() as model:
         market = await populate(cluster)
         shop = await Shop.open(market)
-        card = await _small_card(shop)
+        card = await small_card(shop)
         lines = [shop.line("m-small", "input", 10**6), shop.line("m-small", "output", 10**7)]
         next_card = await market.client.cards.publish(
             market.unit,

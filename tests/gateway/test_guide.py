@@ -8,7 +8,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
-from tests.gateway.calls.test_paid_call import HELLO
+from tests.gateway.calls.prompts import HELLO
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 

@@ -12,22 +12,12 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from tests.gateway import fake_model
 from tests.gateway.conftest import INPUT, OUTPUT
+from tests.gateway.logged_requests import BODIES, CHAT, HOLD, SECRET, counts
 
-from tallystick.prices.meters import Group
-from tallystick.statements._request_log import read_request_log, tokens
+from tallystick.statements._request_log import read_request_log
 from tallystick_gateway import Gateway, log_proxy
 
-HOLD, SECRET = "ab" * 16, "secret words"
-CHAT = {"messages": [{"role": "user", "content": SECRET}], "max_tokens": 50}
 END_TOKENS = {"llama.cpp": 1, "vllm": 0}
-BODIES = {
-    "chat/completions": CHAT,
-    "messages": CHAT,
-    "completions": {"prompt": SECRET},
-    "responses": {"input": SECRET},
-    "embeddings": {"input": SECRET},
-    "rerank": {"query": SECRET, "documents": [SECRET]},
-}
 
 
 @asynccontextmanager
@@ -38,10 +28,6 @@ async def proxied(url, log):
         aiohttp.ClientSession(f"http://127.0.0.1:{port}", headers=headers) as session,
     ):
         yield session
-
-
-def counts(request):
-    return tuple(tokens(request.usage, x) for x in (Group.INPUT_TOKENS, Group.OUTPUT_TOKENS))
 
 
 @pytest.mark.parametrize("mode", ["llama.cpp", "vllm"])

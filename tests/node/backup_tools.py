@@ -1,7 +1,7 @@
 """A signed log for tests that write backups without a node."""
 
 import pytest
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 
 from tallystick_node.admin.audit import FileBlocks
 from tallystick_node.backups.files import Backup

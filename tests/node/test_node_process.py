@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 from tests.node.replica_tools import Cluster, Node
+from tests.node.settings_file import write_settings
 
-from tallystick_cluster.layout import free_addresses
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import initialise
 from tallystick_node.process_setup import launch_environment
@@ -23,19 +23,6 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     made = Cluster(tmp_path)
     yield made
     await made.stop()
-
-
-def write_settings(node: Node, *more: str) -> None:
-    """Writes node.toml as `node init` does."""
-    (client,) = free_addresses(1)
-    lines = [
-        f"raft_id = {node.raft_id}",
-        f'listen_client = "{client}"',
-        f'listen_peer = "{node.cluster.addresses[node.raft_id].peer}"',
-    ]
-    for raft_id, address in node.cluster.addresses.items():
-        lines += [f"[nodes.{raft_id}]", f'peer = "{address.peer}"', 'client = "127.0.0.1:1"']
-    (node.directory / "node.toml").write_text("\n".join([*lines, *more]) + "\n")
 
 
 async def run(node: Node, seconds: float = 60) -> subprocess.CompletedProcess[str]:

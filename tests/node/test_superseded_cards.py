@@ -7,7 +7,7 @@ from tests.differential.book import Book
 from tests.differential.builders import raw
 from tests.differential.cases.prices import draft_card, names_of, published_card
 from tests.differential.engines import SpecEngine
-from tests.node.applying.test_cited_payments import NodeEngine
+from tests.node.applying.node_engine import NodeEngine
 from tests.node.store_tools import new_store
 
 from tallystick_ledger.records import Scope

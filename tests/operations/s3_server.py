@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -16,6 +17,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.cluster.nodes import until
 
 from tallystick_cluster.layout import free_addresses
+from tallystick_node.object_store.s3_storage import Bucket
 
 BUCKET, ACCESS_KEY, SECRET_KEY = "backups", "test-access-key", "test-secret-key"
 _PORTS = [
@@ -76,3 +78,21 @@ def s3_server(directory: Path) -> Iterator[None]:
             for port in ports.values():
                 for socket in Path(tempfile.gettempdir()).glob(f"seaweedfs-*-{port}.sock"):
                     socket.unlink()
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    directory = tmp_path_factory.mktemp("weed")
+    with s3_server(directory):
+        yield
+    shutil.rmtree(directory)
+
+
+@pytest.fixture
+def url() -> str:
+    return f"s3://{BUCKET}/ledgers/{time.time_ns()}"
+
+
+def events_of(bucket: Bucket):
+    """Returns the library's hooks for a bucket's requests."""
+    return bucket._client._connection.client.meta.events

@@ -10,14 +10,25 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from tests.admin.backup_commands import (
+    Shop,
+    burn,
+    client_of,
+    run,  # noqa: F401 - a fixture
+)
 from tests.cluster.nodes import nodes_in, until
-from tests.cluster.test_backups import Shop, burn, client_of, run  # noqa: F401 - a fixture
 from tests.earlier_clock import earlier_clock
 from tests.node.archive_tools import archive_once
 from tests.node.backups.fake_ledger import FakeLedger, short_epochs  # noqa: F401 - a fixture
-from tests.node.backups.test_archive import size_of
-from tests.operations.s3_server import ACCESS_KEY, SECRET_KEY, client
-from tests.operations.test_s3_backups import events_of, server, url  # noqa: F401 - fixtures
+from tests.node.backups.verification import size_of
+from tests.operations.s3_server import (
+    ACCESS_KEY,
+    SECRET_KEY,
+    client,
+    events_of,
+    server,  # noqa: F401 - fixtures
+    url,  # noqa: F401 - fixtures
+)
 from tests.proto.private_network import clear_network_settings, proxy_to, tls_front
 
 from tallystick.statements._export_store import open_store

@@ -2,17 +2,28 @@
 
 import itertools
 import json
-import shutil
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.admin.backup_commands import (
+    Run,
+    Shop,
+    burn,
+    run,  # noqa: F401 - a fixture
+)
 from tests.cluster.nodes import Nodes, nodes_in
-from tests.cluster.test_backups import Run, Shop, burn, run  # noqa: F401 - a fixture
 from tests.node.backup_tools import SignedLog
-from tests.operations.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client, s3_server
+from tests.operations.s3_server import (
+    ACCESS_KEY,
+    BUCKET,
+    SECRET_KEY,
+    client,
+    events_of,
+    server,
+    url,
+)
 from typer.testing import CliRunner
 
 from tallystick.cli import app
@@ -23,20 +34,9 @@ from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.object_store.s3_storage import Bucket
 from tallystick_node.object_store.storage import StorageError
 
+__all__ = ["server", "url"]  # fixtures
+
 pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server")]
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    directory = tmp_path_factory.mktemp("weed")
-    with s3_server(directory):
-        yield
-    shutil.rmtree(directory)
-
-
-@pytest.fixture
-def url() -> str:
-    return f"s3://{BUCKET}/ledgers/{time.time_ns()}"
 
 
 @pytest.fixture
@@ -108,11 +108,6 @@ def test_a_ledger_is_restored_from_a_bucket(
 @pytest.fixture(scope="module")
 def log() -> SignedLog:
     return SignedLog(4)
-
-
-def events_of(bucket: Bucket):
-    """Returns the library's hooks for a bucket's requests."""
-    return bucket._client._connection.client.meta.events
 
 
 def writer_with(log: SignedLog, url: str, count: int, on_put: Callable[[], None]) -> None:

@@ -6,10 +6,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from tests.admin.backup_commands import run
 from tests.client.statements.days import Seller, nodes
-from tests.cluster.test_backups import run
-from tests.operations.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client
-from tests.operations.test_s3_backups import server
+from tests.operations.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client, server
 
 __all__ = ["nodes", "run", "server"]  # fixtures
 

@@ -1,22 +1,10 @@
 """The docs and SDK code that `make layouts` generates are current and complete."""
 
-import importlib.util
 from pathlib import Path
 from types import ModuleType
 
 import pytest
-
-
-def load(script: Path) -> ModuleType:
-    """Imports a script that is not part of a package."""
-    spec = importlib.util.spec_from_file_location("script", script)
-    assert spec
-    assert spec.loader
-    module = importlib.util.module_from_spec(spec)
-    with pytest.MonkeyPatch.context() as patched:
-        patched.syspath_prepend(script.parent)
-        spec.loader.exec_module(module)
-    return module
+from tests.project.scripts import load
 
 
 @pytest.fixture(scope="module")

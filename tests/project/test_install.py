@@ -5,7 +5,6 @@ also installed without the pinned versions: at the declared lower bounds, and wi
 dependencies on conda-forge's newest Python.
 """
 
-import json
 import os
 import re
 import shlex
@@ -16,7 +15,7 @@ import tomllib
 import urllib.request
 import venv
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from urllib.error import HTTPError
 
@@ -25,6 +24,7 @@ from packaging.requirements import Requirement
 from tests.cluster.nodes import until
 from tests.gateway.processes import ledger
 from tests.gateway.upstreams.small_tokenizer import write_tokenizer
+from tests.project.installed import paid_call, running_dev
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
 
@@ -137,27 +137,6 @@ def place(
         made.run("cargo", "clean", "--manifest-path", manifest, *packages)
     yield made
     made.run("tallystick", "cluster", "down")
-
-
-@contextmanager
-def running_dev(programs: Path, directory: Path, variables: dict | None = None) -> Iterator[dict]:
-    """Runs `tallystick dev`, and yields what it prints."""
-    command = [programs / "tallystick", "dev", "--json", "--dir", "dev"]
-    with subprocess.Popen(command, cwd=directory, env=variables, stdout=subprocess.PIPE) as process:
-        try:
-            yield json.loads(process.stdout.readline())
-        finally:
-            process.terminate()
-    assert process.returncode == 0
-
-
-def paid_call(dev: dict) -> dict:
-    body = {"model": dev["model"], "messages": [{"role": "user", "content": "Hello!"}]}
-    headers = {"Authorization": f"Bearer {dev['api_key']}"}
-    address = f"{dev['base_url']}/chat/completions"
-    request = urllib.request.Request(address, json.dumps(body).encode(), headers)
-    with urllib.request.urlopen(request, timeout=60) as response:
-        return json.load(response)
 
 
 def test_installation_is_self_contained(place: Place) -> None:

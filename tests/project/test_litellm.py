@@ -17,9 +17,9 @@ import aiohttp
 import openai
 import pytest
 from tests.gateway import fake_model
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.fake_model import PROMPT_TOKENS, FakeModel
 from tests.gateway.processes import ACME, MONEY, ledger, sell, whose
+from tests.gateway.waiting import until
 
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import free_addresses

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 from prometheus_client import CollectorRegistry, Gauge
 from pydantic import BaseModel, Field
-from tests.project.test_generated_tables import load
+from tests.project.scripts import load
 
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH
 from tallystick_gateway.error_codes import ADMIN_ERRORS, CALL_ERRORS

@@ -12,13 +12,13 @@ import pytest
 from tests.gateway.agents import payment_for
 from tests.gateway.processes import ACME, SHOP, TALLYSTICK, whose
 from tests.gateway.replica_processes import TIMEOUT_S, replica, until
-from tests.gateway.runtime.test_workers import (  # noqa: F401 - fixtures
-    CALL,
+from tests.gateway.runtime.worker_shop import (
+    CALL,  # noqa: F401 - fixtures
     cost,
-    database,
-    home,
-    server,
-    shop,
+    database,  # noqa: F401 - fixtures
+    home,  # noqa: F401 - fixtures
+    server,  # noqa: F401 - fixtures
+    shop,  # noqa: F401 - fixtures
 )
 from tests.gateway.store.old_database import drop_tables
 from tests.released.programs import RELEASES, python_sources

@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from tests.project.test_install import paid_call, running_dev
+from tests.project.installed import paid_call, running_dev
 from tests.released.programs import TODAY, build_last
 from tests.released.upgrade import play
 

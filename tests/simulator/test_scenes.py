@@ -6,14 +6,10 @@ from tests.simulator.collected import FAULTS, SCENES
 from tests.simulator.faults.planting import Fault
 from tests.simulator.faults.reading import a_late_response_completes_a_newer_read
 from tests.simulator.founding import found
+from tests.simulator.playing import play
 from tests.simulator.scenes import distance, elections, preferences, reads, stored_epochs
-from tests.simulator.simulation import Scene, Simulation
+from tests.simulator.simulation import Scene
 from tests.simulator.trouble import Trouble, profile_of
-
-
-def play(scene: Scene, seed: int = 1, rtt_ms: int = 0) -> None:
-    founded = found(3, getattr(scene, "newcomers", 0))
-    Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms).run(scene)
 
 
 def _marks(scene: Scene | None, turn: int) -> list[pytest.MarkDecorator]:

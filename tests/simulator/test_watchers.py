@@ -1,8 +1,8 @@
 """Followers skip nothing under random faults and restores."""
 
 import pytest
+from tests.simulator.playing import play
 from tests.simulator.scenes.watching import watches_span_restores
-from tests.simulator.test_scenes import play
 from tests.simulator.trouble import profile_of
 from tests.simulator.watchers import WatchedTrouble
 

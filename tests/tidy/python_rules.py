@@ -325,6 +325,13 @@ def sql_in_store(source: Source) -> Iterator[Finding]:
             yield Finding(source.path, node.lineno, "runs SQL: move the query into the store")
 
 
+def no_import_of_tests(source: Source) -> Iterator[Finding]:
+    """What several test modules share is in a support module, so that each can change alone."""
+    for line, module in _imports(source.nodes()) if source.is_python else ():
+        if module.startswith("tests.") and ".test_" in module:
+            yield Finding(source.path, line, f"imports {module}: move it into a support module")
+
+
 def _imports(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, str]]:
     """Yields (line, dotted name); `from a import b` yields `a.b`, which may name an attribute."""
     for node in nodes:

@@ -15,6 +15,8 @@ from tests.client.fake_node import FakeCluster
 from tallystick import cli
 from tallystick.cli.command_table import load
 
+ACME = {"litellm_provider": "acme", "input_cost_per_token": 1.5e-6, "output_cost_per_token": 2e-6}
+
 
 @dataclass
 class Ran:
@@ -63,3 +65,9 @@ def market(cluster: FakeCluster, run: Run, tmp_path: Path, request: Any) -> Fake
     """Alice issues USD and has 100; Bob has an account."""
     open_market(cluster, run, tmp_path, request.module.__name__)
     return cluster
+
+
+@pytest.fixture
+def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes cards take effect on publication, without the one-minute notice."""
+    monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)

@@ -6,14 +6,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, market, run
+from tests.client.cli.command_line import ACME, Run, cluster, market, run
 
 from tallystick import Client
 from tallystick.errors import InvalidArgument
 
 __all__ = ["cluster", "market", "run"]  # fixtures
-
-ACME = {"litellm_provider": "acme", "input_cost_per_token": 1.5e-6, "output_cost_per_token": 2e-6}
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, market, run
+from tests.client.cli.command_line import Run, at_once, cluster, market, run
 from tests.manual import section
 
 from tallystick import Client
@@ -18,7 +18,7 @@ from tallystick.prices import bundled_book
 
 pytestmark = pytest.mark.thorough
 
-__all__ = ["cluster", "market", "run"]  # fixtures
+__all__ = ["at_once", "cluster", "market", "run"]  # fixtures
 
 BODY = {
     "model": "gpt-5-mini-2025-08-07",
@@ -39,12 +39,6 @@ _imported_once = functools.cache(bundled_book)
 @pytest.fixture(autouse=True)
 def _books(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tallystick.cli.support.price_options.bundled_book", _imported_once)
-
-
-@pytest.fixture
-def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Makes cards take effect on publication, without the one-minute notice."""
-    monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)
 
 
 def _published(run: Run, *models: str, seconds: int = 90) -> str:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from tests.client.whole_command import tallystick
 from tests.differential.builders.raw_proposals import LEARNER
-from tests.ledger.governance.test_members_file import Ledger, Story, genesis_of, story
+from tests.ledger.governance.membership_history import Ledger, Story, genesis_of, story
 
 from tallystick.profile import write_profile
 from tallystick_ledger.governance.members_file import MembersFile, file_name

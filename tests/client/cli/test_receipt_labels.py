@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.client.cli.command_line import run
-from tests.client.test_real_cluster import layout
+from tests.client.real_cluster import layout
 
 from tallystick import Client, ConnectionFailed, Signer, SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file

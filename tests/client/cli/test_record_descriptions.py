@@ -8,7 +8,7 @@ from typing import get_type_hints
 
 import pytest
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_projection import project
+from tests.client.statements.projections import project
 
 from tallystick.cli.commands.history import RecordWriter
 from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitEntry

@@ -6,29 +6,23 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.client.cross_ledger.introduction_samples import HERE, KEY, THERE, THIRD, URL, made
 from tests.client.whole_command import tallystick
-from tests.ledger.governance.test_members_file import LEARNER, Ledger, Story, genesis_of, story
+from tests.differential.builders.raw_proposals import LEARNER
+from tests.ledger.governance.membership_history import Ledger, Story, story
 
 from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
 from tallystick.cross_ledger import introductions, route_offers, signed_json
 from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
-from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick_ledger.governance.members_file import MembersFile
 
 __all__ = ["story"]
-KEY = SigningKey(b"k" * 32)
-HERE, THERE, THIRD = (replace(genesis_of(), origin=f"a.org/{x}") for x in ("south", "north", "z"))
 OFFER = RouteOffer(
     b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5
 )
-URL = "https://agent.example"
 TWINS = 3_237, 8_635  # seeds of ledger ids with the same 4-byte prefix, found by search
-
-
-def made(ledger=THERE, account=b"a" * 16, key=KEY, exponent=2, **more) -> Introduction:
-    return make_introduction(key, ledger, account, b"u" * 16, "CNY", exponent, name="shop", **more)
 
 
 def signed_anew(text: str, **changes: object) -> str:

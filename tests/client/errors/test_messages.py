@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
-from tests.client.resources.test_market import Shop, _small_card
+from tests.client.resources.sellers import Shop, small_card
 
 from tallystick import AsyncClient, errors
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
@@ -59,7 +59,7 @@ async def test_error_uses_the_cards_unit_for_an_unnamed_account(
 ) -> None:
     """This applies to a service's customers, since its address book only has units."""
     shop = await Shop.open(market)
-    card = await _small_card(shop)
+    card = await small_card(shop)
     book = load_book(tmp_path)
     book.units["TOKEN"] = UnitEntry(market.unit, 3)
     book.save()

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 from tests.client.conftest import Market
-from tests.client.resources.test_market import Shop, _small_card
+from tests.client.resources.sellers import Shop, small_card
 
 from tallystick import errors, limits
 from tallystick.holding.reservation import Hold, Reservation
@@ -34,7 +34,7 @@ NOTHING = ServedUsage(NameId(NO_ID), NameId(NO_ID), ())
 async def reserve(market: Market) -> Reserve:
     """Reserves under a card that charges 2 per input token and 8 per output token."""
     shop = await Shop.open(market)
-    card = await market.client.card(await _small_card(shop))
+    card = await market.client.card(await small_card(shop))
     assert card is not None
     model = shop.name(NameKind.MODEL, "m-small")
 
@@ -93,7 +93,7 @@ async def test_a_card_of_a_provider_without_a_name_is_read_once(market: Market) 
     """Reading all lines of a card also covers the lookup for its model."""
     client, cluster = market.client, market.cluster
     shop = await Shop.open(market, sold_as=())
-    listed = await client.cards.read(await _small_card(shop))
+    listed = await client.cards.read(await small_card(shop))
     assert listed is not None
     assert not listed.providers
     accounts = (market.payer_account, market.payee_account)

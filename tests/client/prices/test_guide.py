@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.external.test_usage_prices import EXPECTED, READ
+from tests.external.usage_samples import EXPECTED, READ
 from tests.manual import section
 
 from tallystick.cli.commands.prices import app

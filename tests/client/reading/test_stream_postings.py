@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_projection import BLOCKS, project
+from tests.client.statements.projections import BLOCKS, project
 
 from tallystick import ArchiveUnavailable, Kind, RecordPage
 from tallystick.reading import stream_postings

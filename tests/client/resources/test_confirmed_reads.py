@@ -1,7 +1,7 @@
 """`client.confirmed` never returns a result that only one node reports."""
 
 import pytest
-from tests.client.transport.test_one_hostile_node import liar, market
+from tests.client.transport.hostile_node import liar, market
 
 from tallystick import AccountRow, ConnectionFailed, Transfer
 from tallystick.transport.nodes import GET_ROWS, Node

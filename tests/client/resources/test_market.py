@@ -1,10 +1,11 @@
 """Reading cards and names, comparing offers, and billing holds by usage."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 from tests.client.conftest import Market
+from tests.client.resources.sellers import NO_CARD, Shop, small_card
 
 from tallystick import Receipt, errors
 from tallystick.prices import Meter, PriceError, Unpriced, Usage, parse_usage
@@ -13,77 +14,6 @@ from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.ids import CardId, NameId, TimestampNs
 from tallystick_ledger.pricing import Window
 from tallystick_ledger.records import NameKind, Overrun, Price
-
-NO_CARD = CardId(bytes(16))
-NOTICE_NS = 100 * 10**9
-
-
-class Shop:
-    """The payee's names, and cards that use them."""
-
-    def __init__(self, market: Market, names: dict[tuple[NameKind, str], NameId]) -> None:
-        self.market = market
-        self._names = names
-
-    @classmethod
-    async def open(cls, market: Market, sold_as: Sequence[str] = ("payee.example",)) -> "Shop":
-        wanted = [
-            *((NameKind.MODEL, text) for text in ("m-large", "m-small")),
-            *((NameKind.METER, text) for text in ("input", "output", "cache_read")),
-            (NameKind.TIER, "standard"),
-            (NameKind.TIER, "batch"),
-            (NameKind.REGION, "eu"),
-            *((NameKind.PROVIDER, text) for text in sold_as),
-        ]
-        return cls(market, await market.client.ensure_names(wanted, signer=market.payee))
-
-    def name(self, kind: NameKind, text: str) -> NameId:
-        return self._names[kind, text]
-
-    def line(
-        self,
-        model: str,
-        meter: str,
-        price: int,
-        *,
-        tier: str = "",
-        region: str = "",
-        above: int = 0,
-    ) -> Price:
-        any_name = NameId(bytes(16))
-        return Price(
-            NO_CARD,
-            self.name(NameKind.MODEL, model),
-            self.name(NameKind.METER, meter),
-            price,
-            self.name(NameKind.TIER, tier) if tier else any_name,
-            self.name(NameKind.REGION, region) if region else any_name,
-            above,
-        )
-
-    async def publish(self, lines: Sequence[Price], *, supersedes: CardId = NO_CARD) -> CardId:
-        market = self.market
-        made = await market.client.publish_card(
-            market.unit,
-            lines,
-            length_meters=[self.name(NameKind.METER, "input")],
-            supersedes=supersedes,
-            signer=market.payee,
-        )
-        market.cluster.clock.now_ns += NOTICE_NS
-        return made.id
-
-
-async def _small_card(shop: Shop) -> CardId:
-    return await shop.publish(
-        [
-            shop.line("m-small", "input", 2_000_000),
-            shop.line("m-small", "output", 8_000_000),
-            shop.line("m-small", "output", 4_000_000, tier="batch"),
-            shop.line("m-small", "output", 9_000_000, region="eu"),
-            shop.line("m-small", "output", 16_000_000, above=1_000),
-        ]
-    )
 
 
 async def test_names_are_listed_by_kind_and_prefix_and_registered_once(market: Market) -> None:
@@ -121,7 +51,7 @@ async def test_ensure_names_handles_large_batches(market: Market) -> None:
 
 async def test_card_is_read_back_with_resolved_names(market: Market) -> None:
     shop = await Shop.open(market)
-    card = await _small_card(shop)
+    card = await small_card(shop)
     listed = await market.client.card(card)
     assert listed is not None
     assert (listed.provider, listed.row.line_count, len(listed.lines)) == ("payee.example", 5, 5)
@@ -150,7 +80,7 @@ async def _listed(market: Market, card: CardId) -> ListedCard:
 
 async def test_card_prices_usage_by_tier_and_region(market: Market) -> None:
     shop = await Shop.open(market)
-    listed = await _listed(market, await _small_card(shop))
+    listed = await _listed(market, await small_card(shop))
     model, now_ns = listed.model("m-small"), market.cluster.clock.now_ns
 
     def costs(usage: str, tier: str = "standard", region: str = "") -> int:
@@ -174,7 +104,7 @@ async def test_card_prices_usage_by_tier_and_region(market: Market) -> None:
 
 
 async def test_card_accepts_a_model_name_or_id(market: Market) -> None:
-    listed = await _listed(market, await _small_card(await Shop.open(market)))
+    listed = await _listed(market, await small_card(await Shop.open(market)))
     model, now_ns = listed.model("m-small"), market.cluster.clock.now_ns
     usage = listed.served("m-small", parse_usage("input=1000"))
     assert listed.price("m-small", usage, now_ns) == listed.price(model, usage, now_ns)
@@ -185,7 +115,7 @@ async def test_card_accepts_a_model_name_or_id(market: Market) -> None:
 
 async def test_string_argument_is_treated_as_a_one_item_list(market: Market) -> None:
     shop = await Shop.open(market)
-    listed = await _listed(market, await _small_card(shop))
+    listed = await _listed(market, await small_card(shop))
     assert listed.terms("m-small", tiers="batch") == listed.terms("m-small", tiers=["batch"])
     for wanted in ({"models": "m-small"}, {"providers": market.payee.principal}):
         found = await market.client.market("input=1", **wanted)
@@ -206,7 +136,7 @@ async def test_duplicate_meter_names_make_the_price_ambiguous(market: Market) ->
 
 async def test_offers_are_compared_by_the_price_of_a_usage(market: Market) -> None:
     shop = await Shop.open(market)
-    await _small_card(shop)
+    await small_card(shop)
     both = [("input", 1_000_000), ("output", 2_000_000)]
     cheap = await shop.publish([shop.line("m-large", meter, price) for meter, price in both])
     client, usage = market.client, "input=100,output=100"
@@ -234,7 +164,7 @@ async def test_deadline_is_passed_to_every_read_request(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop = await Shop.open(market)
-    card = await _small_card(shop)
+    card = await small_card(shop)
     reader, given = market.client._connection.reader, []
 
     async def ask(*arguments: Any) -> Any:
@@ -271,7 +201,7 @@ async def test_market_omits_superseded_cards_and_does_not_price_future_ones(mark
 
 async def test_usage_is_billed_at_the_holds_rate_card(market: Market) -> None:
     shop = await Shop.open(market)
-    await _small_card(shop)
+    await small_card(shop)
     client = market.client
     offer = (await client.market("input=1000,output=100", tier="batch")).cheapest()
     terms = offer.terms(overrun=Overrun.CAP)
@@ -363,7 +293,7 @@ async def test_a_service_follows_price_changes(market: Market) -> None:
     shop = await Shop.open(market)
     with pytest.raises(Unpriced, match="not on any of this provider's rate cards"):
         await market.client.cards.current(market.payee, "m-small")
-    first = await _small_card(shop)
+    first = await small_card(shop)
     found = await market.client.cards.current(market.payee, "m-small")
     assert found.row.card == first
     assert found.terms("m-small").model == shop.name(NameKind.MODEL, "m-small")

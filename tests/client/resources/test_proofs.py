@@ -1,95 +1,23 @@
 """The SDK collects receipts and checkpoints from nodes that may return anything."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 import grpc
 import pytest
 from grpc import aio
-from tests.ledger.receipt_samples import GENESIS, MINE, PAYER, TIME_NS, note, receipt
-from tests.stalls import LoopClock
+from tests.client.resources.proof_nodes import RECEIPT, TREE, Teller, alone, asked, proof
+from tests.ledger.receipt_samples import GENESIS, MINE, TIME_NS, note
 
-from tallystick import AsyncClient, Signer, errors
+from tallystick import AsyncClient, errors
 from tallystick_ledger.governance import restore
-from tallystick_ledger.ids import PrincipalId
 from tallystick_ledger.proofs import merkle
-from tallystick_ledger.proofs.checkpoints import Checkpoint, check, origin_of
+from tallystick_ledger.proofs.checkpoints import check, origin_of
 from tallystick_ledger.proofs.signed_notes import Note, NoteSignature
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-RECEIPT: Final = receipt()
-TREE: Final = Checkpoint.parse(RECEIPT.checkpoint.text)
-OWN: Final = (TREE.size, TREE.root)
 FORKED: Final = (TREE.size, b"\x07" * 32)
 BROKEN: Final = b"no note"
-
-
-class Teller:
-    """A node with a fixed response to each request."""
-
-    def __init__(self, checkpoint: Note | bytes | None, proof: bytes = b"") -> None:
-        self.checkpoint = checkpoint
-        self.proof = proof
-        self.address = ""
-        self._server = aio.server()
-
-    async def get_checkpoint(
-        self, request: pb.GetCheckpointRequest, context: "aio.ServicerContext[bytes, bytes]"
-    ) -> pb.GetCheckpointResponse:
-        assert request.size in (0, 2, TREE.size)
-        if self.checkpoint is None:
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "not so far yet")
-        said = self.checkpoint
-        encoded = said.encode().encode() if isinstance(said, Note) else said
-        return pb.GetCheckpointResponse(note=encoded)
-
-    async def get_receipt(
-        self, request: pb.GetReceiptRequest, context: "aio.ServicerContext[bytes, bytes]"
-    ) -> pb.GetReceiptResponse:
-        del request, context
-        return pb.GetReceiptResponse(receipt=self.proof)
-
-    async def start(self) -> None:
-        handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
-            "GetCheckpoint": grpc.unary_unary_rpc_method_handler(
-                self.get_checkpoint,
-                pb.GetCheckpointRequest.FromString,
-                pb.GetCheckpointResponse.SerializeToString,
-            ),
-            "GetReceipt": grpc.unary_unary_rpc_method_handler(
-                self.get_receipt,
-                pb.GetReceiptRequest.FromString,
-                pb.GetReceiptResponse.SerializeToString,
-            ),
-        }
-        service = grpc.method_handlers_generic_handler(wire.SERVICE, handlers)
-        self._server.add_generic_rpc_handlers((service,))
-        self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
-        await self._server.start()
-
-    async def stop(self) -> None:
-        await self._server.stop(None)
-
-
-@asynccontextmanager
-async def asked(*tellers: Teller) -> AsyncIterator[AsyncClient]:
-    for teller in tellers:
-        await teller.start()
-    endpoints = [teller.address for teller in tellers]
-    signer = Signer(PAYER, PrincipalId(b"\x01" * 16))
-    clock = LoopClock()
-    clock.start()
-    try:
-        async with AsyncClient(endpoints, GENESIS, tls=None, signer=signer) as client:
-            yield client
-    finally:
-        clock.stop()
-        for teller in tellers:
-            await teller.stop()
 
 
 class Restored(Teller):
@@ -128,14 +56,6 @@ def cut(text: str, *, at_ns: int = TIME_NS) -> Note:
     tree = tree_of(leaves_of(text))
     decision = restore.Restoration(origin_of(GENESIS), *tree, len(text), at_ns)
     return restore.sign(decision.encode(), GENESIS, SigningKey(b"\x20" * 32))
-
-
-def alone(raft_id: int, tree: tuple[int, bytes] = OWN) -> Note:
-    return note(tree, (raft_id,))
-
-
-def proof(raft_id: int) -> bytes:
-    return replace(RECEIPT, checkpoint=alone(raft_id)).encode().encode()
 
 
 async def test_receipt_is_cosigned_by_all_nodes() -> None:

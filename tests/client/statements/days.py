@@ -8,8 +8,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from tests.admin.backup_commands import Run, burn
 from tests.cluster.nodes import Nodes
-from tests.cluster.test_backups import Run, burn
 
 from tallystick.environment import MACHINE
 from tallystick_cluster.layout import create_cluster

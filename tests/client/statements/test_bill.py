@@ -4,8 +4,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.client.cli.command_line import Run, cluster, run
-from tests.client.cli.test_market_commands import at_once
+from tests.client.cli.command_line import Run, at_once, cluster, run
 
 from tallystick.texts.address_book import load_book
 

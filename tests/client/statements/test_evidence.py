@@ -6,9 +6,10 @@ import time
 from dataclasses import replace
 
 import pytest
+from tests.client.cli.command_line import cluster, market, run
+from tests.client.real_cluster import layout
 from tests.client.statements.hub import Hub
-from tests.client.statements.test_reconcile import RECONCILE, cluster, found, hub, market, run
-from tests.client.test_real_cluster import layout
+from tests.client.statements.reconciling import RECONCILE, found, hub
 from tests.earlier_clock import behind_ns
 from tests.ledger.receipt_samples import GENESIS, path
 

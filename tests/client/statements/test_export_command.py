@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from tests.client.statements.histories import Told, random_ledger
-from tests.client.statements.test_projection import project
+from tests.client.statements.projections import project
 
 from tallystick.cli.commands.export import Format, _ExportJob, _ProviderNames
 from tallystick.cli.support.address_book import AddressBook

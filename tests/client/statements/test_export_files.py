@@ -12,9 +12,9 @@ from typing import Any
 import duckdb
 import pyarrow.parquet
 import pytest
+from tests.client.statements.export_samples import MIDYEAR_NS, POSTING, USAGE, exported
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_export import MIDYEAR_NS, POSTING, USAGE, exported
-from tests.client.statements.test_projection import END_NS, project
+from tests.client.statements.projections import END_NS, project
 
 from tallystick.errors import InvalidArgument
 from tallystick.reading.posting import Posting, Side

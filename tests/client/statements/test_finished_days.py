@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 from pyarrow import parquet
+from tests.admin.backup_commands import run
 from tests.client.statements.days import Seller, nodes
-from tests.cluster.test_backups import run
 
 from tallystick.cli.commands.export import Format, _open_store
 from tallystick.cli.support.report_period import parse_period

@@ -7,7 +7,8 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.client.statements.histories import Told, random_ledger
+from tests.client.statements.histories import random_ledger
+from tests.client.statements.projections import BLOCKS, END_NS, project
 
 from tallystick.errors import ConfigurationError
 from tallystick.reading.history import HistoryRecord
@@ -17,24 +18,6 @@ from tallystick.statements.statement import Columns
 from tallystick_ledger.ids import AccountId, LedgerId, PrincipalId, UnitId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
-
-BLOCKS = 40
-END_NS = 2**63 - 1
-
-
-def project(made: Told, rng: Random | None = None) -> Projection:
-    """Projects all histories. With `rng`, uses pages of random length and repeats some."""
-    projection = Projection(":memory:", made.ledger_id)
-    for row in made.state.accounts:
-        projection.add(row.account, row.owner, row.unit)
-        entries = made.histories[row.account]
-        at = 0
-        while at < len(entries):
-            size = len(entries) if rng is None else rng.randint(1, 4)
-            page = entries[max(0, at - (rng.randint(0, 2) if rng else 0)) : at + size]
-            projection.book(row.account, page, entries[min(at + size, len(entries)) - 1].sequence)
-            at += size
-    return projection
 
 
 def test_every_kind_and_cause_has_a_booking_rule() -> None:

@@ -4,33 +4,15 @@ import time
 
 import pytest
 from tests.client.cli.command_line import cluster, market, run
-from tests.client.statements.hub import NO_CARD, PRICES, Hub
+from tests.client.statements.hub import NO_CARD, PRICES
+from tests.client.statements.reconciling import RECONCILE, found, hub
 
-from tallystick import Client, SigningKey
+from tallystick import SigningKey
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.off_ledger.quotes import make_quote
-from tallystick_ledger import limits
 from tallystick_ledger.records import CaptureSource, NameKind, Price, QuoteLine, Scope
 
-__all__ = ["cluster", "market", "run"]
-
-RECONCILE = ("reconcile", "shop", "--log", "requests.jsonl", "-k", "bob")
-
-
-@pytest.fixture
-def hub(run, market, tmp_path, monkeypatch):  # noqa: ARG001 - the market has the accounts
-    monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # lets a card take effect at once
-    with (
-        Client.from_profile(tmp_path, key="alice") as customer,
-        Client.from_profile(tmp_path, key="bob") as provider,
-    ):
-        made = Hub(tmp_path, customer, provider, customer)
-        made.publish(notice_s=0.001)
-        yield made
-
-
-def found(ran):
-    return {call["request_id"]: (call["status"], call["missing"]) for call in ran.json["calls"]}
+__all__ = ["cluster", "hub", "market", "run"]
 
 
 def test_an_honest_hub_reconciles_with_any_key_of_the_provider(hub, run, tmp_path):

@@ -13,7 +13,19 @@ from random import Random
 import pytest
 from tests.client.statements.calls import INPUT, LEDGER, OWNER, SHOP, UNIT, Calls, an_id
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_projection import BLOCKS, END_NS, project
+from tests.client.statements.projections import (
+    ACME,
+    BETA,
+    BLOCKS,
+    END_NS,
+    KEY,
+    LARGE,
+    OTHER_KEY,
+    SEEDS,
+    SMALL,
+    booked,
+    project,
+)
 
 from tallystick.errors import InvalidArgument
 from tallystick.reading.posting import CHARGES, GIVES_BACK, Side
@@ -26,17 +38,8 @@ from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import in_zone, parse_instant, parse_zone, start_of
 
 ZONES = ("UTC", "Asia/Shanghai", "Asia/Kathmandu", "America/New_York")
-SEEDS = [7, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(20, 23))]
-ACME, BETA, SMALL, LARGE, KEY, OTHER_KEY = map(an_id, range(6))
 NOON = parse_instant("2026-11-10T12:00")
 SALES = Selection([SHOP])
-
-
-def booked(calls, path=":memory:"):
-    projection = Projection(path, LEDGER)
-    projection.add(SHOP, OWNER, UNIT)
-    projection.book(SHOP, calls.entries, 0)
-    return projection
 
 
 def total(projection, selection, *by):

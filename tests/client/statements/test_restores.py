@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from tests.client.statements.fake_stream import FakeStream
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_projection import BLOCKS, project
+from tests.client.statements.projections import BLOCKS, project
 
 from tallystick.errors import ConnectionFailed, InvalidArgument
 from tallystick.statements.projection_sync import catch_up

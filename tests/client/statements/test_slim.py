@@ -10,9 +10,18 @@ import pytest
 from tests.client.statements.calls import LEDGER, OWNER, SHOP, UNIT, Calls, an_id
 from tests.client.statements.fake_stream import FakeStream
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_projection import BLOCKS, project
-from tests.client.statements.test_reports import ACME, BETA, KEY, LARGE, OTHER_KEY, SEEDS, SMALL
-from tests.client.statements.test_reports import booked as fully_booked
+from tests.client.statements.projections import (
+    ACME,
+    BETA,
+    BLOCKS,
+    KEY,
+    LARGE,
+    OTHER_KEY,
+    SEEDS,
+    SMALL,
+    project,
+)
+from tests.client.statements.projections import booked as fully_booked
 
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.reading.history import RecordPage

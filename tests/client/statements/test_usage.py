@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.client.statements.histories import Told, random_ledger
-from tests.client.statements.test_projection import END_NS, project
+from tests.client.statements.projections import END_NS, project
 
 from tallystick.errors import ConfigurationError
 from tallystick.reading.history import HistoryRecord

@@ -1,7 +1,6 @@
 """Silently dropped connections, unwanted proxies, and responses of any legal size."""
 
 import asyncio
-import inspect
 import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -12,6 +11,7 @@ import pytest_asyncio
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import FakeCluster
 from tests.client.relay import Relay
+from tests.client.transport.grpc_server import Server
 
 from tallystick import AsyncClient, errors, limits
 from tallystick.transport.grpc_channels import is_this_machine, proxy_advice, proxy_variable
@@ -21,7 +21,6 @@ from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.limits import CLIENT_PING_INTERVAL_MS
-from tallystick_proto.transport import wire
 from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
 PROXIES = ("grpc_proxy", "https_proxy", "http_proxy", "no_grpc_proxy", "no_proxy")
@@ -271,30 +270,3 @@ async def test_connection_error_names_the_proxy_variable(
 async def _refused(node: Node, timeout_s: float, *, patient: bool = False) -> None:
     del timeout_s, patient
     raise node.not_connected_error("does not accept connections")
-
-
-class Server:
-    """A node that responds to these methods with raw bytes."""
-
-    def __init__(self, methods: dict[str, object], service: str = wire.SERVICE) -> None:
-        self._methods, self._service = methods, service
-
-    async def __aenter__(self) -> str:
-        self._grpc = grpc.aio.server(options=[("grpc.max_send_message_length", 64 << 20)])
-        handlers = {
-            name: (
-                grpc.unary_stream_rpc_method_handler(method)
-                if inspect.isasyncgenfunction(method)
-                else grpc.unary_unary_rpc_method_handler(method)
-            )
-            for name, method in self._methods.items()
-        }
-        self._grpc.add_generic_rpc_handlers(
-            (grpc.method_handlers_generic_handler(self._service, handlers),)
-        )
-        port = self._grpc.add_insecure_port("127.0.0.1:0")
-        await self._grpc.start()
-        return f"127.0.0.1:{port}"
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._grpc.stop(None)

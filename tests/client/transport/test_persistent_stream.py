@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
-from tests.client.transport.test_connections import Server
+from tests.client.transport.grpc_server import Server
 
 from tallystick import limits
 from tallystick.transport.nodes import Node

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import pytest
-from tests.client.reading.test_membership import AUTHORITY, DEAD, Teller, client_of, telling
+from tests.client.reading.membership_nodes import AUTHORITY, DEAD, Teller, client_of, telling
 from tests.differential.builders.raw_proposals import authority
-from tests.ledger.governance.test_members_file import OPERATORS, Ledger
+from tests.ledger.governance.membership_history import OPERATORS, Ledger
 
 from tallystick import AsyncClient
 from tallystick.errors import ConnectionFailed

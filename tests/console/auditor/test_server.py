@@ -1,6 +1,5 @@
 """The auditor's console, in its own process, against a real node."""
 
-import html
 import re
 import shlex
 import subprocess
@@ -11,6 +10,7 @@ from datetime import UTC
 import httpx
 import pytest
 from tests.client.cli.command_line import run
+from tests.console.browsing import text_of
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick.cli.support.options import session
@@ -71,16 +71,6 @@ def console():
                 yield browser, secret
         finally:
             process.terminate()
-
-
-def text_of(browser, path):
-    """Returns a page's text, once it no longer asks to be loaded again."""
-    deadline = time.monotonic() + 60
-    while "refresh" in (response := browser.get(path)).headers:
-        assert time.monotonic() < deadline
-    assert response.status_code == 200, response.text
-    text = re.sub("<[^>]*>", " ", re.sub("</?(small|span)>", "", response.text))
-    return " ".join(html.unescape(text).split())
 
 
 def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.client.statements.histories import random_ledger
-from tests.client.statements.test_projection import BLOCKS, END_NS, project
+from tests.client.statements.projections import BLOCKS, END_NS, project
 
 from tallystick.reading.posting import Side
 from tallystick.statements.grant_report import report_of

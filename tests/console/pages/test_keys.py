@@ -3,8 +3,8 @@
 import re
 
 import pytest
+from tests.console.actions import add_customer, secrets
 from tests.console.browsing import table, text
-from tests.console.pages.test_team import add_customer, secrets
 
 from tallystick_gateway import Payer, Restrictions
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 from tests.cluster.shop_guide import invoke
+from tests.console.actions import sell
 from tests.console.browsing import table, text
 from tests.console.conftest import eventually
 from tests.gateway.fake_vendor import KEY, running_vendor
@@ -42,11 +43,6 @@ def replica(shop, tmp_path):
     gateway = shop.run(stack.enter_async_context(Gateway(settings)))
     yield replace(shop, origin=gateway.url.removesuffix("/v1"))
     shop.run(stack.aclose())
-
-
-def sell(seller, vendor, name, **changes):
-    row = {"model": "large", "name": name, "max_output": 9, "input": 1, "output": 2} | changes
-    return seller.post("/servers/sell", server=vendor.url, **{f"{x}-0": row[x] for x in row})
 
 
 def test_a_vendors_key_reaches_all_replicas_and_no_other_address(

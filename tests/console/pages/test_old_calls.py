@@ -3,9 +3,9 @@
 import re
 
 import pytest
+from tests.console.actions import give_grant
 from tests.console.browsing import text
 from tests.console.conftest import eventually
-from tests.console.reports.test_charge_readers import give_grant
 
 from tallystick.statements._slim import Retention, SlimProjection
 from tallystick_console.reports.projection_sync import FILE_NAME

@@ -4,7 +4,7 @@ import time
 
 import httpx
 import pytest
-from tests.console.auditor.test_server import text_of
+from tests.console.browsing import text_of
 from tests.gateway.processes import gateway, ledger, sell
 
 from tallystick import Client, Scope, SigningKey

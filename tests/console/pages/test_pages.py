@@ -1,8 +1,6 @@
 """The console through a real gateway and node: who may see and do what, and what the pages say."""
 
-import csv
 import html
-import io
 import os
 import re
 import sqlite3
@@ -17,7 +15,7 @@ from types import SimpleNamespace
 
 import pytest
 from starlette.responses import HTMLResponse
-from tests.console.browsing import Visitor, steps, table, text, tile
+from tests.console.browsing import Visitor, rows_of, steps, table, text, tile
 from tests.console.conftest import eventually
 
 from tallystick import ConfigurationError, SignedReceipt, read_key_file
@@ -140,10 +138,6 @@ def people(shop):
     visitors |= {name: shop.staff("provider", name) for name in shop.hub.labs}
     visitors |= {name: shop.staff(name) for name in ("seller", "operator")}
     return People(keys, calls, visitors | {"anonymous": shop.visit()})
-
-
-def rows_of(response) -> list[dict[str, str]]:
-    return [*csv.DictReader(io.StringIO(response.content.decode("utf-8-sig")))]
 
 
 def test_each_login_lists_and_exports_only_its_own_calls(people):

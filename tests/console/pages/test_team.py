@@ -7,36 +7,21 @@ import io
 import re
 
 import pytest
+from tests.console.actions import add_customer, secrets
 from tests.console.browsing import steps, table, text, tile
 from tests.console.conftest import eventually
 
 from tallystick import PrincipalId, SigningKey
 from tallystick_gateway.customers.managed import takeover_code
-from tallystick_gateway.store import audit_log, customers, debits
+from tallystick_gateway.store import audit_log, debits
 from tallystick_gateway.store.payments import HELD, Payments
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 HOSTILE = "=市场部<img src=x>"
 
 
-def secrets(response) -> list[str]:
-    assert response.status_code == 200, text(response.text)
-    return re.findall(r"sk-tally-\w+", response.text)
-
-
 def alert(response) -> str:
     return text(re.search(r'role="alert">(.*?)</p>', response.text)[1])
-
-
-def add_customer(shop, name: str, **limit):
-    seller = shop.staff("seller")
-    (key,) = secrets(seller.post("/customers", name=name, **limit))
-    path = f"/customers/{customers.get(shop.keys.database, name).account}"
-    for outcome in ("saved", "repeated"):
-        assert (
-            seller.post(f"{path}/credit", amount="1", id=path).headers["location"].endswith(outcome)
-        )
-    return seller, path, key
 
 
 def test_lead_imports_members_and_raises_a_budget_that_was_reached(shop):

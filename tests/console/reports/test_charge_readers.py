@@ -5,13 +5,12 @@ import json
 import subprocess
 import time
 from array import array
-from decimal import Decimal
 from types import SimpleNamespace
 
 import httpx
 import pytest
-from tests.console.browsing import steps, text
-from tests.console.pages.test_pages import rows_of
+from tests.console.actions import give_grant
+from tests.console.browsing import rows_of, steps, text
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick import Client, CorrectionReason
@@ -40,14 +39,6 @@ def as_lab(shop, lab, *arguments):
         )
     command = [TALLYSTICK, *arguments, "--json", "-k", "lab"]
     return json.loads(subprocess.run(command, cwd=home, stdout=subprocess.PIPE, check=False).stdout)
-
-
-def give_grant(shop, name, amount, ratio):
-    client, sponsor = shop.hub.client, shop.hub.issuer
-    pool = shop.run(client.accounts.open("USD", signer=sponsor)).id
-    shop.run(client.units.issue("USD", pool, amount, signer=sponsor))
-    terms = {"ratio": Decimal(ratio), "ends_in_s": 3_600, "signer": sponsor}
-    shop.run(client.grants.make(pool, shop.owners[name].principal, amount, **terms))
 
 
 def test_all_readers_agree_after_an_overrun_a_grant_and_a_refund(shop, tmp_path, monkeypatch):

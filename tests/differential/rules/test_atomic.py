@@ -6,7 +6,7 @@ import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
 from tests.differential.builders import raw
 from tests.differential.cases.catalog import KindCases, new_case
-from tests.differential.rules.test_check_order import KINDS
+from tests.differential.rules.check_order import KINDS
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps

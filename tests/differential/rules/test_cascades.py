@@ -6,7 +6,7 @@ from random import Random
 from tests.differential.book import Book, Member, genesis_for_tests
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, SpecEngine
-from tests.differential.rules.test_netting import Ring
+from tests.differential.rules.netting_ring import Ring
 
 from tallystick_ledger.codes import Code
 

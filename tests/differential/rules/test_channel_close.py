@@ -3,8 +3,7 @@
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
 from tests.differential.builders import raw
-from tests.differential.rules.test_channels import CHALLENGE_NS, effect, opened
-from tests.differential.rules.test_holds import columns
+from tests.differential.rules.setups import CHALLENGE_NS, columns, effect, opened
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps

@@ -10,29 +10,17 @@ from tests.differential.book import (
     genesis_for_tests,
 )
 from tests.differential.builders import raw
-from tests.differential.rules.test_holds import columns
+from tests.differential.rules.setups import CHALLENGE_NS, columns, effect, opened
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import Amount, ChannelId
+from tallystick_ledger.ids import ChannelId
 from tallystick_ledger.records import Scope
-from tallystick_ledger.results import Cause, Effect
+from tallystick_ledger.results import Cause
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.signing.vouchers import commitment_to, sign_voucher
 from tallystick_ledger.state_rows import ChannelStatus, KeyStatus
 
-CHALLENGE_NS = 10 * SECOND_NS
 IDENTITY = b"\x01" + bytes(31)  # the point of order 1
-
-
-def opened(book: Book, deposit: int = 400) -> tuple[bytes, SigningKey]:
-    """Opens a channel from Alice to Bob."""
-    key = book.channel_key(book.alice)
-    return book.channel(book.alice, book.bob, deposit, key, CHALLENGE_NS), key
-
-
-def effect(book: Book, cause: Cause, amount: int, channel: bytes, index: int = 0) -> Effect:
-    row = book.channel_row(channel)
-    return Effect(cause, index, row.payer_account, row.payee_account, Amount(amount), row.channel)
 
 
 def test_opening_channel_reserves_deposit(book: Book) -> None:

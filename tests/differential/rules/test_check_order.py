@@ -7,43 +7,12 @@ not only adjacent ones.
 import pytest
 from tests.differential.book import MakeEngine
 from tests.differential.cases.catalog import Case, KindCases, Violation, new_case
-from tests.differential.cases.channels import CHANNEL_KINDS
-from tests.differential.cases.corrections import CORRECTION_KINDS
-from tests.differential.cases.debts import DEBT_KINDS
-from tests.differential.cases.exchange import EXCHANGE
-from tests.differential.cases.grants import GRANT_KINDS
-from tests.differential.cases.limits import LIMIT_KINDS
-from tests.differential.cases.mandates import MANDATE_KINDS
-from tests.differential.cases.meters import METER_KINDS
-from tests.differential.cases.money import MONEY_KINDS
-from tests.differential.cases.netting import NETTING_KINDS
-from tests.differential.cases.prices import PRICE_KINDS
-from tests.differential.cases.quotes import QUOTE_KINDS
-from tests.differential.cases.recovery import RECOVERY_KINDS
-from tests.differential.cases.registry import REGISTRY_KINDS
-from tests.differential.cases.reprice import REPRICE_KINDS
+from tests.differential.rules.check_order import KINDS
 
 from tallystick_ledger.codes import Code
 
 pytestmark = pytest.mark.thorough
 
-KINDS = (
-    *MONEY_KINDS,
-    EXCHANGE,
-    *METER_KINDS,
-    *MANDATE_KINDS,
-    *QUOTE_KINDS,
-    *CHANNEL_KINDS,
-    *PRICE_KINDS,
-    *LIMIT_KINDS,
-    *DEBT_KINDS,
-    *CORRECTION_KINDS,
-    *REPRICE_KINDS,
-    *GRANT_KINDS,
-    *REGISTRY_KINDS,
-    *RECOVERY_KINDS,
-    *NETTING_KINDS,
-)
 RULES = [
     pytest.param(kind, place, id=f"{kind.name}-{rule.name}".replace(" ", "_"))
     for kind in KINDS

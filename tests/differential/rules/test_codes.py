@@ -14,7 +14,7 @@ from tests.differential.book import (
     genesis_for_tests,
 )
 from tests.differential.builders import raw
-from tests.differential.rules.test_check_order import KINDS
+from tests.differential.rules.check_order import KINDS
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps

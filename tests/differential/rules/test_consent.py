@@ -8,7 +8,7 @@ from tests.differential.book import SECOND_NS, Book, MakeEngine, Member, Person,
 from tests.differential.builders import raw, raw_grants
 from tests.differential.debts import Shop
 from tests.differential.engines import KernelEngine, SpecEngine
-from tests.differential.rules.test_netting import Ring
+from tests.differential.rules.netting_ring import Ring
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.state_rows import MemberStatus

@@ -6,24 +6,16 @@ from tests.differential.book import (
     START_AMOUNT,
     Book,
     MakeEngine,
-    Person,
     genesis_for_tests,
 )
 from tests.differential.builders import raw
+from tests.differential.rules.setups import columns
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps
 from tallystick_ledger.ids import Amount
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.state_rows import HoldStatus
-
-Columns = tuple[int, int, int, int]
-
-
-def columns(book: Book, person: Person) -> Columns:
-    """Returns pending and posted debits, then pending and posted credits."""
-    row = book.row(person.account)
-    return row.debits_pending, row.debits_posted, row.credits_pending, row.credits_posted
 
 
 def effect(book: Book, cause: Cause, amount: int, hold: bytes, index: int = 0) -> Effect:

@@ -7,14 +7,12 @@ import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, Person, genesis_for_tests
 from tests.differential.builders import raw, raw_recovery
 from tests.differential.engines import KernelEngine, SpecEngine
+from tests.differential.rules.key_churn import ALL, KEYS, added, churn
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps
-from tallystick_ledger.limits import ENDED_KEYS_FACTOR, KEY_MEMORY_NS, MAX_KEY_SEARCHES
+from tallystick_ledger.limits import KEY_MEMORY_NS, MAX_KEY_SEARCHES
 from tallystick_ledger.state_rows import Table
-
-KEYS = 8
-ALL = KEYS * ENDED_KEYS_FACTOR
 
 
 def ledger(engine: MakeEngine, rules_version: int = 3) -> Book:
@@ -24,10 +22,6 @@ def ledger(engine: MakeEngine, rules_version: int = 3) -> Book:
 @pytest.fixture
 def book(engine: MakeEngine) -> Book:
     return ledger(engine)
-
-
-def added(book: Book, key: bytes = b"", scope: int = raw.SPEND) -> bytes:
-    return raw.key(raw.ADD, key or book.fresh_key(), book.alice.principal, scope=scope)
 
 
 def rotated(book: Book) -> bytes:
@@ -151,14 +145,6 @@ def test_active_rotation_chain_keeps_its_first_key_and_limits(book: Book) -> Non
         churn(book)
     assert [book.engine.key(key) for key in (above, first, second)] == [None] * 3
     assert book.engine.limits(book.alice.principal) == []
-
-
-def churn(book: Book) -> None:
-    """Adds and revokes keys until every evictable key has been evicted."""
-    for _ in range(ALL):
-        key = book.fresh_key()
-        revoked = raw.key(raw.REVOKE, key, book.alice.principal)
-        book.ok(book.alice.key, added(book, key, raw.CHANNEL_SCOPE), revoked)
 
 
 def test_key_with_pending_recovery_is_not_evicted(book: Book) -> None:

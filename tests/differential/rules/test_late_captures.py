@@ -4,6 +4,7 @@ import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
 from tests.differential.builders import raw
 from tests.differential.debts import Shop
+from tests.differential.rules.setups import capped
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import LimitTarget, LimitWindow
@@ -15,15 +16,6 @@ RETENTION_NS = 3_600 * SECOND_NS
 def ledger(engine: MakeEngine, rules_version: int = 3) -> Book:
     genesis = genesis_for_tests(rules_version=rules_version, hold_retention_ns=RETENTION_NS)
     return Book(engine, genesis)
-
-
-def capped(shop: Shop, maximum: int) -> bytes:
-    """Creates a 5-second hold for Alice whose charge is capped at its maximum."""
-    book = shop.book
-    accounts = book.alice.account, shop.provider.account
-    flat = raw.reserve(*accounts, maximum, book.now_ns + 5 * SECOND_NS)
-    terms = raw.terms(shop.card, shop.names.model, overrun=raw.CAP)
-    return book.ok(book.alice.key, raw.priced(flat, terms)).ids[0]
 
 
 @pytest.mark.parametrize("rules_version", [2, 3])

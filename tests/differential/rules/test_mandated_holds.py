@@ -11,7 +11,7 @@ from tests.differential.builders import raw
 from tests.differential.builders.raw_mandated import mandated
 from tests.differential.debts import Shop
 from tests.differential.engines import KernelEngine, SpecEngine
-from tests.differential.rules.test_quote_keys import Deal
+from tests.differential.rules.quoted_deal import Deal
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps

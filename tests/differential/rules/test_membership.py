@@ -24,7 +24,7 @@ from tests.differential.builders.raw_proposals import (
     quorum,
 )
 from tests.differential.engines import KernelEngine, SpecEngine
-from tests.differential.rules.test_upgrade_to_v3 import change_over
+from tests.differential.rules.setups import change_over
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import MAX_AUTHORITIES, MAX_LIVING_NODES, MAX_NODES

@@ -4,7 +4,7 @@ import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, genesis_for_tests
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, SpecEngine
-from tests.differential.rules.test_netting import Ring
+from tests.differential.rules.netting_ring import Ring
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import MAX_CITED_RECORDS, MAX_NETTED, MAX_WAITING_DISPUTES

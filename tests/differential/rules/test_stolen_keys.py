@@ -9,7 +9,7 @@ from tests.differential.book import SECOND_NS, Book, MakeEngine, Person, genesis
 from tests.differential.builders import raw, raw_exchange
 from tests.differential.builders.raw_proposals import SUSPEND, suspend
 from tests.differential.debts import Shop
-from tests.differential.rules.test_quote_keys import Deal
+from tests.differential.rules.quoted_deal import Deal
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps

@@ -3,19 +3,17 @@
 from dataclasses import replace
 
 import pytest
-from tests.differential.book import OPERATORS, SECOND_NS, Book, MakeEngine, genesis_for_tests
+from tests.differential.book import SECOND_NS, Book, MakeEngine, genesis_for_tests
 from tests.differential.builders import raw
-from tests.differential.builders.raw_proposals import upgrade
 from tests.differential.debts import Shop
 from tests.differential.engines import KernelEngine, SpecEngine
-from tests.differential.rules.test_key_eviction import churn
-from tests.differential.rules.test_late_captures import capped
+from tests.differential.rules.key_churn import churn
+from tests.differential.rules.setups import capped, change_over
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps
 from tallystick_ledger.limits import KEY_MEMORY_NS, LATE_CAPTURE_NS
 from tallystick_ledger.records import LimitTarget, LimitWindow
-from tallystick_ledger.records.upgrade import Approval
 
 RETENTION_NS = 3_600 * SECOND_NS
 
@@ -24,12 +22,6 @@ def ledger(engine: MakeEngine) -> Book:
     caps = replace(Caps(), keys=8)
     genesis = genesis_for_tests(caps, rules_version=2, hold_retention_ns=RETENTION_NS)
     return Book(engine, genesis)
-
-
-def change_over(book: Book) -> None:
-    book.rules_version = 3
-    approval = Approval.sign(OPERATORS[0], book.genesis.ledger_id, 3)
-    book.ok(book.operator.key, upgrade(3, [approval.encode()]))
 
 
 @pytest.mark.parametrize("is_swept", [True, False])

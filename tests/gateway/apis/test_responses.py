@@ -5,9 +5,9 @@ from typing import Any
 import openai
 import pytest
 from pydantic import BaseModel
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
+from tests.gateway.waiting import until
 
 from tallystick_gateway import Gateway, limits
 from tallystick_ledger.records import Reserve

@@ -6,9 +6,9 @@ import socket
 import time
 
 import pytest
-from tests.gateway.calls.test_disconnects import until
-from tests.gateway.calls.test_reserve import leave_only
+from tests.gateway.calls.balances import leave_only
 from tests.gateway.conftest import HELLO, INPUT, OUTPUT, PRICES
+from tests.gateway.waiting import until
 
 from tallystick import LimitOf, Meter, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits

@@ -13,8 +13,8 @@ from itertools import pairwise
 import aiohttp
 import pytest
 from aiohttp import web
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import INPUT, OUTPUT, PRICES
+from tests.gateway.waiting import until
 from tokenizers import Tokenizer, models
 
 from tallystick import NameKind

@@ -5,10 +5,11 @@ import json
 
 import aiohttp
 import pytest
-from tests.gateway.calls.test_disconnects import until
-from tests.gateway.calls.test_reserve import leave_only
+from tests.gateway.calls.balances import leave_only
+from tests.gateway.calls.prompts import CHAT, LONG, PROMPTS
 from tests.gateway.conftest import HELLO, INPUT, MODEL, OUTPUT, PRICES
 from tests.gateway.fake_model.modes import MODES
+from tests.gateway.waiting import until
 
 from tallystick import CaptureSource, Meter, NameKind
 from tallystick_gateway import Gateway, limits
@@ -17,14 +18,6 @@ from tallystick_ledger.records import Extend, Reserve
 
 SERVER, ESTIMATE = CaptureSource.PROVIDER_REPORTED, CaptureSource.GATEWAY_COUNTED
 CACHED, REASONING = 1, 16
-LONG = "one two three four five six seven eight " * 5
-PROMPTS = {
-    "chat/completions": {"messages": [{"role": "user", "content": LONG}]},
-    "completions": {"prompt": LONG},
-    "responses": {"input": LONG},
-    "messages": {"messages": [{"role": "user", "content": LONG}], "max_tokens": 99},
-}
-CHAT = "chat/completions"
 AT_END = {"running_usage": False}
 
 

@@ -1,28 +1,20 @@
 """When a client or model server disconnects, only the tokens generated so far are charged."""
 
 import asyncio
-from collections.abc import Callable
 
 import httpx2
 import openai
 import pytest
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
+from tests.gateway.waiting import outlive_hold, until
 
 from tallystick import CaptureSource
 from tallystick.environment import Environment
 from tallystick_gateway import Gateway, limits
-from tallystick_gateway.billing.hold import Hold
 from tallystick_ledger.records import Extend, Reserve
 
 HELLO = [{"role": "user", "content": "Hello!"}]
-
-
-async def until(is_so: Callable[[], bool]) -> None:
-    """Waits for a condition, with a generous timeout."""
-    async with asyncio.timeout(60):
-        while not is_so():  # noqa: ASYNC110 - the ledger's state has no event
-            await asyncio.sleep(0.01)
 
 
 async def test_disconnect_stops_generation_and_charges_generated_tokens(
@@ -123,22 +115,6 @@ async def test_shutdown_drains_responses_and_charges_interrupted_ones(place: Pla
         assert await whole == 9
         await stopping
     assert place.earned == 2 * PROMPT_TOKENS * INPUT + 13 * OUTPUT
-
-
-async def outlive_hold(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Skips to a new hold's renewal, waits for that attempt, and skips past the first expiry."""
-    extend, attempted = Hold.extend, asyncio.Event()
-
-    async def observed(*arguments) -> None:
-        try:
-            await extend(*arguments)
-        finally:
-            attempted.set()
-
-    monkeypatch.setattr(Hold, "extend", observed)
-    place.pass_time(limits.HOLD_LIFE_S // 2 + 1)
-    await until(attempted.is_set)
-    place.pass_time(limits.HOLD_LIFE_S // 2)
 
 
 @pytest.mark.thorough

@@ -2,7 +2,11 @@
 
 import pytest
 from tests.gateway.conftest import INPUT, OUTPUT
-from tests.gateway.routing.test_routing import chat, hub, settings  # noqa: F401 - a fixture
+from tests.gateway.routing.routed_calls import (
+    chat,
+    hub,  # noqa: F401 - a fixture
+    settings,
+)
 
 from tallystick_gateway import Gateway, Route
 from tallystick_gateway.apis import CHAT

@@ -11,10 +11,10 @@ from typing import Any
 import aiohttp
 import openai
 import pytest
-from tests.gateway.calls.test_disconnects import outlive_hold, until
-from tests.gateway.calls.test_reserve import leave_only
+from tests.gateway.calls.balances import leave_only
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
+from tests.gateway.waiting import outlive_hold, until
 
 from tallystick import CaptureSource, Scope, Signer, SigningKey
 from tallystick.environment import Environment

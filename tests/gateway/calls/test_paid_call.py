@@ -1,12 +1,11 @@
 """Calls through the real `openai` package are charged for what the model server sent."""
 
 import pytest
+from tests.gateway.calls.prompts import HELLO
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick_gateway import Gateway, limits
-
-HELLO = [{"role": "user", "content": "Hello!"}]
 
 
 async def test_stream_is_charged_for_its_usage(place: Place) -> None:

@@ -6,9 +6,10 @@ from base64 import b64decode
 
 import openai
 import pytest
-from tests.gateway.calls.test_disconnects import until
+from tests.gateway.calls.balances import leave_only
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
+from tests.gateway.waiting import until
 
 from tallystick import LimitOf, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
@@ -16,13 +17,6 @@ from tallystick_ledger.records import Reserve
 
 HELLO = [{"role": "user", "content": "Hello!"}]
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
-
-
-async def leave_only(place: Place, amount: int) -> None:
-    """Removes all of the customer's money except the given amount."""
-    market = place.market
-    rest = await market.client.accounts.balance(market.payer_account) - amount
-    await market.client.units.burn(market.unit, market.payer_account, rest)
 
 
 async def call(client: openai.AsyncOpenAI) -> object:

@@ -4,9 +4,12 @@ import asyncio
 
 import aiohttp
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import INPUT, MODEL, OUTPUT, PRICES
-from tests.gateway.routing.test_routing import hub, settings  # noqa: F401 - a fixture
+from tests.gateway.routing.routed_calls import (
+    hub,  # noqa: F401 - a fixture
+    settings,
+)
+from tests.gateway.waiting import until
 
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.calls.relay import Relay

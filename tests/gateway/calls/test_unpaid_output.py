@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 from aiohttp import web
-from tests.gateway.calls.test_disconnects import until
-from tests.gateway.calls.test_reserve import leave_only
+from tests.gateway.calls.balances import leave_only
 from tests.gateway.conftest import HELLO, MODEL
+from tests.gateway.waiting import until
 
 from tallystick import Meter
 from tallystick_gateway import Gateway, limits

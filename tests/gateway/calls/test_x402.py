@@ -6,92 +6,44 @@ import re
 import runpy
 from base64 import b64decode
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NoReturn
 
 import openai
 import pytest
 import pytest_asyncio
-from tests.gateway.agents import ASKED, Answer, Change, ask, payment_for
-from tests.gateway.calls.test_disconnects import until
-from tests.gateway.calls.test_reserve import leave_only
+from tests.gateway.agents import ASKED, Answer, ask, payment_for
+from tests.gateway.calls.balances import leave_only
+from tests.gateway.calls.x402_agent import ACCOUNT, Agent, agent
 from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
-from x402 import x402Client
-from x402.http.clients.httpx import x402HttpxClient
+from tests.gateway.waiting import until
 from x402.http.utils import decode_payment_required_header, decode_payment_response_header
 from x402.schemas import PaymentRequirements
 
 from tallystick import (
-    AccountId,
     AsyncClient,
-    Client,
     ConnectionFailed,
     HoldId,
     Signer,
     SigningKey,
     X402Payment,
-    X402Scheme,
 )
 from tallystick.keys.keyfile import KeyFile, write_key_file
-from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_gateway import Gateway
 from tallystick_gateway.calls.x402 import X402
 from tallystick_ledger.records import Capture, Release, Reserve
 
+__all__ = ["agent"]  # fixtures
+
 pytestmark = pytest.mark.thorough
 
-ACCOUNT = "agent.token"
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
-
-
-@dataclass
-class Agent:
-    """A funded payer that is unknown to the gateway."""
-
-    place: Place
-    signer: Signer
-    account: AccountId
-
-    def scheme(self) -> X402Scheme:
-        home = self.place.directory.parent
-        return X402Scheme(Client.from_profile(home, key=self.signer), ACCOUNT)
-
-    def wallet(self) -> x402Client:
-        return x402Client().register("tally:*", self.scheme())
-
-    def models(self, gateway: Gateway) -> openai.AsyncOpenAI:
-        http = x402HttpxClient(self.wallet())
-        return openai.AsyncOpenAI(
-            base_url=gateway.url, api_key="x402", http_client=http, max_retries=0
-        )
-
-    async def pay(self, gateway: Gateway, change: Change = lambda offer: offer) -> str:
-        """Returns a payment for the call without sending it."""
-        return await payment_for(gateway.url, self.wallet(), change)
-
-    async def balance(self) -> int:
-        row = self.place.market.cluster.ledger.state.accounts[self.account]
-        return int(row.available)
 
 
 async def post(gateway: Gateway, payment: str = "") -> Answer:
     return await ask(gateway.url, payment)
-
-
-@pytest_asyncio.fixture
-async def agent(place: Place) -> AsyncIterator[Agent]:
-    home, market = place.directory.parent, place.market
-    async with AsyncClient.from_profile(home) as client:
-        key = SigningKey(b"\x71" * 32)
-        signer = Signer(key, (await client.principals.register(key)).id)
-        account = (await client.accounts.open(market.unit, signer=signer)).id
-    await market.client.units.issue(market.unit, account, 100_000)
-    book = load_book(home)
-    book.accounts[ACCOUNT] = AccountEntry(account, "TOKEN")
-    book.save()
-    yield Agent(place, signer, account)
 
 
 @pytest_asyncio.fixture

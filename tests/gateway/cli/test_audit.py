@@ -1,6 +1,7 @@
 """What commands put into the audit log, and names that a stranger may have chosen."""
 
-from tests.gateway.cli.test_joining import at, run  # noqa: F401 - fixtures
+from tests.client.cli.command_line import run  # noqa: F401 - fixtures
+from tests.gateway.cli.parties import at  # noqa: F401 - fixtures
 
 from tallystick_gateway import ApiKeys
 from tallystick_gateway.store import customers

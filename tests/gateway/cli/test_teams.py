@@ -3,7 +3,8 @@
 import re
 
 import pytest
-from tests.gateway.cli.test_joining import at, run  # noqa: F401 - fixtures
+from tests.client.cli.command_line import run  # noqa: F401 - fixtures
+from tests.gateway.cli.parties import at  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 
 from tallystick import Scope, SigningKey

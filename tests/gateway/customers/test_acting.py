@@ -5,7 +5,11 @@ import asyncio
 import pytest
 import pytest_asyncio
 from tests.gateway.conftest import HELLO
-from tests.gateway.test_litellm_hook import answer, hook, running  # noqa: F401 - a fixture
+from tests.gateway.litellm_stand_in import (
+    answer,
+    hook,  # noqa: F401 - a fixture
+    running,
+)
 
 from tallystick import Reserve
 from tallystick_gateway import Gateway, Restrictions

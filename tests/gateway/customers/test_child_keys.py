@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.gateway.conftest import HELLO
-from tests.gateway.hub.test_hub import eventually
+from tests.gateway.hub.real_hub import eventually
 
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits

@@ -6,6 +6,7 @@ import json
 import subprocess
 
 import pytest
+from tests.gateway.customers.members import ANN, add, spend_all
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick import KeyFile, KeyStatus, Reserve, write_key_file
@@ -16,18 +17,6 @@ from tallystick_gateway.errors import NameTaken, Rejected
 from tallystick_gateway.store import key_rows, members
 
 pytestmark = pytest.mark.asyncio
-ANN = "ann@example.com"
-
-
-async def add(seller, team, identity=ANN, **budget) -> str:
-    return (await seller.service.add(team, [NewMember(identity, budget)]))[0][1]
-
-
-async def spend_all(seller, gateway, key: str):
-    while (reply := await seller.chat(gateway, key)).status == 200:
-        pass
-    assert reply.error == (402, "limit_reached")
-    return reply
 
 
 async def test_nothing_resets_what_a_member_has_spent(seller):

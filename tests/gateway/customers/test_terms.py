@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.gateway.customers.test_teams import ANN, add, spend_all
+from tests.gateway.customers.members import ANN, add, spend_all
 
 from tallystick import (
     ConnectionFailed,

@@ -3,7 +3,12 @@
 import asyncio
 
 import pytest_asyncio
-from tests.gateway.hub.test_hub import TOKEN, Place, home, place  # noqa: F401 - fixtures
+from tests.gateway.hub.real_hub import (
+    TOKEN,  # noqa: F401 - fixtures
+    Place,
+    home,  # noqa: F401 - fixtures
+    place,  # noqa: F401 - fixtures
+)
 
 from tallystick import Client, KeyFile, Scope, SigningKey, write_key_file
 from tallystick.environment import MACHINE

@@ -5,8 +5,8 @@ import asyncio
 import aiohttp
 import anthropic
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import HELLO, INPUT, OUTPUT
+from tests.gateway.waiting import until
 
 from tallystick import NameKind
 from tallystick_gateway import ApiKeys, Gateway, Settings, limits

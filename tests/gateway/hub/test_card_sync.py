@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 import pytest
 import pytest_asyncio
 from tests.client.fake_node import OPERATOR
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import HELLO, INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
+from tests.gateway.waiting import until
 
 from tallystick import AsyncClient, ConnectionFailed, NameKind, Scope, Signer, SigningKey
 from tallystick.environment import Environment

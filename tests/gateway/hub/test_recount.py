@@ -10,9 +10,15 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from tests.gateway.hub.test_token_checks import BODIES, ROUTE, TEMPLATE, TOOL
-from tests.gateway.routing.test_routing import LATER, chat, hub, served_by, settings  # noqa: F401
-from tests.gateway.upstreams.test_tokenizer import folder  # noqa: F401
+from tests.gateway.hub.token_samples import BODIES, ROUTE, TEMPLATE, TOOL
+from tests.gateway.routing.routed_calls import (
+    LATER,
+    chat,
+    hub,  # noqa: F401
+    served_by,
+    settings,
+)
+from tests.gateway.upstreams.small_tokenizer import folder  # noqa: F401
 
 from tallystick import Meter, Unpriced, Usage
 from tallystick.prices.errors import UnpricedReason

@@ -8,10 +8,10 @@ import socket
 import pytest
 from aiohttp import ThreadedResolver
 from tests.campaign.operator_actions import run
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.hub.guide_hub import guide, usd  # noqa: F401
 from tests.gateway.monitoring.cures import cured, words_of
-from tests.gateway.routing.test_routing import LATER, served_by
+from tests.gateway.routing.routed_calls import LATER, served_by
+from tests.gateway.waiting import until
 
 from tallystick_gateway import ApiKeys, Restrictions, limits
 from tallystick_gateway.errors import NotFound

@@ -7,9 +7,13 @@ import json
 import logging
 
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import HELLO
-from tests.gateway.routing.test_routing import hub, settings  # noqa: F401
+from tests.gateway.hub.token_samples import BODIES, ROUTE, TEMPLATE, TOOL
+from tests.gateway.routing.routed_calls import (
+    hub,  # noqa: F401
+    settings,
+)
+from tests.gateway.waiting import until
 
 from tallystick import CaptureSource
 from tallystick_gateway import ApiKeys, Gateway
@@ -24,22 +28,10 @@ from tallystick_gateway.upstreams.estimates import new_tracker
 from tallystick_ledger.records import Capture
 
 thorough = pytest.mark.thorough
-ROUTE = Route(upstream="http://127.0.0.1:1/v1", max_output=100)
 HELLO_BOUND = max_prompt_tokens(
     CHAT.parse({"model": "m-small", "messages": HELLO}, {"m-small": ROUTE})
 )
 TEXT_BYTES = len("w0 w1 w2 w3 w4 ")
-TEMPLATE = (
-    "{% for x in messages %}<|im_start|>{{ x.role }}\n{{ x.content }}<|im_end|>{% endfor %}"
-    "{% if tools %}{{ tools | tojson }}{% endif %}<|im_start|>"
-)
-TOOL = {"type": "function", "function": {"name": "f", "parameters": {}}}
-BODIES = {
-    "chat/completions": {"messages": HELLO},
-    "responses": {"input": "Hello!"},
-    "messages": {"messages": HELLO, "max_tokens": 100},
-    "completions": {"prompt": "Hello!"},
-}
 
 
 def read(path, events, fields=None, **route):

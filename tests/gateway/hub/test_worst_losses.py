@@ -4,13 +4,12 @@
 
 import asyncio
 import random
-import re
-from pathlib import Path
 
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.hub.guide_hub import guide, usd  # noqa: F401
-from tests.gateway.routing.test_routing import served_by
+from tests.gateway.hub.stated_losses import stated
+from tests.gateway.routing.routed_calls import served_by
+from tests.gateway.waiting import until
 
 from tallystick import (
     LimitExceeded,
@@ -24,15 +23,7 @@ from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.store.providers import ProviderStore
 
 pytestmark = pytest.mark.thorough
-SECURITY = Path(__file__).parents[3] / "docs/operations/security.md"
 TWICE = {"input": 2_000, "output": 8_000}
-
-
-def stated(words):
-    """Returns the amount in the row of the table of worst losses that has these words."""
-    section = SECURITY.read_text().partition("### Worst losses")[2].partition("\n#")[0]
-    (row,) = [line for line in section.splitlines() if line.startswith("|") and words in line]
-    return usd(re.search(r"\*\*([0-9.,]+) USD", row)[1].replace(",", ""))
 
 
 def cost_of(reply):

@@ -9,9 +9,13 @@ from itertools import count
 from urllib.parse import urlsplit
 
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import HELLO, MODEL
-from tests.gateway.routing.test_routing import chat, hub, served_by  # noqa: F401 - a fixture
+from tests.gateway.routing.routed_calls import (
+    chat,
+    hub,  # noqa: F401 - a fixture
+    served_by,
+)
+from tests.gateway.waiting import until
 
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.apis.chunk_assembly import ChunkAssembler

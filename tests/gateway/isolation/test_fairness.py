@@ -5,7 +5,7 @@ import time
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from tests.gateway.calls.test_disconnects import until
+from tests.gateway.waiting import until
 
 from tallystick import Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 from aiohttp import web
-from tests.gateway.hub.test_hub import COMMISSION, home, place
+from tests.gateway.hub.real_hub import COMMISSION, home, place
 from tests.gateway.monitoring.cures import cured
-from tests.gateway.monitoring.test_renewals import apply, quick_checks
-from tests.gateway.monitoring.test_webhook import receiver
+from tests.gateway.monitoring.renewing import apply, quick_checks
+from tests.gateway.monitoring.webhook_receiver import receiver
 
 from tallystick import Client
 from tallystick_cluster.layout import ClusterLayout, free_addresses

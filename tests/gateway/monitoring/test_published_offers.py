@@ -4,8 +4,8 @@ import sys
 
 import pytest
 from tests.gateway import fake_console
-from tests.gateway.calls.test_disconnects import until
-from tests.gateway.routing.test_routing import hub
+from tests.gateway.routing.routed_calls import hub
+from tests.gateway.waiting import until
 
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.runtime import supervisor

@@ -14,9 +14,10 @@ from types import SimpleNamespace
 
 import pytest
 from tests.campaign.operator_actions import CommandError, run
-from tests.gateway.hub.test_hub import COMMISSION, commission_of, home, place
+from tests.gateway.hub.real_hub import COMMISSION, commission_of, home, place
 from tests.gateway.monitoring.cures import cured, words_of
-from tests.gateway.runtime.test_workers import database, server
+from tests.gateway.monitoring.renewing import apply, quick_checks
+from tests.gateway.runtime.worker_shop import database, server
 
 from tallystick import (
     Client,
@@ -38,9 +39,9 @@ from tallystick.statements._expiries import DAY_NS
 from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import free_addresses
-from tallystick_gateway import ApiKeys, Payer, Restrictions, limits
+from tallystick_gateway import ApiKeys, Payer, Restrictions
 from tallystick_gateway.hub import monitor
-from tallystick_gateway.monitoring import expiry_scan, watchdog
+from tallystick_gateway.monitoring import watchdog
 from tallystick_gateway.monitoring.problem_list import dismiss
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.runtime import components
@@ -54,18 +55,8 @@ from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.status import read_problems
 from tallystick_gateway.top_up.float_account import open_float
 
-__all__ = ["database", "home", "place", "server"]
+__all__ = ["database", "home", "place", "quick_checks", "server"]
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
-
-
-@pytest.fixture(autouse=True)
-def quick_checks(monkeypatch):
-    monkeypatch.setattr(watchdog, "START_AFTER_S", 0)
-    monkeypatch.setattr(expiry_scan, "EVERY_S", 0.2)
-    monkeypatch.setattr(expiry_scan, "KEY_PAUSE_S", 0)
-    monkeypatch.setattr(expiry_scan, "_PAGE_KEYS", 1)
-    monkeypatch.setattr(limits, "COMMISSION_EVERY_S", 0.2)
-    monkeypatch.setattr(limits, "REFUSAL_CACHE_S", 0)
 
 
 async def until(check):
@@ -93,11 +84,6 @@ async def command(place, signer, *words):
 
 async def seller(place, *words):
     return await asyncio.to_thread(run, "gateway", *words, "--dir", place.hub.directory)
-
-
-async def apply(place, problem, **placeholders):
-    """Runs a problem's command as the seller."""
-    await asyncio.to_thread(run, *words_of(problem, **placeholders), "--dir", place.hub.directory)
 
 
 async def give(place, payer, cap, seconds=86_400):

@@ -1,22 +1,18 @@
 """The webhook and its alerts, with a real node and a receiver that checks the signatures."""
 
 import asyncio
-import base64
 import sys
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 
 import pytest
-import pytest_asyncio
-import standardwebhooks
-from aiohttp import web
-from tests.gateway.http.admin_shop import TOKEN, fill_float, home, place, shop  # noqa: F401
+from tests.gateway.http.admin_shop import home, place, shop
+from tests.gateway.monitoring.webhook_receiver import receiver
 from tests.gateway.replica_processes import replica, until
-from tests.gateway.top_up.conftest import database, on_both, server  # noqa: F401
+from tests.gateway.top_up.conftest import database, on_both, server
 
 from tallystick import AsyncClient, ConfigurationError, LimitOf, Scope, Signer, SigningKey
-from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import background, limits
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.teams import NewMember
@@ -28,47 +24,12 @@ from tallystick_gateway.settings.webhook import SECRET_VARIABLE, Webhook, read_s
 from tallystick_gateway.store import audit_log, outbox
 from tallystick_gateway.store.async_database import AsyncDatabase
 
-# ruff: noqa: F811 - fixtures
-SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
+__all__ = ["database", "home", "place", "receiver", "server", "shop"]  # fixtures
+
 _SHORT_LEASE = (
     "from tallystick_gateway import limits; limits.WEBHOOK_TIMEOUT_S = 2; "
     "from tallystick.cli import main; main()"
 )
-
-
-@dataclass
-class Receiver:
-    """`attempts` are all requests, and `taken` those that it has acknowledged."""
-
-    address: str
-    status: int = 200
-    attempts: list[dict] = field(default_factory=list)
-    taken: list[dict] = field(default_factory=list)
-    is_answering: asyncio.Event = field(default_factory=asyncio.Event)
-
-    async def listen(self, stack) -> None:
-        async def receive(request):
-            event = standardwebhooks.Webhook(SECRET).verify(await request.read(), request.headers)
-            assert event["data"]["id"] == request.headers["webhook-id"]
-            self.attempts.append(event)
-            await self.is_answering.wait()
-            if self.status == 200:
-                self.taken.append(event)
-            return web.Response(status=self.status, headers={"location": "/elsewhere"})
-
-        runner = web.ServerRunner(web.Server(receive, handler_cancellation=True))
-        await runner.setup()
-        stack.push_async_callback(runner.cleanup)
-        await web.TCPSite(runner, *self.address.split(":")).start()
-
-    def of(self, kind: str) -> list[dict]:
-        return [x["data"]["details"] for x in self.taken if x["type"] == f"alert.{kind}"]
-
-
-@pytest_asyncio.fixture
-async def receiver(monkeypatch):
-    monkeypatch.setenv(SECRET_VARIABLE, SECRET)
-    return Receiver(*free_addresses(1))
 
 
 @pytest.mark.parametrize("secret", ["", "whsec_", "whsec_c2hvcnQ=", "not base64!" * 9, "é" * 44])

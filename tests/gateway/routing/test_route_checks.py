@@ -3,9 +3,9 @@
 from contextlib import AsyncExitStack
 
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import INPUT, OUTPUT
 from tests.gateway.monitoring.cures import cured
+from tests.gateway.waiting import until
 
 from tallystick import ConfigurationError
 from tallystick.texts.text_files import write_text

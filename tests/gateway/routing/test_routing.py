@@ -3,18 +3,16 @@
 import asyncio
 import json
 import time
-from contextlib import AsyncExitStack
 from dataclasses import replace
 
 import pytest
-import pytest_asyncio
 from tests.gateway.agents import ask, payment_for
-from tests.gateway.calls.test_disconnects import until
-from tests.gateway.calls.test_x402 import agent  # noqa: F401 - a fixture
-from tests.gateway.conftest import HELLO, PRICES, Reply
-from tests.gateway.fake_hub import Hub
+from tests.gateway.calls.x402_agent import agent  # noqa: F401 - a fixture
+from tests.gateway.conftest import HELLO, PRICES
+from tests.gateway.routing.routed_calls import LATER, chat, hub, served_by, settings, using
+from tests.gateway.waiting import until
 
-from tallystick import AccessDenied, AsyncClient, NameKind, Quote, Reserve
+from tallystick import AccessDenied, NameKind, Quote, Reserve
 from tallystick.environment import Environment
 from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
@@ -23,51 +21,11 @@ from tallystick_gateway.routing.conversations import Conversations
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.providers import ProviderStore
 
+__all__ = ["hub"]  # fixtures
+
 thorough = pytest.mark.thorough
-LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]
 ERROR_WITH_TEXT = b'data: {"choices": [{"delta": {"content": "a"}, "finish_reason": "error"}]}\n\n'
 ERROR_EVENT = b'data: {"error": {"message": "boom", "code": 500}}\n\n'
-
-
-@pytest_asyncio.fixture
-async def hub(place):
-    """lab-a is cheapest for short prompts, and lab-b for long ones."""
-    home, market = place.directory.parent, place.market
-    async with AsyncExitStack() as stack:
-        client = await stack.enter_async_context(AsyncClient.from_profile(home))
-        made = Hub(
-            home, place.directory, "TOKEN", client, market.payee.principal, market.payer, stack
-        )
-        await made.join("lab-a", (3, 4), region="eu", upstream_secret="of-a")
-        await made.join("lab-b", (1, 6), region="us")
-        yield made
-
-
-def settings(place, own=False, **route):
-    """The hub's settings. With `own`, it also sells the model itself, at 2 and 8."""
-    if own:
-        return place.settings(route, x402=True)
-    return place.settings(
-        routes={"m-small": {"max_output": 100, "order": "price"} | route}, x402=True
-    )
-
-
-def served_by(reply: Reply) -> str:
-    assert reply.status == 200, reply.text
-    details = (reply.events[-1] if reply.events else reply.json)["tallystick"]
-    assert reply.headers["x-tallystick-provider"] == details["provider"]
-    assert reply.headers["x-tallystick-hold"] == details["hold"]
-    return details["provider"]
-
-
-def using(api_key):
-    return {"Authorization": f"Bearer {api_key}"}
-
-
-async def chat(place, gateway, api_key, **fields):
-    return await place.post(
-        gateway, "chat/completions", {"messages": HELLO} | fields, **using(api_key)
-    )
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from tests.gateway import fake_model
-from tests.gateway.calls.test_charges import CHAT, PROMPTS
+from tests.gateway.calls.prompts import CHAT, PROMPTS
 
 from tallystick_gateway import Gateway, Route
 from tallystick_gateway.apis.upstream_errors import upstream_error

@@ -11,11 +11,11 @@ import aiohttp
 import psutil
 import pytest
 from tests.gateway import fake_console
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import INPUT, OUTPUT, Reply
 from tests.gateway.fake_model import PROMPT_TOKENS
-from tests.gateway.hub.test_hub import eventually
-from tests.gateway.routing.test_routing import hub
+from tests.gateway.hub.real_hub import eventually
+from tests.gateway.routing.routed_calls import hub
+from tests.gateway.waiting import until
 from yarl import URL
 
 from tallystick import ConfigurationError

@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.gateway.calls.test_disconnects import until
 from tests.gateway.conftest import INPUT, OUTPUT, Place
+from tests.gateway.waiting import until
 
 from tallystick import CaptureSource, ConfigurationError, HoldId, Meter, Usage
 from tallystick_gateway import Gateway

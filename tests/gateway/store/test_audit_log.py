@@ -4,8 +4,13 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.gateway.store.test_bound_rows import LAB, keys, sql, store  # noqa: F401 - a fixture
-from tests.gateway.store.test_database import ACCOUNT, PAYER
+from tests.gateway.store.samples import ACCOUNT, PAYER
+from tests.gateway.store.tampering import (
+    LAB,
+    keys,
+    sql,
+    store,  # noqa: F401 - a fixture
+)
 from tests.gateway.top_up.conftest import SECRET, database, server  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 

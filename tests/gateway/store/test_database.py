@@ -8,11 +8,12 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+from tests.gateway.store.samples import ACCOUNT, KEY, PAYER, PRINCIPAL, ROUTE
 
-from tallystick import AccountId, ConfigurationError, MandateId, PrincipalId, Signer, SigningKey
+from tallystick import ConfigurationError, MandateId
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.texts.settings_files import validate_settings
-from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
+from tallystick_gateway import ApiKeys, Restrictions, Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import migrations, replica_files
@@ -22,10 +23,7 @@ from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARI
 from tallystick_gateway.store.maintenance import back_up, restore, rotate_secret
 from tallystick_gateway.store.providers import ProviderFile
 
-ACCOUNT, PRINCIPAL, KEY = AccountId(b"a" * 16), PrincipalId(b"p" * 16), SigningKey(b"seed" * 8)
-PAYER = Payer(ACCOUNT, PRINCIPAL, Signer(KEY, PRINCIPAL, "ann"))
 FILES = {"meter.key": b"private"}
-ROUTE = {"upstream": "http://127.0.0.1:1/v1", "max_output": 9}
 
 
 def seed_of(directory, secret):

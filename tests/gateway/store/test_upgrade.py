@@ -13,15 +13,8 @@ from tests.gateway.store.old_database import (
     contents_of_file,
     install,
 )
-from tests.gateway.store.test_bound_rows import (
-    FORGED_CREDIT,
-    LAB,
-    LOST_CALL,
-    assert_whole,
-    keys,
-    sql,
-)
-from tests.gateway.store.test_database import PAYER
+from tests.gateway.store.samples import PAYER
+from tests.gateway.store.tampering import FORGED_CREDIT, LAB, LOST_CALL, assert_whole, keys, sql
 from tests.gateway.top_up.conftest import database, server  # noqa: F401 - fixtures
 from typer.testing import CliRunner
 

@@ -13,8 +13,9 @@ from sqlalchemy import select
 from tests.gateway.replica_processes import until
 from tests.gateway.top_up.conftest import DAILY, FLOAT, USD, Shop, on_both
 from tests.gateway.top_up.killed import STEPS
+from tests.gateway.top_up.mishaps import interrupt, replace_float
 
-from tallystick import AsyncClient, Client, InvalidArgument, LimitOf, Stored, TallystickError
+from tallystick import AsyncClient, InvalidArgument, LimitOf, Stored, TallystickError
 from tallystick.profile import load_signer
 from tallystick_gateway.errors import (
     CodeExpired,
@@ -33,7 +34,7 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.maintenance import back_up, restore
 from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.schema import CREDITS, FLOAT_TRANSFERS, METADATA
-from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, open_float, service
+from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, service
 
 pytestmark = pytest.mark.cluster
 
@@ -239,28 +240,6 @@ async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeyp
             await top_ups.redeem(code, bob)
         await top_ups.redeem(unused, bob)
     assert (await shop.balance(ann), await shop.balance(bob)) == (3 * USD, USD)
-
-
-async def interrupt(shop: Shop, monkeypatch, step: str, account) -> None:
-    """Leaves the payment `step` as a kill at that step does."""
-
-    def fail(*_, **__):
-        raise TimeoutError
-
-    with monkeypatch.context() as patched:
-        patched.setattr(*STEPS[step], fail)
-        with pytest.raises(CreditPending):
-            await shop.top_ups.credit("bank", step, account, USD)
-
-
-async def replace_float(shop: Shop, *, only_key: bool) -> None:
-    def work():
-        options = {"owner": shop.float_owner, "unit": "USD", "daily_limit": DAILY}
-        existing = shop.settings.top_up if only_key else None
-        with Client.from_profile(shop.settings.profile) as client:
-            return open_float(client, shop.settings.directory, **options, existing=existing)
-
-    shop.configure(top_up=await asyncio.to_thread(work))
 
 
 async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, monkeypatch):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.client.cli.command_line import Run, run
-from tests.cluster.test_first_payment import cluster_directory
+from tests.cluster.user_directory import cluster_directory
 
 from tallystick_gateway.settings import PaymentLink, Settings, Stripe, TopUp
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from tests.gateway.replica_processes import until
 from tests.gateway.top_up.conftest import USD, Shop
-from tests.gateway.top_up.test_credits import interrupt, replace_float
+from tests.gateway.top_up.mishaps import interrupt, replace_float
 
 from tallystick_gateway import Gateway
 from tallystick_gateway.errors import CreditPending

@@ -6,8 +6,8 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
+from tests.cluster.archiving import AUDITOR, DAY_S, publish, wait_for
 from tests.cluster.nodes import Nodes
-from tests.cluster.test_archive import AUDITOR, DAY_S, publish, wait_for
 from tests.earlier_clock import earlier_clock
 from tests.gateway import processes
 from tests.gateway.top_up.conftest import Shop

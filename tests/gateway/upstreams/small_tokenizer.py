@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 
 def write_tokenizer(folder: Path) -> None:
     """Writes one with 256 byte tokens and `hello`, configured to truncate prompts."""
@@ -25,3 +27,10 @@ def write_tokenizer(folder: Path) -> None:
         },
     }
     (folder / "tokenizer.json").write_text(json.dumps(content))
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    (tmp_path / "m").mkdir()
+    write_tokenizer(tmp_path / "m")
+    return tmp_path / "m"

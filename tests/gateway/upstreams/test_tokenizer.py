@@ -10,7 +10,7 @@ from typing import Any
 import openai
 import pytest
 from tests.gateway.conftest import INPUT, Place
-from tests.gateway.upstreams.small_tokenizer import write_tokenizer
+from tests.gateway.upstreams.small_tokenizer import folder
 from tokenizers import Tokenizer
 
 from tallystick import ConfigurationError
@@ -20,6 +20,8 @@ from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.estimates import size_prompt
 from tallystick_gateway.upstreams.tokenizer import Tokenizer as RouteTokenizer
 from tallystick_ledger.records import Reserve
+
+__all__ = ["folder"]  # fixtures
 
 ROUTE = Route(upstream="http://127.0.0.1:1/v1", max_output=10, image_tokens=50)
 SCHEMA = {"type": "object", "properties": {"city": {"type": "string", "description": "Where"}}}
@@ -42,13 +44,6 @@ CHATS: list[dict[str, Any]] = [
     },
     {"messages": [{"role": "user", "content": "hello"}] * 100, "tools": [TOOL] * 3},
 ]
-
-
-@pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    (tmp_path / "m").mkdir()
-    write_tokenizer(tmp_path / "m")
-    return tmp_path / "m"
 
 
 def rendered(chat: dict[str, Any]) -> str:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from tests.ledger.exchange_samples import TAKEN
-from tests.ledger.records.test_records import METERED, NO_CARD, NO_MANDATE, NO_NAME, PRICED, USED
+from tests.ledger.records.samples import METERED, NO_CARD, NO_MANDATE, NO_NAME, PRICED, USED
 
 from tallystick_ledger import records
 from tallystick_ledger.errors import FieldError

@@ -1,6 +1,5 @@
 """Records round-trip, and malformed ones get the code that semantics.md specifies."""
 
-from dataclasses import dataclass
 from typing import Final
 
 import pytest
@@ -8,6 +7,26 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.ledger import correction_samples, debt_samples, exchange_samples, limit_samples
 from tests.ledger.exchange_samples import TAKEN
+from tests.ledger.records.samples import (
+    CARD_ID,
+    HOLD,
+    MANDATE_ID,
+    METER,
+    MODEL,
+    PRICED,
+    PRINCIPAL,
+    TIME,
+    USED,
+    A,
+    B,
+    Spoiled,
+    amounts,
+    id_bytes,
+    nonces,
+    pairs,
+    references,
+    times,
+)
 
 from tallystick_ledger import limits, records
 from tallystick_ledger.codes import Code
@@ -15,11 +34,8 @@ from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.errors import FieldError, MalformedError, RecordError
 from tallystick_ledger.ids import (
     AccountId,
-    CardId,
     ChannelId,
     HoldId,
-    MandateId,
-    NameId,
     PrincipalId,
     PublicKey,
     SequenceNumber,
@@ -29,30 +45,16 @@ from tallystick_ledger.ids import (
 )
 from tallystick_ledger.records import kinds
 
-A: Final = AccountId(b"a" * 16)
-B: Final = AccountId(b"b" * 16)
 UNIT: Final = UnitId(b"u" * 16)
-HOLD: Final = HoldId(b"h" * 16)
-PRINCIPAL: Final = PrincipalId(b"p" * 16)
 KEY: Final = PublicKey(b"k" * 32)
 PROOF: Final = Signature(b"s" * 64)
-TIME: Final = TimestampNs(2**63 + 5)
 
-id_bytes = st.binary(min_size=16, max_size=16)
-amounts = st.integers(1, limits.MAX_U128)
-times = st.integers(0, limits.MAX_U64).map(TimestampNs)
-nonces = id_bytes.filter(any)
 keys_bytes = st.binary(min_size=32, max_size=32).map(PublicKey)
 proofs = st.binary(min_size=64, max_size=64).map(Signature)
-pairs = st.tuples(id_bytes, id_bytes).filter(lambda pair: pair[0] != pair[1])
 texts = st.text(
     st.characters(codec="utf-8", min_codepoint=0x20, exclude_characters="\x7f"),
     min_size=1,
     max_size=64,
-)
-references = st.one_of(
-    st.tuples(st.integers(0, limits.MAX_U128), st.just(value=False)),
-    st.tuples(amounts, st.just(value=True)),
 )
 
 
@@ -198,19 +200,6 @@ def test_record_round_trips(record: records.Record, some: list[bytes]) -> None:
         assert data[112:128] == nonce[:16]
 
 
-@dataclass(frozen=True)
-class Spoiled:
-    """A record, one change to its bytes, and the expected code."""
-
-    record: records.Record
-    offset: int
-    value: bytes
-    code: Code
-
-    def __str__(self) -> str:
-        return f"{self.record.KIND.name}-{self.offset}-{self.code.name}"
-
-
 TRANSFER: Final = records.Transfer(A, B, 5, 7, unique=True)
 ISSUE: Final = records.Issue(UNIT, B, 5, 7, unique=True)
 BURN: Final = records.Burn(UNIT, B, 5, 7, unique=True)
@@ -223,17 +212,6 @@ CHANNEL: Final = records.Channel(A, B, 5, 2 * 10**9, KEY, 7, unique=True)
 TOP_UP: Final = records.TopUp(ChannelId(HOLD), 5)
 VOUCHER: Final = records.Voucher(ChannelId(HOLD), 5, b"c" * 24, PROOF)
 CHANNEL_CLOSE: Final = records.ChannelClose(ChannelId(HOLD))
-CARD_ID: Final = CardId(b"c" * 16)
-MODEL, METER = NameId(b"m" * 16), NameId(b"n" * 16)
-NO_CARD, NO_NAME, NO_MANDATE = CardId(bytes(16)), NameId(bytes(16)), MandateId(bytes(16))
-TERMS: Final = records.CardTerms(CARD_ID, MODEL, (METER,), (), b"e" * 16, kinds.Overrun.CAP)
-PRICED: Final = records.Reserve(A, B, 5, TIME, 7, unique=True, terms=TERMS)
-USAGE: Final = records.ServedUsage(METER, lines=((MODEL, 3), (METER, 2**64 - 1)))
-USED: Final = records.Capture(HOLD, 5, kinds.CaptureSource.ESTIMATED, usage=USAGE)
-MANDATE_ID: Final = MandateId(b"d" * 16)
-METERED: Final = records.Meter(
-    A, B, 5, CARD_ID, MODEL, USAGE, reference=7, unique=True, mandate=MANDATE_ID
-)
 MANDATE: Final = records.Mandate(A, PRINCIPAL, 9, 5, TIME, CARD_ID)
 MANDATE_END: Final = records.MandateEnd(MANDATE_ID)
 CARD: Final = records.Card(UNIT, TIME, 3, b"r" * 32, (MODEL, METER), CARD_ID)

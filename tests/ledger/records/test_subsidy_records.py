@@ -5,7 +5,7 @@ from typing import Final
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.ledger.records.test_records import (
+from tests.ledger.records.samples import (
     HOLD,
     PRINCIPAL,
     TIME,

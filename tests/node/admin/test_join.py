@@ -10,7 +10,14 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from tests.client.fake_node import make_genesis
+from tests.node.admin.invitation_samples import (
+    AUTHORITY,
+    GENESIS,
+    INVITATION,
+    MEMBERSHIP,
+    NOW_NS,
+    PLACE,
+)
 
 from tallystick.errors import ConfigurationError, ConnectionFailed
 from tallystick_admin import agreed_membership, pki
@@ -19,39 +26,14 @@ from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.admit import _check, _ensure_certificate
 from tallystick_admin.commands.join import _init_node, make_keys
 from tallystick_admin.errors import ClusterError
-from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeOperation, Quorum
-from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile, complete_join
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY, NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
-
-NOW_NS = 1_790_000_000_000_000_000
-AUTHORITY = pki.make_ca(now_ns=NOW_NS)
-KEYS = [SigningKey(bytes([each]) * 32).public_key for each in range(101, 107)]
-GENESIS = replace(
-    make_genesis(),
-    nodes=tuple(
-        GenesisNode(each, bytes([each]) * 32, KEYS[2 * each - 2], KEYS[2 * each - 1])
-        for each in (1, 2, 3)
-    ),
-)
-FOUND = Membership.from_genesis(GENESIS)
-MEMBERSHIP = replace(
-    FOUND,
-    members={
-        each: replace(
-            member, client_address=f"node{each}.example:7401", peer_address=f"10.0.0.{each}:7501"
-        )
-        for each, member in FOUND.members.items()
-    },
-)
-INVITATION = JoinFile(GENESIS, 4, NOW_NS + VALID_NS, MEMBERSHIP.table, AUTHORITY.certificate_pem)
-PLACE = NodeAddresses("node4.example:7401", "node4.example:7501")
 
 
 @pytest.fixture

@@ -5,7 +5,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.node.admin.test_join import AUTHORITY, GENESIS, INVITATION, MEMBERSHIP, NOW_NS, PLACE
+from tests.node.admin.invitation_samples import (
+    AUTHORITY,
+    GENESIS,
+    INVITATION,
+    MEMBERSHIP,
+    NOW_NS,
+    PLACE,
+)
 
 from tallystick_admin import pki
 from tallystick_admin.commands.admit import _ensure_certificate

@@ -1,10 +1,10 @@
 """The sealer follows the applied log, throttles itself, and never crashes its node."""
 
 import asyncio
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.node.applying.workers import until
 from tests.node.store_tools import append, break_payload, entry, new_store
 
 from tallystick_node.applying import segment_writer
@@ -19,14 +19,6 @@ def store(tmp_path: Path) -> Store:
     made = new_store(tmp_path)
     append(made, [entry(index) for index in range(1, 41)], commit=40)
     return made
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    for _ in range(2_000):
-        if condition():
-            return
-        await asyncio.sleep(0.01)
-    raise AssertionError("in vain")
 
 
 async def test_sealer_seals_only_applied_entries(store: Store) -> None:

@@ -2,15 +2,15 @@
 
 import asyncio
 import os
-import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from tallystick_core import Kernel, is_light
 from tests.core import ledger_world as world
+from tests.node.applying.workers import noting
 from tests.node.store_tools import entry, new_store
 
 from tallystick_ledger.encoding import envelope
@@ -40,16 +40,6 @@ def store(tmp_path: Path) -> Iterator[Store]:
     made = new_store(tmp_path)
     yield made
     made.close()
-
-
-def noting(threads: list[bool], work: Callable[..., object]) -> Callable[..., object]:
-    """Wraps `work` to record whether it runs on the event loop's thread."""
-
-    def do(*arguments: object, **options: object) -> object:
-        threads.append(threading.current_thread() is threading.main_thread())
-        return work(*arguments, **options)
-
-    return do
 
 
 def let_finish(worker: Worker) -> None:

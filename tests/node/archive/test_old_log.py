@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 from tests.node.archive_tools import days_of_log, write_archive
 from tests.node.store_tools import append, new_store, reopen, write_index
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.differential.builders import raw
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 
 from tallystick.errors import ConnectionFailed
 from tallystick_ledger.governance.members_file import History, MembersFile

@@ -13,10 +13,11 @@ from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 from tests.node.archive_tools import archive_once
 from tests.node.backups.fake_ledger import FakeLedger, short_epochs  # noqa: F401 - a fixture
-from tests.node.backups.test_backups import decided
+from tests.node.backups.in_process import decided
+from tests.node.backups.verification import FAST, size_of
 from typer.testing import CliRunner
 
 from tallystick.cli import app
@@ -35,10 +36,8 @@ from tallystick_node.epochs.builder import EpochBuilder
 from tallystick_node.epochs.notes import SIGNED_FILE, SignedEpoch, read_signed
 from tallystick_node.epochs.table_file import clear_cache
 from tallystick_node.object_store.storage import CONTENTS_FILE, DirectoryStorage, StorageError
-from tallystick_node.throttle import Throttle
 
 pytestmark = pytest.mark.usefixtures("short_epochs")
-FAST = Throttle(math.inf)
 
 
 @pytest.fixture(autouse=True)
@@ -64,16 +63,6 @@ def run(*words):
     done = CliRunner().invoke(app, [*map(str, words), "--json"])
     assert isinstance(done.exception, TallystickError | None), done.exception
     return str(done.exception) if done.exit_code else json.loads(done.stdout)
-
-
-def size_of(path, ledger):
-    """Verifies a backup against the ledger's log, and returns its number of blocks."""
-    clear_cache()
-    backup = Backup(path)
-    backup.verify_checksums()
-    with backup.blocks() as blocks:
-        assert [*blocks] == ledger.log[: backup.contents.tree.size]
-    return backup.contents.tree.size
 
 
 def damage(path, pattern):

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from tallystick_core import block_header
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 from tests.node.access_tools import World, world_in
-from tests.node.backups.test_backups import audited, pay, reading, run
+from tests.node.backups.in_process import audited, pay, reading, run
 
 from tallystick_admin.backup_repair import repair
 from tallystick_ledger.genesis import Genesis

@@ -6,8 +6,7 @@ import hashlib
 import json
 import shutil
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -16,31 +15,27 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from tests.cluster.nodes import renew
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 from tests.node import history_tools
 from tests.node.access_tools import World, world_in
+from tests.node.backups.in_process import audited, decided, pay, run
 from tests.node.history_tools import client_of, new_market, node_at
 
-from tallystick import AccessDenied, Client, InsufficientFunds, InvalidArgument, Signer, SigningKey
+from tallystick import AccessDenied, InsufficientFunds, InvalidArgument, Signer, SigningKey
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_admin import backup as backing_up
-from tallystick_admin.backup import back_up
 from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
 from tallystick_admin.file_names import OPERATOR_KEY_FILE
 from tallystick_cluster.layout import create_cluster, free_addresses
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance import restore as restoration
-from tallystick_ledger.governance.restore import Restoration
-from tallystick_ledger.ids import NO_ID, PrincipalId, operator_principal
-from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.ids import operator_principal
 from tallystick_ledger.proofs.merkle import Frontier
-from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Scope
-from tallystick_node.admin.audit import AuditError, FileBlocks, audit
+from tallystick_node.admin.audit import AuditError, FileBlocks
 from tallystick_node.app import Node
 from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.backups.files import Backup, BackupError
@@ -71,60 +66,6 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 @pytest.fixture
 def backup(world: World, tmp_path: Path) -> Backup:
     return Backup.create(tmp_path / "backup", Genesis.decode(world.layout.genesis))
-
-
-@contextmanager
-def reading(world: World, key: SigningKey) -> Iterator[Client]:
-    layout, signer = world.layout, Signer(key, PrincipalId(NO_ID))
-    with Client(layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=signer) as client:
-        yield client
-
-
-async def run(
-    world: World,
-    backup: Backup,
-    *,
-    key: SigningKey | None = None,
-    part_bytes: int = 1 << 20,
-    spoil: Callable[[list[tuple[bytes, bytes]]], list[tuple[bytes, bytes]]] = lambda page: page,
-) -> list[str]:
-    """Runs a backup in a thread, as the command would. `spoil` alters the node's responses."""
-
-    def work() -> list[str]:
-        writer = BackupWriter(backup, part_bytes=part_bytes)
-        try:
-            with (
-                reading(world, key or world.auditor) as client,
-                pytest.MonkeyPatch.context() as patch,
-            ):
-                ask = client.proofs.blocks
-
-                def blocks(*args: Any, **more: Any) -> list[tuple[bytes, bytes]]:
-                    return spoil(ask(*args, **more))
-
-                patch.setattr(client.proofs, "blocks", blocks)
-                return back_up(client, backup, writer, Throttle(1 << 30))
-        finally:
-            writer.close()
-
-    return await asyncio.to_thread(work)
-
-
-async def pay(world: World, count: int = 1, amount: int = 1) -> None:
-    alice, bob = world.alice, world.bob
-    for _ in range(count):
-        await world.client.transfer(alice.account, bob.account, amount, signer=alice.owner)
-    world.node.proofs._newest_at_s -= 10  # or the newest checkpoint may be a second old
-
-
-def audited(backup: Backup) -> bytes:
-    """Replays the backup and returns the state digest."""
-    signed = backup.signed_checkpoint()
-    assert signed is not None
-    backup.verify_checksums()
-    with backup.log() as log:
-        tree = signed.checkpoint
-        return audit(backup.genesis, FileBlocks(log), signed={tree.size: tree.root}).state_digest
 
 
 async def test_second_backup_run_is_incremental(world: World, backup: Backup) -> None:
@@ -339,18 +280,6 @@ async def test_concurrent_backup_writer_is_rejected(backup: Backup) -> None:
 async def test_new_backup_rejects_non_empty_directory(backup: Backup) -> None:
     with pytest.raises(BackupError, match="is not empty"):
         Backup.create(backup.storage.path, backup.genesis)
-
-
-def decided(operator: SigningKey, backup: Backup) -> Note:
-    genesis, contents = backup.genesis, backup.contents
-    text = Restoration(
-        origin_of(genesis),
-        contents.tree.size,
-        contents.tree.root(),
-        contents.next_sequence - 1,
-        contents.next_timestamp_ns,
-    ).encode()
-    return restoration.sign(text, genesis, operator)
 
 
 def kept(world: World, directory: Path) -> Path:

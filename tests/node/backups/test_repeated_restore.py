@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 from tests.node import history_tools
-from tests.node.backups.test_backups import decided
+from tests.node.backups.in_process import decided
 from tests.node.history_tools import client_of, new_market, node_at
 
 from tallystick.cli.support.options import Options

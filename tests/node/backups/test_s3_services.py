@@ -12,7 +12,7 @@ import pytest
 from botocore.exceptions import ClientError
 from tests.node.backup_tools import SignedLog
 from tests.node.backups.fake_ledger import FakeLedger
-from tests.node.backups.test_archive import FAST, size_of
+from tests.node.backups.verification import FAST, size_of
 
 from tallystick_admin.archiving import extend_archive
 from tallystick_admin.backup import back_up

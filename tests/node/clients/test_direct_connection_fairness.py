@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from tests.node.clients.test_direct_connections import (
+from tests.node.clients.direct_clients import (
     connect,
     envelope_of,
     ledger,

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.node.access_tools import running_node
-from tests.node.clients.test_direct_connections import make_principals
+from tests.node.clients.direct_clients import make_principals
 
 from tallystick import AsyncClient
 from tallystick_node.peers.certificates import TlsContexts

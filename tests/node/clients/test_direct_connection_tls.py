@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA384
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
-from tests.node.clients.test_direct_connections import (
+from tests.node.clients.direct_clients import (
     connect,
     envelope_of,
     ledger,

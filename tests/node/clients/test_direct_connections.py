@@ -6,17 +6,24 @@ import gc
 import math
 import ssl
 import time
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import grpc
 import pytest
-from tests.node.access_tools import running_node
+from tests.node.clients.direct_clients import (
+    KEYS,
+    connect,
+    envelope_of,
+    ledger,
+    make_principals,
+    until_ended,
+)
 
-from tallystick import AsyncClient, Environment, Signer, SigningKey
+from tallystick import AsyncClient, Environment, Signer
 from tallystick.building.envelopes import Stored
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
 from tallystick.limits import MESSAGES_IN_FLIGHT
@@ -25,30 +32,11 @@ from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.submitter import Submitter
 from tallystick_admin.pki import make_ca
-from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
-from tallystick_node.app import Node
 from tallystick_node.clients import direct_connections
 from tallystick_node.limits import MAX_STRIKES
 from tallystick_proto.transport import wire
-
-KEYS = (SigningKey(number.to_bytes(32, "little")) for number in range(1, 1 << 20))
-
-
-@asynccontextmanager
-async def ledger(directory: Path) -> AsyncIterator[tuple[Node, ClusterLayout, AsyncClient]]:
-    async with running_node(directory / "cluster") as (node, layout):
-        client = AsyncClient(
-            layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
-        )
-        async with client:
-            yield node, layout, client
-
-
-async def make_principals(client: AsyncClient, count: int = 1) -> set[bytes]:
-    made = await asyncio.gather(*(client.register_principal(next(KEYS)) for _ in range(count)))
-    return {each.id for each in made}
 
 
 async def until_linked(client: AsyncClient) -> DirectConnection:
@@ -57,15 +45,6 @@ async def until_linked(client: AsyncClient) -> DirectConnection:
         while (link := client._connection.pool.target._link) is None:
             await make_principals(client)
     return link
-
-
-async def connect(node: Node, layout: ClusterLayout) -> DirectConnection:
-    return await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "")
-
-
-async def until_ended(link: DirectConnection) -> None:
-    async with asyncio.timeout(10):
-        await link.ended.wait()
 
 
 async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> None:
@@ -359,22 +338,6 @@ async def test_garbage_gets_response_and_bad_signatures_close_connection(tmp_pat
         link._transport.write((4).to_bytes(4, "little") + b"junk")
         await until_ended(link)
         await make_principals(client)
-
-
-async def envelope_of(client: AsyncClient) -> bytes:
-    """A signed envelope."""
-    seen = []
-    node = client._connection.pool.target
-    submit = node.submit
-
-    async def note(message: bytes, *, timeout: float) -> wire.SubmitResponse:  # noqa: ASYNC109
-        seen.append(message)
-        return await submit(message, timeout=timeout)
-
-    node.submit = note
-    await make_principals(client)
-    del node.submit
-    return seen[0]
 
 
 async def test_host_is_limited_to_half_of_free_direct_connections(

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
-from tests.node.consensus.test_consensus import _frame
+from tests.node.consensus.frames import peer_frame
 from tests.node.consensus_tools import BAD, NODES, Net, Shell, accept, block
 
 from tallystick_node.consensus.actions import BlockJob, CheckBlocks
@@ -31,7 +31,7 @@ class World:
         term = self.leader.shell.term
         entries = [(term, each) for each in blocks or [self.block()]]
         sender, previous = sender or self.leader, previous or (1, term)
-        return _frame(sender, self.follower, term + terms_ahead, previous, entries)
+        return peer_frame(sender, self.follower, term + terms_ahead, previous, entries)
 
     def block(self, **options: int) -> bytes:
         return block(self.follower.shell.tip, **options)

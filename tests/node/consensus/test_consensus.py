@@ -1,9 +1,9 @@
 """The consensus shell without I/O: verify before step, durability, clocks, silence."""
 
 import random
-from collections.abc import Sequence
 
 import pytest
+from tests.node.consensus.frames import peer_frame
 from tests.node.consensus_tools import BAD, NODES, START_NS, Net, Shell, accept, after, block
 
 from tallystick_node.consensus.actions import AlarmKind, MayPropose, Role
@@ -265,7 +265,7 @@ def test_known_entry_is_validated_after_being_replaced_in_log(net: Net) -> None:
     follower.hold_checks = True
 
     def receive(sender: Shell, its_term: int, *entries: tuple[int, bytes]) -> None:
-        frame = _frame(sender, follower, its_term, (1, term), entries)
+        frame = peer_frame(sender, follower, its_term, (1, term), entries)
         follower.shell.receive(sender.raft_id, frame, net.now_ns)
         follower.carry_out()
 
@@ -298,36 +298,16 @@ def test_empty_append_does_not_overtake_appends_being_validated(net: Net) -> Non
     assert net.rejections == 0
 
 
-def _frame(
-    sender: Shell,
-    to: Shell,
-    term: int,
-    previous: tuple[int, int],
-    entries: Sequence[tuple[int, bytes]],
-) -> bytes:
-    """Encodes an append of (term, payload) entries after `previous` (core/src/raft/frame.rs)."""
-    words = (sender.raft_id, to.raft_id, term, previous[1], previous[0], 0, 0, 0)
-    return b"".join(
-        (
-            b"TSR1" + bytes((3, 0, 0, 0)) + len(entries).to_bytes(4, "little") + bytes(4),
-            *(word.to_bytes(8, "little") for word in words),
-            *(
-                entry_term.to_bytes(8, "little") + len(payload).to_bytes(4, "little") + bytes(4)
-                for entry_term, payload in entries
-            ),
-            *(payload for _, payload in entries),
-        )
-    )
-
-
 def _append_frames(
     leader: Shell, follower: Shell, *payloads: bytes, behind: bytes | None = None
 ) -> list[bytes]:
     """Appends that each put one payload at index 2, and one that continues it."""
     term = leader.shell.term
-    frames = [_frame(leader, follower, term, (1, term), [(term, payload)]) for payload in payloads]
+    frames = [
+        peer_frame(leader, follower, term, (1, term), [(term, payload)]) for payload in payloads
+    ]
     if behind is not None:
-        frames.append(_frame(leader, follower, term, (2, term), [(term, behind)]))
+        frames.append(peer_frame(leader, follower, term, (2, term), [(term, behind)]))
     return frames
 
 
@@ -401,7 +381,9 @@ def test_far_future_block_claimed_as_committed_is_rejected(net: Net) -> None:
     """The node claims that its block is committed, in a term that it has not won."""
     liar, follower = net[3], net[1]
     last_ns = 2**64 - 2
-    frame = _frame(liar, follower, 5, (0, 0), [(5, block(ChainTip(1, 0), timestamp_ns=last_ns))])
+    frame = peer_frame(
+        liar, follower, 5, (0, 0), [(5, block(ChainTip(1, 0), timestamp_ns=last_ns))]
+    )
     claim = frame[:56] + (1).to_bytes(8, "little") + frame[64:]  # its commit index
     follower.shell.receive(liar.raft_id, claim, net.now_ns)
     follower.carry_out()

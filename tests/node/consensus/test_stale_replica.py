@@ -1,7 +1,7 @@
 """Elections with a stale replica, which may have lost entries that it acknowledged."""
 
 import pytest
-from tests.node.consensus.test_consensus import _frame
+from tests.node.consensus.frames import peer_frame
 from tests.node.consensus_tools import NODES, Net
 
 from tallystick_node.consensus.actions import Role
@@ -48,7 +48,7 @@ def test_cluster_restored_entirely_from_copies_elects_leader(net: Net) -> None:
     first.propose()
     net.settle()
     net.cut_off = {first.raft_id, rest[1].raft_id}
-    frame = _frame(rest[1], rest[0], first.shell.term + 3, (0, 0), [])
+    frame = peer_frame(rest[1], rest[0], first.shell.term + 3, (0, 0), [])
     rest[0].shell.receive(rest[1].raft_id, frame, net.now_ns)
     net.settle()
     ends = {each: (shell.shell.term, shell.shell.log_end) for each, shell in net.shells.items()}

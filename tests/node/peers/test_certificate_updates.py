@@ -12,9 +12,9 @@ from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
-from tests.node.admin.test_join import AUTHORITY, INVITATION, PLACE
+from tests.node.admin.invitation_samples import AUTHORITY, INVITATION, PLACE
+from tests.node.peers.callers import hash_of
 
 from tallystick_admin import pki
 from tallystick_admin.certificates import Nodes
@@ -50,10 +50,6 @@ def identity(tmp_path: Path, now_ns: int) -> NodeIdentity:
 
 def der(pem: bytes) -> bytes:
     return x509.load_pem_x509_certificate(pem).public_bytes(Encoding.DER)
-
-
-def hash_of(pem: bytes) -> bytes:
-    return x509.load_pem_x509_certificate(pem).fingerprint(SHA256())
 
 
 def test_newer_certificate_for_same_key_is_installed(identity: NodeIdentity, now_ns: int) -> None:

@@ -11,11 +11,9 @@ import time
 from dataclasses import replace
 
 import pytest
-import pytest_asyncio
 from structlog.testing import capture_logs
 from tests.cluster.credentials import read_node_credentials
-from tests.node.links import Caller
-from tests.node.replica_tools import Cluster
+from tests.node.peers.callers import a_caller, cluster
 
 from tallystick_admin import pki
 from tallystick_ledger.governance.membership import Membership
@@ -47,6 +45,8 @@ from tallystick_node.peers.transport import PeerStream
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_proto.transport import tls as secure_transport
 
+__all__ = ["cluster"]  # fixtures
+
 pytestmark = pytest.mark.thorough
 
 
@@ -65,13 +65,6 @@ class Wire:
 
     def close(self):
         self.closed = True
-
-
-@pytest_asyncio.fixture
-async def cluster(tmp_path):
-    made = Cluster(tmp_path)
-    yield made
-    await made.stop()
 
 
 def link_with(taken):
@@ -208,12 +201,6 @@ def caller(cluster, raft_id, credentials=None):
     folder = cluster.directory / f"node-{raft_id}" / "identity"
     own = credentials or read_node_credentials(folder)
     return a_caller(cluster, own, raft_id)
-
-
-def a_caller(cluster, credentials, raft_id=3):
-    identity = NodeIdentity.load(cluster.directory / f"node-{raft_id}", raft_id)
-    proofs = Handshakes(identity, Membership.from_genesis(cluster.genesis))
-    return Caller(cluster.ca.certificate_pem, credentials, cluster.directory, proofs)
 
 
 def heartbeat(sender, to, term):

@@ -3,7 +3,7 @@
 import asyncio
 
 import grpc
-from tests.node.peers.test_direct_connections import cluster  # noqa: F401 - a fixture
+from tests.node.peers.callers import cluster  # noqa: F401 - a fixture
 
 from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.identity import NodeIdentity

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
-from tests.node.peers.test_direct_connections import a_caller
+from tests.node.peers.callers import a_caller
 from tests.node.replica_tools import Cluster
 
 from tallystick_admin import pki

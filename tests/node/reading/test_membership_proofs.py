@@ -16,8 +16,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from grpc import aio
 from tests.differential.builders.raw_proposals import LEARNER
-from tests.ledger.governance.test_members_file import Ledger
-from tests.node.applying.test_segment_writer import until
+from tests.ledger.governance.membership_history import Ledger
+from tests.node.applying.workers import until
 from tests.node.history_tools import client_of, node_at
 from tests.node.store_tools import new_store, reopen
 

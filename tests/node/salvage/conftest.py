@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 from tests.earlier_clock import earlier_clock
-from tests.ledger.governance.test_members_file import OPERATORS
+from tests.ledger.governance.membership_history import OPERATORS
 from tests.node.backups.fake_ledger import FakeLedger
 from tests.node.salvage.small_ledger import DAYS, Site
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 from tallystick_core import block_header
-from tests.ledger.governance import test_members_file as members
+from tests.ledger.governance import membership_history as members
 from tests.node.archive_tools import archive_once
 from tests.node.backups.fake_ledger import FakeLedger, short_epochs  # noqa: F401 - a fixture
-from tests.node.backups.test_backups import decided
+from tests.node.backups.in_process import decided
 from tests.node.salvage.small_ledger import ARCHIVE, attempt, remove, run
 
 from tallystick_admin.backup_repair import repair_from

@@ -2,7 +2,7 @@
 
 from tallystick_core import block_header
 from tests.node.pipeline_world import make_world
-from tests.node.writing.test_pipeline import Rig
+from tests.node.writing.scripted_leader import Rig
 
 
 async def test_block_is_not_dated_before_the_admission_of_its_envelopes():

@@ -5,8 +5,8 @@ import os
 import threading
 
 import pytest
-from tests.node.applying.test_worker_fast_path import noting
-from tests.node.writing.test_pipeline import Rig, codes, rig
+from tests.node.applying.workers import noting
+from tests.node.writing.scripted_leader import Rig, codes, rig
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_ledger.codes import Code

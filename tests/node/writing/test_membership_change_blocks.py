@@ -5,7 +5,7 @@ import os
 from itertools import count
 
 from tests.node.pipeline_world import World
-from tests.node.writing.test_pipeline import Rig, codes, rig
+from tests.node.writing.scripted_leader import Rig, codes, rig
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_ledger.codes import Code

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from tallystick_core import cited_sequences
 from tests.node.pipeline_world import encoded
-from tests.node.writing.test_pipeline import Rig, codes, payment, refunds, rig
+from tests.node.writing.scripted_leader import Rig, codes, payment, refunds, rig
 
 from tallystick.results import split_results
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.node.pipeline_world import World, make_world
-from tests.node.writing.test_pipeline import Rig, codes, rig
+from tests.node.writing.scripted_leader import Rig, codes, rig
 
 from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_ledger import rules

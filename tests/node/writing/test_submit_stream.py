@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.node.writing.test_pipeline import codes, rig
+from tests.node.writing.scripted_leader import codes, rig
 
 from tallystick_ledger.codes import Code
 from tallystick_node.clients import submit_stream
