@@ -4,8 +4,8 @@ Tests are deterministic: Hypothesis draws the same examples each time (`derandom
 reproduces on every machine. To search for new examples, run `pytest --hypothesis-profile explore`.
 
 Tests run on xdist workers. Cluster tests wait for elections and must not disturb each other, so
-they are limited to two workers: one for `tests/cluster`, which kills nodes, and one for the rest.
-In the thorough suite, `tests/cluster` gets two workers and `tests/gateway` one of its own.
+they are limited to two workers: one for the folders that kill nodes, and one for the rest.
+In the thorough suite, those folders get two workers and `tests/gateway` one of its own.
 Tests marked `patient` may run alongside them, since they kill no node. All other
 tests are distributed by module.
 
@@ -41,6 +41,7 @@ _ALL_SLOW: Final = re.compile(rf"^pytestmark = .*mark\.({'|'.join(_SLOW)})\b", r
 _DAY_S: Final = 86_400
 _MIDNIGHT_MARGIN_S: Final = 120
 _USES_DAYS: Final = ("tests/gateway/", "tests/console/", "tests/browser/", "tests/real/")
+_KILLS_NODES: Final = ("tests/admin/", "tests/cluster/", "tests/demo/", "tests/node/processes/")
 _LAST_MODULE: Final = pytest.StashKey[Path]()
 
 settings.register_profile(
@@ -95,7 +96,7 @@ class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no t
         is_thorough = self.config.option.markexpr == "thorough"
         if is_thorough and module.startswith("tests/gateway/") and "/top_up/" not in module:
             return "gateways"
-        if not module.startswith("tests/cluster/"):
+        if not module.startswith(_KILLS_NODES):
             return "nodes are used"
         return f"nodes die {crc32(module.encode()) % 2 if is_thorough else 0}"
 

@@ -10,20 +10,16 @@ import re
 from typing import Final
 
 _FULL_SIZES: Final = (
+    "admin/test_first_year.py::*[ef-150]",
+    "admin/test_operator_campaign.py::test_backups_recovery_and_payments_work_after_every",
+    "admin/test_recover.py::test_node_recovers_from_disk_loss_under_load",
     "ageing/test_ageing.py::*three_years",
     "browser/test_console.py::test_one_code*[20]",
-    "cluster/test_catch_up.py::test_follower_catches_up_after_missing_100_mib[frozen]",
-    "cluster/test_demo.py",  # CI runs `make demo`
+    "cluster/shop/test_shop_losses.py::*[full",
     "cluster/test_dev.py::test_providers_are_paid",  # CI has cluster/test_hub_guide.py
     "cluster/test_dev.py::test_sample_traffic",
-    "cluster/test_economy.py",
-    "cluster/test_first_year.py::*[ef-150]",
-    "cluster/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
-    "cluster/test_kills.py::test_sdk_receipts*[6-3]",
-    "cluster/test_operator_campaign.py::test_backups_recovery_and_payments_work_after_every",
-    "cluster/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
-    "cluster/test_recover.py::test_node_recovers_from_disk_loss_under_load",
-    "cluster/test_shop_losses.py::*[full",
+    "demo/test_demo.py",  # CI runs `make demo`
+    "demo/test_economy.py",
     "differential/rules/test_check_order.py::test_two_violations",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
     "distance/test_thin_uplink.py::*[full",
@@ -35,6 +31,10 @@ _FULL_SIZES: Final = (
     "gateway/top_up/test_restores.py::*[postgresql]",
     "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
     "node/archive/test_old_log.py::test_answers_stay*[60]",
+    "node/processes/test_catch_up.py::test_follower_catches_up_after_missing_100_mib[frozen]",
+    "node/processes/test_kills.py::test_no_acknowledged_payment_is_lost_after_single_and_total_kills",
+    "node/processes/test_kills.py::test_sdk_receipts*[6-3]",
+    "node/processes/test_pauses.py::test_a_leader_frozen_under_load_loses_nothing",
     "node/reading/test_changes.py::test_one_client_follows_a_thousand_accounts",
     "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
@@ -45,33 +45,19 @@ _FULL_SIZES: Final = (
 )
 # CI runs the same scenario with another database, distance, time zone or fault.
 _FURTHER_VARIANTS: Final = (
-    "cluster/test_backups.py::test_trial_restore",
-    "cluster/test_backups_after_changes.py::test_a_repair_asks",
-    "cluster/test_backups_after_changes.py::test_a_restore_asks",
-    "cluster/test_backups_after_changes.py::test_a_restore_counts_a_new_voter",
-    "cluster/test_backups_after_changes.py::test_a_restore_uses_the_current_majority",
-    "cluster/test_ca_rotation.py::test_running_client_survives",
+    "admin/test_backups.py::test_trial_restore",
+    "admin/test_backups_after_changes.py::test_a_repair_asks",
+    "admin/test_backups_after_changes.py::test_a_restore_asks",
+    "admin/test_backups_after_changes.py::test_a_restore_counts_a_new_voter",
+    "admin/test_backups_after_changes.py::test_a_restore_uses_the_current_majority",
+    "admin/test_ca_rotation.py::test_running_client_survives",
+    "admin/test_membership.py::test_a_node_joins_and_another_leaves",  # CI adds kills
+    "admin/test_membership.py::test_cancelled_join",
+    "admin/test_membership.py::test_returning_node",
+    "admin/test_move.py::test_all_addresses_change",
+    "admin/test_rekey.py::test_new_node_joins_after",
     "cluster/test_dev.py::test_restart_reuses_the_ledger",
-    "cluster/test_idle.py::test_idle_ledger_stops",
-    "cluster/test_idle.py::test_new_leader_resolves_envelopes_admitted",
-    "cluster/test_idle.py::test_paused_follower",
-    "cluster/test_membership.py::test_a_node_joins_and_another_leaves",  # CI adds kills
-    "cluster/test_membership.py::test_cancelled_join",
-    "cluster/test_membership.py::test_returning_node",
-    "cluster/test_move.py::test_all_addresses_change",
-    "cluster/test_moved_nodes.py::test_configured_peer_address",
-    "cluster/test_nat.py::test_client_handles*[True]",
-    "cluster/test_nat.py::test_payments_continue*[advertised balancer]",
-    "cluster/test_nat.py::test_payments_continue*[balancer]",
-    "cluster/test_nat.py::test_payments_continue*[nat]",  # CI has operations/test_real_nat.py
     "cluster/test_outbox.py::test_a_payout_that_is_killed",  # CI has the outbox
-    "cluster/test_rekey.py::test_new_node_joins_after",
-    "cluster/test_restarts.py::test_a_damaged_entry_before_the_snapshot",
-    "cluster/test_restarts.py::test_kill_before_the_first_snapshot",
-    "cluster/test_restarts.py::test_node_with_a_wiped_directory",
-    "cluster/test_restarts.py::test_restart_after_clean_shutdown",
-    "cluster/test_scrubbing.py::test_readers_and_followers",
-    "cluster/test_write_failures.py",  # CI has faults/test_failing_calls.py
     "console/pages/test_operator_page.py::test_operator_page_shows_outages",
     "console/pages/test_pages.py::test_an_export_waits",
     "console/pages/test_summaries.py::test_months_and_days_equal_the_statements[Asia/",
@@ -94,6 +80,20 @@ _FURTHER_VARIANTS: Final = (
     "node/clients/test_direct_connection_process_exit.py::*[program4-links]",
     "node/clients/test_direct_connection_process_exit.py::*[program5-grpc]",
     "node/clients/test_market_reads.py::test_name_index_survives*[family]",
+    "node/processes/test_idle.py::test_idle_ledger_stops",
+    "node/processes/test_idle.py::test_new_leader_resolves_envelopes_admitted",
+    "node/processes/test_idle.py::test_paused_follower",
+    "node/processes/test_moved_nodes.py::test_configured_peer_address",
+    "node/processes/test_nat.py::test_client_handles*[True]",
+    "node/processes/test_nat.py::test_payments_continue*[advertised balancer]",
+    "node/processes/test_nat.py::test_payments_continue*[balancer]",
+    "node/processes/test_nat.py::test_payments_continue*[nat]",  # CI has test_real_nat.py
+    "node/processes/test_restarts.py::test_a_damaged_entry_before_the_snapshot",
+    "node/processes/test_restarts.py::test_kill_before_the_first_snapshot",
+    "node/processes/test_restarts.py::test_node_with_a_wiped_directory",
+    "node/processes/test_restarts.py::test_restart_after_clean_shutdown",
+    "node/processes/test_scrubbing.py::test_readers_and_followers",
+    "node/processes/test_write_failures.py",  # CI has faults/test_failing_calls.py
     "node/reading/test_proofs.py::test_restarted_node_signs*[family]",
     "node/test_node_process.py::test_an_emptied_directory*[genesis.bin]",
     "real/test_charges.py::test_a_cached_call_that_is_stopped*[completions]",
@@ -105,7 +105,7 @@ _FURTHER_VARIANTS: Final = (
     "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[5-300]",
 )
 _FURTHER_SEEDS: Final = (
-    "cluster/test_shop_losses.py::test_further_pairs",
+    "cluster/shop/test_shop_losses.py::test_further_pairs",
     "core/test_raft_chaos.py",
     "differential/machines/",
     "gateway/calls/test_charge_property.py::*[seeds1]",
@@ -150,9 +150,9 @@ _FURTHER_INSTALLATIONS: Final = (
     "project/test_install.py::*[git]",
     "project/test_install.py::*unpinned",
     "project/test_install.py::test_the_released_sdk_wheel",
-    "project/test_portability.py::test_the_demo_runs",
     "project/test_litellm.py",
     "project/test_packaging.py",
+    "project/test_portability.py::test_the_demo_runs",
 )
 ENTRIES: Final = (
     *_FULL_SIZES,

@@ -340,7 +340,7 @@ def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> Non
 
 # These are named like amounts, but are factors without a unit.
 FACTORS = {"card publish --rate"}
-# Needs a second ledger, so `tests/cluster/test_cross_ledger_payments.py` covers it.
+# Needs a second ledger, so `tests/bridge/test_cross_ledger_payments.py` covers it.
 CROSS_LEDGER = {"transfer --at-most"}
 
 
@@ -356,7 +356,7 @@ def _amounts(command: Any, path: str) -> Iterator[str]:
 
 
 def test_every_amount_parameter_has_a_test_case() -> None:
-    # These pay no one, or have their tests in tests/gateway or tests/cluster.
+    # These pay no one, or have their tests in tests/gateway or tests/admin.
     ours = entries().keys() - {"demo", "bench", "backup", "gateway", "top-up", "shop"}
     there = {each for name in ours for each in _amounts(load(name), name)}
     assert there == CASES.keys() | FACTORS | CROSS_LEDGER
