@@ -72,7 +72,7 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_bridge": frozenset({"tallystick"}),
-    "tallystick_gateway": frozenset({"tallystick", "tallystick_proto"}),
+    "tallystick_gateway": frozenset({"tallystick", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_console": frozenset(
         {"tallystick", "tallystick_gateway", "tallystick_ledger", "tallystick_proto"}
     ),
@@ -108,7 +108,7 @@ FOLDER_LAYERS: Final = {
         reading base holding resources cross_ledger x402 old_names async_client blocking_groups
         client statements marketplace cli
     """,
-    "tallystick_gateway.customers": "budgets plan *",
+    "tallystick_gateway.customers": "key_records budgets plan *",
     "tallystick_gateway": """
         limits errors error_codes problems refusals
         settings background price_lists isolation billing

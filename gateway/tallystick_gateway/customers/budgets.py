@@ -30,11 +30,11 @@ from tallystick import (
     UnitId,
     ZoneRow,
 )
-from tallystick.building import _key_records as key_records
 from tallystick.environment import MACHINE
 from tallystick.texts.amounts import parse_amount
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.payer import UNLIMITED
+from tallystick_gateway.customers import key_records
 from tallystick_gateway.errors import Rejected
 
 UTC: Final = "UTC"

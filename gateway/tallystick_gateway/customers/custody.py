@@ -29,10 +29,9 @@ from tallystick import (
     SigningKey,
     UnknownKey,
 )
-from tallystick.building import _key_records as key_records
 from tallystick.environment import MACHINE
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_gateway.customers import budgets
+from tallystick_gateway.customers import budgets, key_records
 from tallystick_gateway.customers.lease import lease
 from tallystick_gateway.customers.ledger_reads import read_ledger
 from tallystick_gateway.customers.plan import key_chains

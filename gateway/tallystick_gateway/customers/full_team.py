@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from tallystick import PublicKey, Record
-from tallystick.building import _key_records as key_records
 from tallystick_gateway import limits
-from tallystick_gateway.customers import budgets
+from tallystick_gateway.customers import budgets, key_records
 from tallystick_gateway.customers.ledger_reads import read_ledger
 from tallystick_gateway.customers.reconcile import Reconciler
 from tallystick_gateway.customers.rules import team_full_error

@@ -28,13 +28,12 @@ from tallystick import (
     TallystickError,
     UnknownKey,
 )
-from tallystick.building import _key_records as key_records
 from tallystick.profile import find_profile, load_signer
 from tallystick.texts.address_book import AccountEntry, load_book, require_name
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.customers import budgets, custody, enrolment
+from tallystick_gateway.customers import budgets, custody, enrolment, key_records
 from tallystick_gateway.customers.budgets import UTC, Budget, Limits, new_key
 from tallystick_gateway.customers.reconcile import open_reconciler
 from tallystick_gateway.customers.rules import NewMember, clean, clean_contact, split_name

@@ -8,7 +8,7 @@ import hmac
 from dataclasses import replace
 
 from tallystick import Scope, Signer, SigningKey
-from tallystick.building import _key_records as key_records
+from tallystick_gateway.customers import key_records
 from tallystick_gateway.customers.plan.inputs import LedgerRows, Means
 from tallystick_gateway.customers.plan.outputs import Step
 from tallystick_gateway.store.members import Member

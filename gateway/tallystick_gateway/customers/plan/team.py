@@ -4,8 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from tallystick import Cursor, PublicKey, Record, Scope, Signer, SigningKey
-from tallystick.building import _key_records as key_records
-from tallystick_gateway.customers import budgets
+from tallystick_gateway.customers import budgets, key_records
 from tallystick_gateway.customers.plan import key_chains, periods
 from tallystick_gateway.customers.plan.inputs import LedgerRows, Means, Request, Restores
 from tallystick_gateway.customers.plan.outputs import TEAM, Plan, Problem, ProblemKind, Step
