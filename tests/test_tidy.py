@@ -8,7 +8,7 @@ from pathlib import Path
 from textwrap import indent
 
 import pytest
-from tests.tidy import python_rules, rust_rules, size_rules, text_rules
+from tests.tidy import python_rules, rust_rules, sdk_rules, size_rules, text_rules
 from tests.tidy.source import PACKAGE_DIRECTORIES, Finding, Rule, Source, read_sources
 
 RULES: tuple[Rule, ...] = (
@@ -23,6 +23,7 @@ RULES: tuple[Rule, ...] = (
     python_rules.sql_in_store,
     python_rules.one_environment,
     python_rules.nodes_by_membership,
+    sdk_rules.public_sdk_only,
     rust_rules.rust_determinism,
     rust_rules.rust_money_without_floats,
     size_rules.file_length,
@@ -104,6 +105,12 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (rust_rules.rust_determinism, KERNEL, "use std::fs;\n"),
     (rust_rules.rust_determinism, KERNEL, "let r = rand::thread_rng();\n"),
     (rust_rules.rust_money_without_floats, KERNEL, "let x = a as f64;\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.transport.nodes import Node\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick import transport\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements import _slim\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements.reports import _read\n"),
+    (sdk_rules.public_sdk_only, CONSOLE, "import tallystick_ledger.spec\n"),
+    (sdk_rules.public_sdk_only, CONSOLE, "x = self._client._connection\n"),
     (size_rules.file_length, NODE, "x = 1\n" * 601),
     (size_rules.file_length, KERNEL, "\n" * 601),
     (size_rules.function_length, NODE, LONG_PYTHON),
@@ -176,6 +183,9 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (rust_rules.rust_determinism, KERNEL, "// no std::time::Instant here\nuse std::sync::Arc;\n"),
     (rust_rules.rust_money_without_floats, KERNEL, "let x = a as u64; // never f64\n"),
     (rust_rules.rust_money_without_floats, "core/src/raft/mod.rs", "let x = 1f64;\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick import Client, limits\n"),
+    (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements import reports\n"),
+    (sdk_rules.public_sdk_only, COMMAND, "from tallystick.transport.nodes import Node\n"),
     (size_rules.file_length, NODE, "x = 1\n" * 600),
     (size_rules.file_length, "format.md", "x\n" * 601),
     (size_rules.function_length, NODE, LONG_PYTHON.removesuffix("    step()\n")),
@@ -253,6 +263,13 @@ def test_allowed_imports_are_used(sources: list[Source], monkeypatch: pytest.Mon
     }
     assert set(allowed) <= needed
     assert all(len(reason.split()) >= 4 for reason in allowed.values())
+
+
+def test_exceptions_for_internal_sdk_code_are_used(sources: list[Source]) -> None:
+    uses = [(each.path, name) for each in sources for _, name in sdk_rules.internal_uses(each)]
+    for name, (files, _) in sdk_rules.EXCEPTIONS.items():
+        for pattern in files.split():
+            assert any(sdk_rules.covers(name, pattern, *use) for use in uses), (name, pattern)
 
 
 def test_each_package_directory_is_a_package(repository_root: Path) -> None:

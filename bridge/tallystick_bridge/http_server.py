@@ -17,8 +17,8 @@ from typing import Final
 
 from aiohttp import web
 
-from tallystick import SignedReceipt, TallystickError
-from tallystick.cross_ledger.route_offers import RouteOffer, sign_offers
+from tallystick import RouteOffer, SignedReceipt, TallystickError
+from tallystick.cross_ledger.route_offers import sign_offers
 from tallystick_bridge import limits, payee_transfers
 from tallystick_bridge.routes import Route
 

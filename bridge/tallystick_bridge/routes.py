@@ -20,11 +20,11 @@ from tallystick import (
     KeyRow,
     LimitOf,
     ReturnReason,
+    RouteOffer,
     Scope,
     Signer,
     UnitRow,
 )
-from tallystick.cross_ledger.route_offers import RouteOffer
 from tallystick.reading.second_node_confirmation import CLOCKS_DIFFER
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits

@@ -58,7 +58,7 @@ _NAMES: Final = {
     "tallystick.reading.reused_references": "ReferenceUse RepeatedReference",
     "tallystick.reading.history": "HistoryFilter HistoryRecord Outcome RecordPage",
     "tallystick.reading.change_pages": "Change ChangePage CursorPage",
-    "tallystick.reading.cursors": "Cursor",
+    "tallystick.reading.cursors": "Cursor Restore",
     "tallystick.reading.posting": "Posting",
     "tallystick.holding.reservation": "Hold Reservation",
     "tallystick.holding.pricing": "Priced",

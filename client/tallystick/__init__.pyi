@@ -149,6 +149,7 @@ from tallystick.reading.change_pages import Change as Change
 from tallystick.reading.change_pages import ChangePage as ChangePage
 from tallystick.reading.change_pages import CursorPage as CursorPage
 from tallystick.reading.cursors import Cursor as Cursor
+from tallystick.reading.cursors import Restore as Restore
 from tallystick.reading.history import HistoryFilter as HistoryFilter
 from tallystick.reading.history import HistoryRecord as HistoryRecord
 from tallystick.reading.history import Outcome as Outcome

@@ -217,6 +217,7 @@ class BlockingHistory(Blocking[History]):
     changes = iterates(History.changes)
     since = waits(History.since)
     cursor = waits(History.cursor)
+    restore_since = waits(History.restore_since)
 
 
 class BlockingProofs(Blocking[Proofs]):

@@ -177,7 +177,7 @@ def deterministic_imports(source: Source) -> Iterator[Finding]:
     """No clock, randomness, network, disk or thread in the deterministic code."""
     if not (source.is_python and matches(source.path, DETERMINISTIC)):
         return
-    for line, module in _imports(source.nodes()):
+    for line, module in imported_names(source.nodes()):
         hit = _prefix_in(module, FORBIDDEN_IN_DETERMINISTIC)
         if hit and (source.path, hit) not in ALLOWED_IMPORTS:
             yield Finding(source.path, line, f"imports {hit} in a deterministic part", name=hit)
@@ -238,7 +238,7 @@ def never_written(source: Source) -> Iterator[Finding]:
     """No pickle or similar modules, bare except, eval or exec."""
     if not source.is_python:
         return
-    for line, module in _imports(source.nodes()):
+    for line, module in imported_names(source.nodes()):
         hit = _prefix_in(module, frozenset(BANNED_MODULES))
         if hit:
             yield Finding(source.path, line, f"imports {hit}, which {BANNED_MODULES[hit]}")
@@ -264,7 +264,7 @@ def layers(source: Source) -> Iterator[Finding]:
     if not source.is_python or source.package not in LAYERS:
         return
     allowed = LAYERS[source.package] | {source.package}
-    for line, module in _imports(source.nodes()):
+    for line, module in imported_names(source.nodes()):
         top = module.split(".", maxsplit=1)[0]
         if top in FIRST_PARTY:
             forbidden = top not in allowed
@@ -302,7 +302,7 @@ def _upward_imports(source: Source, package: str, name: str) -> Iterator[Finding
         return
     ranks = _layer_ranks(package)
     unlisted = ranks.get("*", 0)
-    for line, module in _imports(source.nodes()):
+    for line, module in imported_names(source.nodes()):
         if not module.startswith(f"{package}."):
             continue
         imported = module.removeprefix(f"{package}.").partition(".")[0]
@@ -317,7 +317,7 @@ def sql_in_store(source: Source) -> Iterator[Finding]:
     is_checked = source.is_python and source.package in {"tallystick_gateway", "tallystick_console"}
     if not is_checked or source.path.startswith("gateway/tallystick_gateway/store/"):
         return
-    for line, module in _imports(source.nodes()):
+    for line, module in imported_names(source.nodes()):
         if hit := _prefix_in(module, _SQL_MODULES):
             yield Finding(source.path, line, f"imports {hit}: move the query into the store")
     for node in source.nodes():
@@ -327,12 +327,12 @@ def sql_in_store(source: Source) -> Iterator[Finding]:
 
 def no_import_of_tests(source: Source) -> Iterator[Finding]:
     """What several test modules share is in a support module, so that each can change alone."""
-    for line, module in _imports(source.nodes()) if source.is_python else ():
+    for line, module in imported_names(source.nodes()) if source.is_python else ():
         if module.startswith("tests.") and ".test_" in module:
             yield Finding(source.path, line, f"imports {module}: move it into a support module")
 
 
-def _imports(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, str]]:
+def imported_names(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, str]]:
     """Yields (line, dotted name); `from a import b` yields `a.b`, which may name an attribute."""
     for node in nodes:
         if isinstance(node, ast.Import):

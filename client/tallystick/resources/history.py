@@ -15,7 +15,7 @@ from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.change_pages import ChangePage, ChangeQuery, CursorPage
-from tallystick.reading.cursors import Cursor, parse_cursor
+from tallystick.reading.cursors import Cursor, Restore, combine, parse_cursor
 from tallystick.reading.history import (
     HistoryFilter,
     HistoryRecord,
@@ -354,6 +354,29 @@ class History(Resource):
         """
         connection = self._connection
         return await connection.changes.end(*connection.read_context(signer, deadline_s))
+
+    async def restore_since(self, epoch: int, *, deadline_s: float | None = None) -> Restore | None:
+        """Returns the combined effect of the restores after an epoch, or None if there was none.
+
+        A record of that epoch was discarded if its sequence number is above the result's
+        `last_sequence`. Store the epoch with data that you derive from the ledger, and read it
+        before that data, so that the next call notices a restore between the two reads. One node
+        responds, and needs no key. `proofs.restorations` returns the verified decisions.
+
+        Args:
+            epoch: The `epoch` of a cursor or of an earlier result. The first epoch is 0.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            InvalidArgument: The epoch is not an integer of 0 or more.
+            ConnectionFailed, ProtocolError: The read failed.
+        """
+        if not isinstance(epoch, int) or epoch < 0:
+            raise InvalidArgument(
+                f"Invalid restore epoch: {epoch!r}.", advice="Pass a cursor's `epoch`, or 0."
+            )
+        restores = await self._connection.changes.restores(self._connection.within_s(deadline_s))
+        return combine(restores.decisions, epoch)
 
     def _query(
         self,

@@ -10,9 +10,8 @@ from tallystick.resources.grants import GrantState
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.ids import LedgerId, ZoneId
 from tallystick_ledger.state_rows import KeyRow, MandateRow, ZoneRow
-from tallystick_ledger.time_zones import zone_id
+from tallystick_ledger.time_zones import DAY_NS, zone_id
 
-DAY_NS: Final = 86_400 * 10**9
 _NOTICE_NS: Final = 30 * DAY_NS  # as for certificates
 _ZONE_NOTICE_NS: Final = _NOTICE_NS + 32 * DAY_NS  # a monthly limit needs its whole month
 _LAST_PART: Final = 4  # an amount, or a short lifetime, is due in its last quarter

@@ -15,13 +15,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass, field
 from datetime import date, timedelta, tzinfo
-from functools import cache, partial
+from functools import cache
 from operator import itemgetter
 from typing import Final
 
 from tallystick.client import Client
 from tallystick.statements._export_store import Store
-from tallystick.statements._restores import blocking_restore_since
 from tallystick.statements.export_rows import COLUMNS, USAGE_COLUMNS, Exported, Row, usage_row_of
 from tallystick.statements.parquet_files import (
     _ZONE_FILE,
@@ -72,7 +71,7 @@ class Written:
 
 
 def restore_epoch(client: Client) -> int:
-    restore = blocking_restore_since(client, 0)
+    restore = client.history.restore_since(0)
     return restore.epoch if restore else 0
 
 
@@ -183,7 +182,7 @@ class FinishedDays:
 
     def _clear_lost_accounts(self, others: dict[str, dict[str, str]]) -> None:
         """Empties the files of accounts that a restore has removed, which no run can select."""
-        since = cache(partial(blocking_restore_since, self.client))
+        since = cache(self.client.history.restore_since)
         for account, stored in others.items():
             manifest = self._read_manifest(account)
             if manifest.ledger != self.client.ledger_id.hex() or manifest.epoch == self.epoch:

@@ -13,6 +13,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from tallystick import AuditRead
 from tallystick.cli.commands.trail import (
     NodeReads,
     fetch_audit_log,
@@ -23,8 +24,6 @@ from tallystick.cli.support.keyring import local_keys
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.report_period import Period
 from tallystick.cli.support.session import Session, UnitFormat
-from tallystick.reading.audit_log import AuditRead
-from tallystick.statements._restores import blocking_restore_since
 from tallystick.texts.timestamps import LAST_NS
 from tallystick_console import limits
 from tallystick_console.auditor.totals import Totals
@@ -83,7 +82,7 @@ class AuditSync:
         The ledger can change meanwhile. Posted amounts only grow, so each must lie between the
         totals before and after it was read. If a restore lost records, all are read again.
         """
-        if restore := blocking_restore_since(self._opened.client, self.totals.epoch):
+        if restore := self._opened.client.history.restore_since(self.totals.epoch):
             if self.totals.next_sequence > restore.last_sequence + 1:
                 self.totals = Totals(self.totals.source)
             self.totals.epoch = restore.epoch

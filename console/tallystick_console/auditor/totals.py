@@ -12,7 +12,7 @@ from datetime import tzinfo
 from pathlib import Path
 from typing import Final, Self
 
-from tallystick.reading.history import HistoryRecord
+from tallystick import HistoryRecord
 from tallystick.reading.posting import GIVES_BACK, OF_EFFECTS
 from tallystick.texts.text_files import write_text
 from tallystick.texts.timestamps import in_zone

@@ -34,7 +34,6 @@ from tallystick import (
 )
 from tallystick.statements import reports
 from tallystick.statements._old_charges import ChargeReader
-from tallystick.statements._restores import blocking_restore_since
 from tallystick.statements._slim import Retention, SlimProjection, SlimSync
 from tallystick.statements.reports import EntryKind, Selection
 from tallystick.statements.sqlite_projection import Followed, Projection, ProjectionDamaged
@@ -248,7 +247,7 @@ class ProjectionSync:
 
     def _rewind_unreadable(self, sync: SlimSync, account: AccountId) -> None:
         """Removes the entries that the operators' restore decisions have discarded."""
-        restore = blocking_restore_since(self._client, self._epochs.get(account, 0))
+        restore = self._client.history.restore_since(self._epochs.get(account, 0))
         if restore is None or self._client.genesis is None:
             return
         state = sync.projection.followed(account)

@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick import AccessDenied, AsyncClient, Cursor, MandateRow, Signer, SigningKey, UnitId
-from tallystick.statements._restores import restore_since
 from tallystick_gateway.customers import budgets
 from tallystick_gateway.customers.plan import LedgerRows, Restores, key_chains
 from tallystick_gateway.store.customers import Customer
@@ -21,13 +20,13 @@ async def read_restores(client: AsyncClient, rows: Iterable[Wanted], restored_at
     """Returns the restores that concern these rows. Read them before the ledger's rows, so that a
     restore between the two reads makes the rows' new cursors count as discarded.
     """
-    since_start = await restore_since(client, 0)
+    since_start = await client.history.restore_since(0)
     if since_start is None:
         return Restores(restored_at=restored_at)
     cursors = {each for wanted in rows for each in wanted.cursors if each}
     last_kept = {0: since_start.last_sequence}
     for epoch in {Cursor(each).epoch for each in cursors} - {0, since_start.epoch}:
-        if restore := await restore_since(client, epoch):
+        if restore := await client.history.restore_since(epoch):
             last_kept[epoch] = restore.last_sequence
     return Restores(since_start.epoch, last_kept, restored_at)
 

@@ -4,10 +4,9 @@ from collections.abc import Mapping
 from dataclasses import astuple, dataclass, field, replace
 from typing import Any, Final, Self
 
-from tallystick import Cursor
-from tallystick.statements._expiries import DAY_NS
-from tallystick.statements._restores import Restore
+from tallystick import Cursor, Restore
 from tallystick.statements.commission import Position, Totals
+from tallystick_ledger.time_zones import DAY_NS
 
 # After a restore from an older backup than this, the totals are recomputed from the start.
 _KEPT_DAYS: Final = 40

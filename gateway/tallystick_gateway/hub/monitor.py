@@ -19,9 +19,9 @@ from tallystick import (
     ConnectionFailed,
     LedgerRestored,
     NoLeader,
+    Restore,
     TallystickError,
 )
-from tallystick.statements._restores import Restore, restore_since
 from tallystick.statements.commission import Position, Totals, advance
 from tallystick_gateway import background, limits
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -203,7 +203,7 @@ class ProviderMonitor:
             )
             is_current = is_current or position.totals.until_ns > target_ns
             # Asked after the step, so that nothing is charged for a mix of two histories.
-            if restore := await restore_since(self._client, progress.epoch):
+            if restore := await self._client.history.restore_since(progress.epoch):
                 progress, is_current = await self._rewind(member, progress, restore), False
             elif position == progress.position:
                 continue

@@ -20,7 +20,6 @@ from tallystick import (
     TallystickError,
     TermsRow,
 )
-from tallystick.statements._expiries import DAY_NS
 from tallystick_gateway import background, limits
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -32,6 +31,7 @@ from tallystick_gateway.settings.webhook import Webhook
 from tallystick_gateway.store import audit_log, budget_scan
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.top_up import TopUps
+from tallystick_ledger.time_zones import DAY_NS
 
 BUDGET_PERCENT: Final = 80
 _PAGE_CUSTOMERS: Final = 100

@@ -22,7 +22,7 @@ from tallystick import (
 )
 from tallystick.profile import load_signer
 from tallystick.statements import _expiries as expiries
-from tallystick.statements._expiries import DAY_NS, Expiry
+from tallystick.statements._expiries import Expiry
 from tallystick_gateway.api_keys import ApiKey, ApiKeys
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.calls.mandates import MandateRenewals
@@ -34,6 +34,7 @@ from tallystick_gateway.settings import Settings, TopUp
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.key_scan import parent_names
 from tallystick_gateway.top_up.diagnosis import owner_option, read_float
+from tallystick_ledger.time_zones import DAY_NS
 
 EVERY_S: Final = 30.0
 # API keys are read one at a time, at most 20 a second, so that their number does not slow calls.

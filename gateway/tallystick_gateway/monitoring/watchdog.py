@@ -21,8 +21,7 @@ from tallystick import (
     TallystickError,
     Unpriced,
 )
-from tallystick.statements._expiries import DAY_NS, Expiry
-from tallystick.statements._restores import restore_since
+from tallystick.statements._expiries import Expiry
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background
 from tallystick_gateway.billing.amounts import AmountFormat
@@ -37,6 +36,7 @@ from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import LOST_CHANGE
 from tallystick_gateway.store.payments import Payments, backlog
 from tallystick_gateway.top_up.diagnosis import explain_failure, explain_pending
+from tallystick_ledger.time_zones import DAY_NS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
@@ -256,7 +256,7 @@ class Watchdog:
                 found.note(ProblemKind.WEBHOOK_BEHIND.of(count=f"{wait_s // 60:,}"))
 
     async def _check_restores(self, found: CheckResults) -> None:
-        if restore := await restore_since(self._client, 0):
+        if restore := await self._client.history.restore_since(0):
             self._metrics.restored_at.set(restore.epoch / 1e9)
             if self._client.now_ns() < restore.epoch + _RESTORE_NOTICE_NS:
                 kind = ProblemKind.LEDGER_RESTORED

@@ -32,7 +32,6 @@ from tallystick import (
 )
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.profile import load_signer
-from tallystick.statements._restores import restore_since
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.errors import CreditPending, DebitPending, NotFound, Rejected
 from tallystick_gateway.settings import Settings
@@ -155,7 +154,7 @@ class Debits:
 
     async def _notice_restore(self) -> None:
         epoch = await to_thread(debits.checked_epoch, self._database)
-        if restore := await restore_since(self._client, epoch):
+        if restore := await self._client.history.restore_since(epoch):
             position, since_s = (restore.epoch, restore.last_sequence), self._recent_s()
             await to_thread(debits.reopen, self._database, *position, since_s)
 

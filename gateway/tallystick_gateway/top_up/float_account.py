@@ -19,6 +19,7 @@ from tallystick import (
     KeyNotFound,
     KeyRefused,
     LimitOf,
+    Restore,
     Scope,
     Signer,
     TallystickError,
@@ -28,7 +29,6 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.profile import load_signer
-from tallystick.statements._restores import Restore, restore_since
 from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.codes import CODE_SOURCE, RedemptionCodes
 from tallystick_gateway.store.database import Database
@@ -184,7 +184,7 @@ class FloatHistory:
         """Reads the next step. The order matters: `paid`, the ledger's end, then the debits.
         Each then includes all transfers that the one before does.
         """
-        restore = await restore_since(self._client, old.epoch)
+        restore = await self._client.history.restore_since(old.epoch)
         if restore and not starts_over:
             return _HistoryPage(_rewind(old, paid, restore), [], is_last=False)
         status = await self._client.status(linearizable=True)

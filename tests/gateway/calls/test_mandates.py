@@ -8,7 +8,7 @@ import pytest
 
 from tallystick import ConfigurationError, MandateRow
 from tallystick.reading.cursors import Cursor, Restore, combine
-from tallystick.statements._expiries import DAY_NS, Expiry, mandate_expiry
+from tallystick.statements._expiries import Expiry, mandate_expiry
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
 from tallystick_gateway.calls.mandates import find_renewal, find_repeat
@@ -18,6 +18,7 @@ from tallystick_gateway.monitoring.watchdog import MAX_LISTED, CheckResults
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store.providers import ProviderFile, ProviderStore
 from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.time_zones import DAY_NS
 
 CONTROLS = "\n\r\x1b\x85\x9b\u2028\u202e\u2066"
 

@@ -35,7 +35,6 @@ from tallystick import (
 from tallystick.cli.commands import key_renewal
 from tallystick.environment import MACHINE
 from tallystick.statements import commission
-from tallystick.statements._expiries import DAY_NS
 from tallystick.texts import zone_tables
 from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import free_addresses
@@ -54,6 +53,7 @@ from tallystick_gateway.store.payments import Payments
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.status import read_problems
 from tallystick_gateway.top_up.float_account import open_float
+from tallystick_ledger.time_zones import DAY_NS
 
 __all__ = ["database", "home", "place", "quick_checks", "server"]
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]

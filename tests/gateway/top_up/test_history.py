@@ -10,6 +10,7 @@ from tests.gateway.replica_processes import until
 from tests.gateway.top_up.conftest import USD, Shop
 from tests.gateway.top_up.mishaps import interrupt, replace_float
 
+from tallystick.resources.history import History
 from tallystick_gateway import Gateway
 from tallystick_gateway.errors import CreditPending
 from tallystick_gateway.store import audit_log
@@ -122,7 +123,7 @@ async def test_a_repeat_is_answered_while_the_ledger_is_silent(shop: Shop, monke
     ann = await shop.account()
     paid = await shop.top_ups.credit("bank", "1", ann, USD)
     monkeypatch.setattr(service, "RECHECK_TIMEOUT_S", 0.01)
-    monkeypatch.setattr(float_account, "restore_since", lambda *_: asyncio.Future())
+    monkeypatch.setattr(History, "restore_since", lambda *_: asyncio.Future())
     assert (await shop.top_ups.credit("bank", "1", ann, USD)).sequence == paid.sequence
 
 

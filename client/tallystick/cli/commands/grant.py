@@ -40,13 +40,13 @@ from tallystick.cli.support.sponsored_grants import sponsored_grants
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.grants import GrantState
-from tallystick.statements._expiries import DAY_NS
 from tallystick.statements.grant_report import Gathered, GrantReport, gather
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, RATIO_UNITS
 from tallystick_ledger.records import ClawBack, Grant
 from tallystick_ledger.state_rows import GrantStatus, ListRow
+from tallystick_ledger.time_zones import DAY_NS
 
 grant_app = typer.Typer(
     help="Set aside funds to pay a share of another principal's usage.", no_args_is_help=True

@@ -20,12 +20,12 @@ from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument, KeyR
 from tallystick.keys.keyfile import KeyFile, existing_or_new, read_key_file, write_key_file
 from tallystick.keys.protected import AgentKey, EncryptedKey
 from tallystick.profile import find_key
-from tallystick.statements._expiries import DAY_NS
 from tallystick_ledger.ids import PublicKey, TimestampNs
 from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.records import Delegate, Limit, LimitWindow, Record, Scope
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
+from tallystick_ledger.time_zones import DAY_NS
 
 _NONE: Final = "none"
 _OF_OPERATORS: Final = {"audit": Scope.AUDIT, "register": Scope.REGISTER}

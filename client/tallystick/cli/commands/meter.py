@@ -25,12 +25,12 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
-from tallystick.statements._expiries import DAY_NS
 from tallystick.statements._renewals import Terms, renew_mandate, replaces
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId
 from tallystick_ledger.records import Mandate
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import MandateRow
+from tallystick_ledger.time_zones import DAY_NS
 
 app = typer.Typer(help="Pay for usage at rate card or quoted prices.")
 mandate_app = typer.Typer(

@@ -1,0 +1,92 @@
+"""The lint rule that gateway, console and relayer use the SDK as any other program does."""
+
+import ast
+from collections.abc import Iterator
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Final
+
+from tests.released.scope import PUBLIC
+from tests.tidy.python_rules import imported_names
+from tests.tidy.source import Finding, Source
+
+_ROOT: Final = Path(__file__).parents[2]
+_FOLDERS: Final = {"tallystick": _ROOT / "client", "tallystick_ledger": _ROOT / "ledger"}
+_CLIENTS: Final = frozenset({"tallystick_bridge", "tallystick_console", "tallystick_gateway"})
+
+# Internal name: (the modules that may use it, the reason). A public name can never change, so a
+# name stays internal unless users need it too.
+EXCEPTIONS: Final = {
+    # These know nothing of the ledger.
+    "texts.escaping": ("*", "all programs escape users' text alike"),
+    "texts.settings_files": ("*", "all programs report a bad setting alike"),
+    "texts.text_files": ("*", "all programs decode and replace files alike"),
+    "errors.missing_extras": ("runtime/supervisor", "says how to install an extra of this project"),
+    "base.blocking_calls": ("setup cli/joining", "runs a coroutine for a blocking caller"),
+    # These are parts of the `tallystick` command, or show the same report as one.
+    "cli.support": ("cli/* commands auditor/*", "subcommands share options and output"),
+    "cli.commands.trail": ("auditor/reports", "shows the report of `tallystick trail`"),
+    "cli.support.cluster_health": ("reports/operator_nodes", "judges as `tallystick status` does"),
+    "cli.support.invitations": ("pages/providers", "writes the file that a command reads"),
+    # The SDK has the other side of these, and the two must agree.
+    "prices._server_usage": ("apis/* calls/recount", "`reconcile` reads usage as the gateway did"),
+    "statements._charges": (
+        "billing/* customers/call_history reports/call_details",
+        "`reconcile` and the gateway must find the same charge in a record",
+    ),
+    "statements._expiries": ("monitoring/*", "`status` and the gateway announce the same renewals"),
+    "statements._renewals": ("calls/mandates hub/joining", "recognizes what `mandate renew` did"),
+    "reading.price_comparison.WITHDRAWN": ("selling/*", "no model may have this reserved name"),
+    "cross_ledger.route_offers.sign_offers": ("http_server", "signs what the payer's SDK verifies"),
+    # These extend the projection's tables, whose layout must stay free to change.
+    "statements._slim": ("console reports/projection_sync", "deletes a projection's old rows"),
+    "statements._old_charges": ("reports/* web/app", "reads deleted rows from the ledger"),
+    # One caller needs each of these, and a node gives it no more than any other client.
+    "cross_ledger.history_search": ("top_up/debits", "searches a history on two nodes"),
+    "reading.change_pages.ChangeQuery": ("ledger_connections", "streams records with cursors"),
+    "reading.second_node_confirmation.CLOCKS_DIFFER": ("routes", "tells skew from a bad setting"),
+    "client._delegation_chain": ("customers/ledger_reads", "reads the keys above a SPEND key"),
+    "client._connection": (
+        "top_up/debits ledger_connections billing/ledger_health",
+        "for the search and the stream above, and to reload a running server's profile",
+    ),
+}
+
+
+def public_sdk_only(source: Source) -> Iterator[Finding]:
+    for line, used in internal_uses(source):
+        if not any(
+            covers(name, pattern, source.path, used)
+            for name, (files, _) in EXCEPTIONS.items()
+            for pattern in files.split()
+        ):
+            yield Finding(source.path, line, f"uses the SDK's internal {used}: use a public name")
+
+
+def covers(name: str, pattern: str, path: str, used: str) -> bool:
+    """Whether the exception for `name` in the modules `pattern` allows a file's use of a name."""
+    module = path.split("/", 2)[2].removesuffix(".py")
+    return f"{used}.".startswith(f"{name}.") and fnmatch(module, pattern)
+
+
+def internal_uses(source: Source) -> Iterator[tuple[int, str]]:
+    """Yields the line and name of each internal import, and each private attribute of a client."""
+    if not source.is_python or source.package not in _CLIENTS:
+        return
+    for line, name in imported_names(source.nodes()):
+        if _is_internal(name):
+            yield line, name.removeprefix("tallystick.")
+    for node in source.nodes():
+        is_private = isinstance(node, ast.Attribute) and fnmatch(node.attr, "_[a-z]*")
+        if is_private and "client" in ast.unparse(node.value):
+            yield node.lineno, f"client.{node.attr}"
+
+
+def _is_internal(name: str) -> bool:
+    parts = name.split(".")
+    if parts[0] not in _FOLDERS or name in _FOLDERS:
+        return False
+    path = _FOLDERS[parts[0]].joinpath(*parts)
+    if path.is_dir() or path.with_suffix(".py").exists():
+        return name not in PUBLIC
+    return name.rpartition(".")[0] not in PUBLIC or fnmatch(parts[-1], "_[!_]*")
