@@ -8,7 +8,7 @@ import pytest
 from tests.cluster.nodes import until
 from typer.testing import CliRunner
 
-from tallystick import Client, LedgerRestored, PrincipalType, Signer, SigningKey
+from tallystick import Client, InvalidArgument, LedgerRestored, PrincipalType, Signer, SigningKey
 from tallystick.cli import app
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
@@ -117,8 +117,13 @@ def test_later_providers_restore_twice(changeable, tmp_path, monkeypatch):
         create_node(raft_id)
     run("cluster up")
     with payer() as client:
-        with pytest.raises(LedgerRestored):
+        with pytest.raises(LedgerRestored) as raised:
             client.history.since("alice.usd", cursor)
+        restore = client.history.restore_since(cursor.epoch)
+        assert restore.last_sequence == raised.value.last_sequence < cursor.next_sequence - 1
+        assert client.history.restore_since(restore.epoch) is None
+        with pytest.raises(InvalidArgument, match="Invalid restore epoch"):
+            client.history.restore_since(cursor)
         pay(client)
     assert "restored this ledger" in refused("checkpoint log.note -p payer")
     run("members save members.json -p payer")

@@ -172,6 +172,10 @@ async def test_one_node_cannot_decide_a_lookup(payers):
         waiting = payers.simulation.start(pay(replay=True))
         await raised(ts.ProtocolError, payers.client.payments.find("a", deadline_s=1))
     assert (await waiting).replayed
+    archived = KeyedRecord(sequence=receipt.sequence, timestamp_ns=receipt.timestamp_ns)
+    with responding(*[FindRecordsResponse(records=[archived], complete_since_ns=since_ns)] * 3):
+        (row,) = (await payers.transfer_many([5], idempotency_keys=["a"])).rows
+        assert row.status is ts.RowStatus.KEY_USED  # it was paid, so NOT_PAID would be false
     with responding(old, old):
         error = await raised(ts.ReferenceUsed, pay(replay=True))
         assert (error.same_request, error.original_sequence, error.retryable) == (None, None, False)

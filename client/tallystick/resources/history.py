@@ -371,7 +371,7 @@ class History(Resource):
             InvalidArgument: The epoch is not an integer of 0 or more.
             ConnectionFailed, ProtocolError: The read failed.
         """
-        if not isinstance(epoch, int) or epoch < 0:
+        if type(epoch) is not int or epoch < 0:
             raise InvalidArgument(
                 f"Invalid restore epoch: {epoch!r}.", advice="Pass a cursor's `epoch`, or 0."
             )

@@ -160,6 +160,15 @@ async def test_lost_debits_are_taken_again_after_their_credits(shop: Shop):
     assert [top_ups.read_amount(x["shortfall"]) for x in listed["unsettled_debits"]] == [30, 9, 3]
 
 
+async def test_a_lost_partial_chargeback_takes_no_more_than_it_did(shop: Shop):
+    team = await shop.team("acme", 5)
+    async with shop.losing_records():
+        assert (await shop.customers.withdraw(team, CHARGEBACK, "1", 20)).amount == 5
+    await shop.client.units.issue("USD", team.id, 30, signer=shop.issuer)
+    await shop.top_ups.retry_pending()
+    assert await available(shop, team) == [30]
+
+
 async def test_a_lost_credit_reveals_its_debit_without_a_new_epoch(shop: Shop):
     team, payments = await shop.team("acme", 1), Payments(shop.database)
     await shop.customers.withdraw(team, RETURN, "kept")
