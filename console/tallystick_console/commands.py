@@ -3,7 +3,7 @@
 import re
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -17,7 +17,9 @@ from tallystick_console.web import signed_links
 from tallystick_gateway.cli.audit import act_as_user
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
 from tallystick_gateway.customers.logins import origin_of, staff_login
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.settings import Console, Settings
+from tallystick_gateway.store import status
 from tallystick_gateway.store.logins import LINK_LIFE_S, Logins, Role
 from tallystick_gateway.store.lost_calls import read_lost_calls
 from tallystick_gateway.store.providers import ProviderFile
@@ -33,6 +35,10 @@ class _StaffRole(StrEnum):
 
 
 _Role = Annotated[_StaffRole, typer.Argument(help="Whose pages to open.")]
+_INCOMPLETE: Final = (
+    "Calls are unknown if the console had not read them, or if its cache was lost too. To find "
+    "them, compare your server's log with `tallystick reconcile`."
+)
 _Provider = Annotated[str, typer.Argument(help="The provider's name, for the role provider.")]
 _Person = Annotated[str, typer.Option(help="Whose login it is, for the audit log.")]
 
@@ -108,9 +114,18 @@ def lost_calls(directory: Directory = DIRECTORY, as_json: JsonOption = False) ->
         (moment(x.timestamp_ns), x.provider, x.customer, x.model, x.hold, str(x.amount))
         for x in calls
     ]
+    known = "The console has saved nothing about lost calls."
+    if calls:
+        known = (
+            f"The console knows of {counted(len(calls), 'lost record')}, worth {total:,} minor "
+            f"units of {settings.unit}."
+        )
+    problems = status.read_problems(database) or ()
+    notices = [each.cause() for each in problems if each.kind is ProblemKind.SHOP_RESTORED]
+    warning = " ".join([*notices, _INCOMPLETE])
     Report(
-        {"calls": listed, "total": str(total), "unit": settings.unit},
-        f"Lost {counted(len(calls), 'record')}, worth {total:,} minor units of {settings.unit}.",
+        {"calls": listed, "total": str(total), "unit": settings.unit, "warning": warning},
+        f"{known} {warning}",
         table=Table(("time", "provider", "customer", "model", "hold", "minor units>"), rows),
     ).print(as_json=as_json)
 

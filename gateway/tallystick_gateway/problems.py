@@ -31,7 +31,7 @@ class Wording:
         command: Runs where `gateway status` does. The reader replaces words in capitals.
         page: The console's page for the cure.
         is_dismissible: Whether the gateway cannot see the cure, so that the seller marks it as
-            done. Such a problem also ends by itself after some days.
+            done. A notice of a past event also ends by itself after some days.
     """
 
     cause: str
@@ -112,17 +112,38 @@ class ProblemKind(Enum):
         "Stop the shop, bring back `keys/`, and start it once with a location on another machine:",
         "tallystick shop --dir %(directory)s --backup DIRECTORY_OR_S3",
     )
+    MISSING_BACKUP = Wording(
+        "The shop's backup is missing from %(location)s, so nothing new is saved.",
+        "Mount its disk, or put the backup back. It then catches up by itself. Only if the backup "
+        "is lost, stop the shop, and start a new backup there:",
+        "tallystick shop --dir %(directory)s --new-backup",
+    )
     STALE_BACKUP = Wording(
         "The shop's backup in %(location)s %(state)s: %(reason)s",
-        "Make that location writable again. If the backup is lost, stop the shop, and start it "
-        "with an empty location:",
+        "Fix that cause, and the backup catches up by itself. If the backup is damaged, stop the "
+        "shop, and start it with another, empty location:",
         "tallystick shop --dir %(directory)s --backup DIRECTORY_OR_S3",
+    )
+    BACKUP_ON_OWN_DISK = Wording(
+        "The backup in %(location)s is on the shop's own file system, so a lost disk would lose "
+        "both.",
+        "Unless you copy it elsewhere yourself, stop the shop, and start it once with a location "
+        "on another machine:",
+        "tallystick shop --dir %(directory)s --backup DIRECTORY_OR_S3",
+        is_dismissible=True,
     )
     CUSTODY_SEED_NOT_COPIED = Wording(
         "The custody seed has no copy. If the database is lost, only the seed can recover the "
         "money of managed customers.",
         "Write the seed to a file, and keep the file offline:",
         "tallystick gateway custody export custody.seed",
+    )
+    SHOP_RESTORED = Wording(
+        "The shop was restored at %(time)s. It has all changes to customers, API keys and "
+        "settings up to %(changes_time)s. %(state)s",
+        "Repeat all later revocations, removals, pauses, and changes of budgets and prices. Enter "
+        "later top-ups and debits again, with their original IDs.",
+        is_dismissible=True,
     )
     LEDGER_RESTORED = Wording(
         "The ledger was restored as decided on %(time)s UTC.",

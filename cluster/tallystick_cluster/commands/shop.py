@@ -101,6 +101,10 @@ _Backup = Annotated[
     str,
     typer.Option(help="A directory or s3://BUCKET/PREFIX that keeps the whole shop from now on."),
 ]
+_NewBackup = Annotated[
+    bool,
+    typer.Option("--new-backup", help="Replace a lost backup with a new one in the same location."),
+]
 _Restore = Annotated[
     str,
     typer.Option(help="The backup to get the shop back from. It needs the offline folder, keys/."),
@@ -129,6 +133,7 @@ def shop(
     directory: _Directory = Path("shop"),
     host: _Host = "",
     backup: _Backup = "",
+    new_backup: _NewBackup = False,
     restore: _Restore = "",
     release: _Release = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Restore without asking.")] = False,
@@ -161,14 +166,19 @@ def shop(
     logging.basicConfig(format=LOG_FORMAT, level=logging.WARNING)
     with command_errors(), suppress(KeyboardInterrupt), interrupt_on_signals():
         backup = backup and backups.resolve_location(place, backup)
-        if backup and backup != (restore or place.state.backup):
+        if new_backup and not (backup := backup or restore or place.state.backup):
+            raise InvalidArgument(
+                f"{directory} has no backup that --new-backup could replace.",
+                advice="Pass --backup with a location instead.",
+            )
+        if backup and (new_backup or backup != (restore or place.state.backup)):
             backups.require_usable(place, backup)
         with lock_directory(place):
             if restore:
                 restore_shop(place, restore, partial(_confirm_restore, is_sure=yes))
             if plan is None:
                 _apply_later_options(place, context)
-            options = StartOptions(plan, backup, host, release)
+            options = StartOptions(plan, backup, host, release, new_backup)
             run(place, options, lambda settings: typer.echo(_ready_message(place, settings)))
 
 
@@ -264,8 +274,15 @@ def _offline_advice(directory: Path) -> str:
     return _OFFLINE.format(folders="\n".join(folders)) if folders else ""
 
 
+def _backup_message(place: Shop) -> str:
+    location, progress = place.state.backup, place.progress
+    if progress.is_missing or progress.error:
+        return f"\nWarning: it is not backed up, because the backup in {location} is unavailable.\n"
+    return f"\nIt is backed up to {location}\n" if location else ""
+
+
 def _ready_message(place: Shop, settings: Settings) -> str:
-    origin, location = origin_of(settings), place.state.backup
+    origin = origin_of(settings)
     with (
         closing(Database(place.gateway, settings.database)) as database,
         acting_as(command_actor()),
@@ -273,16 +290,18 @@ def _ready_message(place: Shop, settings: Settings) -> str:
         link = Logins(database).create_link(origin, Login(Role.SELLER))
     prices = [
         f"  {for_terminal(name)}: {', '.join(map(' '.join, (route.prices or {}).items()))}"
-        for name, route in [*settings.routes.items()][:MAX_MODELS]
+        for name, route in settings.routes.items()
         if not route.paused
     ]
+    if len(prices) > MAX_MODELS:
+        prices[MAX_MODELS:] = [f"  and {len(prices) - MAX_MODELS:,} more, which the console lists"]
     return _READY.format(
         url=f"{origin}/v1",
         unit=settings.unit,
         prices="\n".join(prices) + shared.public_prices_notice(settings),
         link=link,
         gateway=place.gateway,
-        backup=f"\nIt is backed up to {location}\n" if location else "",
+        backup=_backup_message(place),
         offline=_offline_advice(place.directory),
         directory=place.directory,
     )

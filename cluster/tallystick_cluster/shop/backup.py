@@ -23,7 +23,7 @@ from tallystick_admin.commands.error_conversion import error_text
 from tallystick_admin.errors import ClusterError
 from tallystick_cluster.shop import limits
 from tallystick_cluster.shop.backup_files import BackupFiles
-from tallystick_cluster.shop.directory import Progress, Shop
+from tallystick_cluster.shop.directory import Progress, Shop, ShopState
 from tallystick_gateway.problems import Problem, ProblemKind, translatable
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
@@ -96,12 +96,16 @@ def turn_on(shop: Shop, location: str) -> None:
 
 
 def find_problem(shop: Shop, location: str, started_ns: int) -> Problem | None:
-    """Describes a missing or stale backup of a shop that runs since `started_ns`."""
-    progress = shop.progress
+    """Returns the worst problem with the backup of a shop that runs since `started_ns`."""
+    progress, directory = shop.progress, shop.directory.resolve()
     if not location:
-        return ProblemKind.NO_BACKUP.of(directory=shop.directory.resolve())
+        return ProblemKind.NO_BACKUP.of(directory=directory)
+    if progress.is_missing:
+        return ProblemKind.MISSING_BACKUP.of(location=location, directory=directory)
     since_ns = progress.complete_ns if progress.error else max(progress.complete_ns, started_ns)
     if time.time_ns() - since_ns <= limits.BACKUP_STALE_S * 10**9:
+        if progress.shares_file_system:
+            return ProblemKind.BACKUP_ON_OWN_DISK.of(location=location, directory=directory)
         return None
     state = (
         translatable("ends at %(time)s") if progress.complete_ns else translatable("is incomplete")
@@ -111,7 +115,26 @@ def find_problem(shop: Shop, location: str, started_ns: int) -> Problem | None:
         state=state,
         time=moment(progress.complete_ns),
         reason=progress.error or translatable("it is slow or stuck."),
-        directory=shop.directory.resolve(),
+        directory=directory,
+    )
+
+
+def restore_notice(state: ShopState) -> Problem | None:
+    """Says what a recent restore has got back, and what to repeat."""
+    point = state.restore_point
+    if point is None or time.time_ns() - state.restored_ns > limits.RESTORE_NOTICE_S * 10**9:
+        return None
+    calls = translatable("Its ledger has survived, with the calls and payments.")
+    if point.calls_ns is not None:
+        calls = translatable(
+            "It has all calls and payments up to %(calls_time)s. Later calls are unknown, and "
+            "stay unpaid."
+        )
+    return ProblemKind.SHOP_RESTORED.of(
+        time=moment(state.restored_ns),
+        changes_time=moment(point.changes_ns),
+        calls_time=moment(point.calls_ns or 0),
+        state=calls,
     )
 
 

@@ -18,6 +18,7 @@ import zipfile
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final, Self
 
 from nacl.public import PrivateKey, PublicKey, SealedBox
@@ -35,11 +36,12 @@ from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.used_decisions import restored_nodes
 from tallystick_node.epochs.notes import parse_members
-from tallystick_node.object_store.storage import Storage
-from tallystick_node.peers.identity import GENESIS_FILE
+from tallystick_node.object_store.storage import DirectoryStorage, Storage
+from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
 _HEARTBEAT: Final = "shop/heartbeat"
 _RESTORED: Final = "shop/restored"
+_MAX_HEARTBEAT_BYTES: Final = 65_536
 _MAC_BYTES: Final = 32
 _SIGNATURE_BYTES: Final = 64
 _TIME_BYTES: Final = 8
@@ -68,12 +70,16 @@ class Heartbeat(BaseModel, frozen=True):
 
 
 class CopyHeader(BaseModel, frozen=True):
-    """The readable part of a copy. Its `fingerprint` changes with the contents."""
+    """The readable part of a copy. Its `fingerprint` changes with the contents.
+
+    If damaged settings were replaced by an intact version, `files_ns` is when that was read.
+    """
 
     number: int
     time_ns: int
     fingerprint: str
     audit_entry: tuple[int, str]
+    files_ns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +116,11 @@ class BackupFiles:
         """Whether the location has a backup. An empty mount point must stay empty."""
         return self.storage.read(GENESIS_FILE) is not None
 
+    def shares_file_system(self, directory: Path) -> bool:
+        if not isinstance(self.storage, DirectoryStorage):
+            return False
+        return self.storage.path.stat().st_dev == directory.stat().st_dev
+
     def write_copy(self, header: CopyHeader, files: Mapping[str, bytes]) -> None:
         """Replaces the oldest copy."""
         content = io.BytesIO()
@@ -136,7 +147,10 @@ class BackupFiles:
         self._write(_HEARTBEAT, heartbeat.model_dump_json().encode())
 
     def read_heartbeat(self) -> Heartbeat | None:
-        content = self._read(_HEARTBEAT)
+        stored = b""
+        with suppress(FileNotFoundError):  # one request, where `open` takes several
+            stored = self.storage.read_range(_HEARTBEAT, 0, _MAX_HEARTBEAT_BYTES)
+        content = self._authenticated(_HEARTBEAT, stored)
         return None if content is None else Heartbeat.model_validate_json(content)
 
     def write_restore(self, time_ns: int, genesis: Genesis, operator: SigningKey) -> None:
@@ -158,6 +172,8 @@ class BackupFiles:
     def _ledger_restore_ns(self, genesis: Genesis) -> int:
         """A decision alone does not count: `tallystick restore` must have created a node."""
         with suppress(BackupError, LedgerError):
+            if self.storage.read(RESTORED_FILE) is None:
+                return 0
             archive = Backup(self.storage)
             if (notes := archive.restorations) and restored_nodes(archive, notes[-1]):
                 members = parse_members(self.storage.read(file_name(genesis.ledger_id)), genesis)
@@ -175,8 +191,10 @@ class BackupFiles:
         stored = io.BytesIO()
         with suppress(FileNotFoundError), self.storage.open(name) as file:
             shutil.copyfileobj(file, stored)
-        stored.seek(0)
-        mac, content = stored.read(_MAC_BYTES), stored.read()
+        return self._authenticated(name, stored.getvalue())
+
+    def _authenticated(self, name: str, stored: bytes) -> bytes | None:
+        mac, content = stored[:_MAC_BYTES], stored[_MAC_BYTES:]
         return content if hmac.compare_digest(mac, self.mac(name, content)) else None
 
 

@@ -25,6 +25,7 @@ from tallystick_cluster.shop.backup_files import CopyHeader
 from tallystick_cluster.shop.directory import Shop
 from tallystick_cluster.shop.fencing import Fence
 from tallystick_gateway.store import maintenance
+from tallystick_gateway.store.database import Database
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.throttle import Throttle
 
@@ -34,10 +35,12 @@ _COPY_BYTES_PER_S: Final = 32 * MIB
 class _LedgerFollower(Follower):
     """`tallystick backup --follow`, one round at a time."""
 
-    def run_round(self, client: Client) -> None:
-        self._round(client)
+    def run_round(self, client: Client) -> bool:
+        """Returns whether the round has left no work."""
+        pause_s = self._round(client)
         if self._scrubber.damage:
             raise BackupError(str(self._scrubber.damage))
+        return pause_s > 0
 
     def close(self) -> None:
         self._archiver.close()
@@ -54,21 +57,50 @@ class BackupWriter:
         self._follower: _LedgerFollower | None = None
         self._newest: CopyHeader | None = None
         self._verified_s = 0.0
+        self._may_idle_until_s = 0.0
         # The last intact versions, which stand in for files that are lost or damaged later.
         self._shop_files: dict[str, bytes] = {}
         self._node_files: dict[str, bytes] = {}
+        self._files_ns = 0
 
     def close(self) -> None:
         if self._follower:
             self._follower.close()
 
-    def run_round(self) -> None:
+    def run_round(self, *, may_idle: bool = False) -> None:
+        """With `may_idle`, most rounds of an unchanged shop only check that the backup exists."""
         started_ns = time.time_ns()
-        self._update(error="")
+        if not (may_idle and self._is_current()):
+            self._copy_all()
+        if not self._progress.error:
+            self._update(complete_ns=started_ns)
+        with suppress(OSError):  # the shop then reports the backup as stale
+            self._shop.save_progress(self._progress)
+
+    def _is_current(self) -> bool:
+        """Whether a recent round has copied everything that the shop has now."""
+        progress, newest = self._progress, self._newest
+        if progress.error or newest is None or time.monotonic() >= self._may_idle_until_s:
+            return False
+        with suppress(*ERRORS, TallystickError):  # the full round reports it
+            with self._shop.auditor() as client:
+                if client.status(linearizable=True).next_sequence != progress.last_sequence + 1:
+                    return False
+            self._read_files(has_reached_ledger=True)
+            with contents.open_database(self._shop, progress.audit_entry) as database:
+                fingerprint = self._fingerprint(database)
+            return fingerprint == newest.fingerprint and self._files.exists()
+        return False
+
+    def _copy_all(self) -> None:
+        self._update(error="", is_missing=False)
         with self._noting_errors():
             self._fence.require_not_replaced()
             if not self._files.exists():
+                self._update(is_missing=True)
+                self._newest = None  # what comes back may be an older state of the backup
                 raise BackupError(f"no backup found in {self._files.storage}")
+            self._update(shares_file_system=self._files.shares_file_system(self._shop.directory))
             # Revocations must also be saved while the ledger is down, or a setting is invalid.
             with self._noting_errors():
                 self._copy_ledger()
@@ -76,10 +108,6 @@ class BackupWriter:
                 self._read_files(has_reached_ledger=not self._progress.error)
             if self._shop_files:
                 self._copy_files()
-        if not self._progress.error:
-            self._update(complete_ns=started_ns)
-        with suppress(OSError):  # the shop then reports the backup as stale
-            self._shop.save_progress(self._progress)
 
     def _update(self, **values: object) -> None:
         self._progress = self._progress.model_copy(update=values)
@@ -96,7 +124,8 @@ class BackupWriter:
             archive, pace = Backup(self._files.storage), Throttle(_COPY_BYTES_PER_S)
             self._follower = _LedgerFollower(Options(), archive, pace, None, limits.BACKUP_EVERY_S)
         with self._shop.auditor() as client:  # a new one, because nodes may have moved
-            self._follower.run_round(client)
+            is_done = self._follower.run_round(client)
+        self._may_idle_until_s = time.monotonic() + limits.IDLE_BACKUP_EVERY_S if is_done else 0.0
         self._update(last_sequence=self._follower.backup.contents.next_sequence - 1)
 
     def _copy_files(self) -> None:
@@ -105,13 +134,14 @@ class BackupWriter:
         with contents.open_database(self._shop, self._progress.audit_entry) as database:
             # Both are read before the rows, so a change in between is copied again next time.
             audit_entry = contents.last_audit_entry(database)
-            fingerprint = self._fingerprint(files, maintenance.fingerprint(database))
+            fingerprint = self._fingerprint(database)
             if newest is None or newest.fingerprint != fingerprint:
                 newest = CopyHeader(
                     number=max(self._progress.copy_number, newest.number if newest else 0) + 1,
                     time_ns=time.time_ns(),
                     fingerprint=fingerprint,
                     audit_entry=audit_entry,
+                    files_ns=self._files_ns if self._progress.error else 0,
                 )
                 with tempfile.TemporaryDirectory() as folder:
                     maintenance.back_up(database, path := Path(folder, "database"))
@@ -125,15 +155,12 @@ class BackupWriter:
         files, layout = contents.read_files(self._shop), self._shop.layout
         if self._shop_files and not has_reached_ledger:
             files |= {name: self._shop_files[name] for name in contents.CONNECTION_FILES}
-        if error := contents.route_error(self._shop):
-            self._update(error=self._progress.error or f"{contents.SETTINGS}: {error}")
-            if self._shop_files:  # otherwise the shop has started without that route
-                files[contents.SETTINGS] = self._shop_files[contents.SETTINGS]
-        self._shop_files = files
+        self._shop_files, self._files_ns = files, time.time_ns()
         for node in layout.nodes:
             self._node_files |= contents.read_node_files(layout.node_directory(node.raft_id))
 
-    def _fingerprint(self, files: dict[str, bytes], of_database: bytes) -> str:
+    def _fingerprint(self, database: Database) -> str:
+        files, of_database = self._shop_files | self._node_files, maintenance.fingerprint(database)
         macs = (self._files.mac(f"file {name}", files[name]) for name in sorted(files))
         return self._files.mac("fingerprint", of_database + b"".join(macs)).hex()
 
@@ -161,7 +188,7 @@ def main(directory: str) -> None:
         writer.run_round()
         while not is_stopping:
             is_stopping = any(select.select([sys.stdin], [], [], limits.BACKUP_EVERY_S))
-            writer.run_round()
+            writer.run_round(may_idle=not is_stopping)
 
 
 if __name__ == "__main__":

@@ -35,7 +35,7 @@ from tallystick_node.peers.identity import (
 )
 
 DATABASE: Final = f"gateway/{SQLITE_FILE}"
-SETTINGS: Final = "gateway/gateway.toml"
+_SETTINGS: Final = "gateway/gateway.toml"
 _REQUIRED: Final = (
     "shop.json",
     CLUSTER_FILE,
@@ -101,12 +101,6 @@ def read_files(shop: Shop) -> dict[str, bytes]:
     if secret := encryption.from_environment(encryption.SECRET_VARIABLE):
         files.setdefault(f"gateway/{encryption.SECRET_FILE}", f"{secret}\n".encode())
     return files
-
-
-def route_error(shop: Shop) -> str:
-    """Returns why a route is invalid, or "". A shop starts without such a route."""
-    routes = Settings.load(shop.gateway).routes.values()
-    return next((route.error for route in routes if route.error), "")
 
 
 def read_node_files(directory: Path) -> dict[str, bytes]:

@@ -30,6 +30,18 @@ CUSTODY_SEED: Final = "custody.seed"
 _HexKey = Annotated[str, Field(pattern="^([0-9a-f]{64})?$")]
 
 
+class RestorePoint(BaseModel, frozen=True):
+    """Up to when a restored shop has everything.
+
+    Attributes:
+        changes_ns: For customers, API keys and settings.
+        calls_ns: For calls and payments, or None if the ledger has survived.
+    """
+
+    changes_ns: int
+    calls_ns: int | None
+
+
 class ShopState(BaseModel, frozen=True):
     """What a shop remembers between starts.
 
@@ -44,6 +56,7 @@ class ShopState(BaseModel, frozen=True):
         released_ns: When this shop last took the place of its original, with --release.
         why_replaced: How another shop has replaced this shop, which then never sells, or "".
         is_just_restored: Whether the shop has not sold since its restore.
+        restore_point: What the restore at `restored_ns` got back, if that was a shop's restore.
     """
 
     is_ready: bool = False
@@ -56,6 +69,7 @@ class ShopState(BaseModel, frozen=True):
     released_ns: int = 0
     why_replaced: str = ""
     is_just_restored: bool = False
+    restore_point: RestorePoint | None = None
 
     @model_validator(mode="after")
     def _check_keys(self) -> Self:
@@ -74,6 +88,8 @@ class Progress(BaseModel, frozen=True):
         copy_number: The number of the newest encrypted copy.
         audit_entry: The number and ID of the last entry of the audit log in that copy.
         error: Why the last round has failed, or "".
+        is_missing: Whether the location responded, but had no backup.
+        shares_file_system: Whether the location is on the shop's own file system.
     """
 
     complete_ns: int = 0
@@ -81,6 +97,8 @@ class Progress(BaseModel, frozen=True):
     copy_number: int = 0
     audit_entry: tuple[int, str] = (0, "")
     error: str = ""
+    is_missing: bool = False
+    shares_file_system: bool = False
 
 
 @dataclass(frozen=True, slots=True)

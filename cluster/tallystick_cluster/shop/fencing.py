@@ -102,7 +102,7 @@ class Fence:
     def _write(self, reached: Progress, *, is_running: bool, next_location: str = "") -> None:
         if last := self.require_not_replaced():
             self._yield_to_earlier_run(last)
-        if not self.files.exists():
+        elif not self.files.exists():
             return
         heartbeat = Heartbeat(
             time_ns=time.time_ns(),

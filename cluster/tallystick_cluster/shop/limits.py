@@ -4,6 +4,8 @@ from typing import Final
 
 # Between two rounds of the backup. A lost machine loses about this much.
 BACKUP_EVERY_S: Final = 10.0
+# An idle shop checks its whole backup only this often, because a bucket charges for each request.
+IDLE_BACKUP_EVERY_S: Final = 60.0
 # A backup that is older no longer keeps the promise of the guide, so it is a problem.
 BACKUP_STALE_S: Final = 120
 # How long a stopping shop waits for the last round.
@@ -20,5 +22,8 @@ BACKUP_TIMEOUT_S: Final = 30.0
 NODE_CHECK_EVERY_S: Final = 10.0
 # After this time without a leader, a starting shop says what it waits for.
 SLOW_START_S: Final = 30.0
+# How long a restore is listed unless the seller marks it as done: longer than the gateway lists the
+# restore of the ledger, whose notice this one replaces.
+RESTORE_NOTICE_S: Final = 7 * 86_400
 # Unused custody keys in a row after which a restore stops looking for lost customers.
 CUSTODY_GAP: Final = 100

@@ -36,7 +36,7 @@ from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.shop import contents, limits, nodes
 from tallystick_cluster.shop.backup import ERRORS, describe_error
 from tallystick_cluster.shop.backup_files import BackupFiles
-from tallystick_cluster.shop.directory import Progress, Shop
+from tallystick_cluster.shop.directory import Progress, RestorePoint, Shop
 from tallystick_cluster.shop.fencing import require_stopped
 from tallystick_gateway.store import maintenance
 from tallystick_gateway.store.database import Database
@@ -75,6 +75,9 @@ class _Restore:
         self._operator = shop.operator_key("--restore")
         self._backup = BackupFiles.of_operator(location, self._operator)
         self._heartbeat = self._backup.read_heartbeat()
+        self._reached = self._heartbeat.progress if self._heartbeat else Progress()
+        # An interrupted restore may already have replaced the ledger.
+        self._may_lack_calls = shop.restore_marker.exists()
         self._require_stopped()
         if (copy := self._backup.newest_copy()) is None:
             raise CommandFailed(
@@ -159,19 +162,31 @@ class _Restore:
     def _has_majority_elsewhere(self) -> bool:
         return len(self._running & self._membership.voters) >= self._membership.majority
 
+    @property
+    def _changes_until_ns(self) -> int:
+        """The time up to which the copy has all changes to customers, API keys and settings."""
+        copied_ns = self._header.files_ns or self._header.time_ns
+        is_newest = self._header.number >= self._reached.copy_number
+        return max(copied_ns, self._reached.complete_ns if is_newest else 0)
+
+    @property
+    def _calls_until_ns(self) -> int:
+        """The time up to which the backup's log has all records."""
+        is_whole = self._manifest.next_sequence > self._reached.last_sequence
+        complete_ns = self._reached.complete_ns if is_whole else 0
+        return max(self._manifest.next_timestamp_ns - 1, complete_ns)
+
     def describe(self) -> str:
-        reached = self._heartbeat.progress if self._heartbeat else Progress()
-        lines = [self._describe_ledger(reached)]
-        what = "customers, API keys and settings"
-        if self._header.number < reached.copy_number:
+        lines = [self._describe_ledger()]
+        what, until = "customers, API keys and settings", moment(self._changes_until_ns)
+        if self._header.number < self._reached.copy_number:
             lines.append(
                 f"The newest copy of {what} is missing or damaged. Their changes after "
-                f"{moment(self._header.time_ns)} are lost, including revocations of API keys."
+                f"{until} are lost, including revocations of API keys."
             )
         else:
-            until_ns = max(self._header.time_ns, reached.complete_ns)
             lines.append(
-                f"The backup has {what} up to {moment(until_ns)}. Repeat any later revocation, "
+                f"The backup has {what} up to {until}. Repeat any later revocation, "
                 "removal or pause."
             )
         if self._heartbeat is None:
@@ -195,17 +210,14 @@ class _Restore:
             if (home / name).is_file() and (home / name).read_bytes() != content
         ]
 
-    def _describe_ledger(self, reached: Progress) -> str:
+    def _describe_ledger(self) -> str:
         if self._has_majority_elsewhere:
             return f"Nodes {sorted(self._running)} still run the ledger, so no call is lost."
         if self._fatal_damage:
             return "The backup's log is unusable, so the calls come only from the shop's own nodes."
-        manifest = self._manifest
-        last, until_ns = manifest.next_sequence - 1, max(0, manifest.next_timestamp_ns - 1)
-        missing = reached.last_sequence - last
-        if missing <= 0:
-            until_ns = max(until_ns, reached.complete_ns)
-        text = f"The backup has the calls up to {moment(until_ns)} (record {last:,})."
+        last = self._manifest.next_sequence - 1
+        missing = self._reached.last_sequence - last
+        text = f"The backup has the calls up to {moment(self._calls_until_ns)} (record {last:,})."
         text += " Later calls are lost."
         for loss in self._losses:
             text += f" Damage to the backup has lost {loss}."
@@ -239,8 +251,15 @@ class _Restore:
             earlier_ns = max(earlier_ns, self._heartbeat.restored_ns)
         restored_ns = max(time.time_ns(), earlier_ns + 1)
         shop.save_progress(Progress(copy_number=self._header.number))
+        lacks_calls = self._may_lack_calls and not self._has_majority_elsewhere
+        calls_ns = self._calls_until_ns if lacks_calls else None
+        point = RestorePoint(changes_ns=self._changes_until_ns, calls_ns=calls_ns)
         shop.save_state(
-            backup=self._location, restored_ns=restored_ns, why_replaced="", is_just_restored=True
+            backup=self._location,
+            restored_ns=restored_ns,
+            why_replaced="",
+            is_just_restored=True,
+            restore_point=point.model_dump(),
         )
         self._backup.write_restore(restored_ns, self._genesis, self._operator)
         shop.restore_marker.unlink()
@@ -357,6 +376,7 @@ class _Restore:
 
     def _restore_ledger(self) -> None:
         self._require_archive()
+        self._may_lack_calls = True
         shop = self._shop
         options = Options(profile=shop.directory, key=shop.operator_key_file.absolute())
         for directory in map(shop.layout.node_directory, sorted(self._local)):

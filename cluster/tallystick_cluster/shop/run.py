@@ -46,6 +46,7 @@ class StartOptions:
     backup: str = ""
     host: str = ""
     releases: bool = False
+    replaces_lost_backup: bool = False
 
     def is_new_backup(self, shop: Shop) -> bool:
         return self.backup not in {"", shop.state.backup}
@@ -139,21 +140,26 @@ def _consult_backup(shop: Shop, options: StartOptions) -> Progress:
         return Progress()
     by_hand_ns = (nodes.last_restore_ns(layout.node_directory(x.raft_id)) for x in layout.nodes)
     if (restored_ns := max(by_hand_ns, default=0)) > state.restored_ns:  # by `tallystick restore`
-        shop.save_state(restored_ns=restored_ns)
+        shop.save_state(restored_ns=restored_ns, restore_point=None)
         shop.save_progress(Progress())
-    fence, heartbeat = Fence(shop), None
+    fence, heartbeat, is_missing, failure = Fence(shop), None, False, ""
     try:
-        if options.backup == state.backup:
+        if options.replaces_lost_backup and not options.is_new_backup(shop):
             _with_timeout(partial(backup.create_archive, shop, state.backup))
         heartbeat = _with_timeout(fence.require_not_replaced)
+        is_missing = not _with_timeout(fence.files.exists)
     except ShopReplacedError:
         raise
     except (*ERRORS, TallystickError) as error:
-        _LOG.warning("Cannot read the backup %s: %s", state.backup, backup.describe_error(error))
+        failure = backup.describe_error(error)
+        _LOG.warning("Cannot read the backup %s: %s", state.backup, failure)
     if heartbeat and (options.releases or not fence.has_written(heartbeat)):
         require_stopped(fence.files, heartbeat)
     if options.is_new_backup(shop):
         return Progress()
+    with suppress(OSError):  # the backup process finds the same a moment later
+        found = {"is_missing": is_missing, "error": failure}
+        shop.save_progress(shop.progress.model_copy(update=found))
     known = [shop.progress, heartbeat.progress] if heartbeat else [shop.progress]
     return max(known, key=lambda each: (each.copy_number, each.last_sequence))
 
@@ -231,7 +237,8 @@ class _Monitor:
     def __init__(self, shop: Shop) -> None:
         self.replaced: ShopReplacedError | None = None
         self._shop = shop
-        self._location = shop.state.backup
+        self._state = shop.state
+        self._location = self._state.backup
         self._fence = Fence(shop)
         self._process = BackupProcess(shop.directory)
         self._restarter = nodes.NodeRestarter(shop)
@@ -293,6 +300,8 @@ class _Monitor:
         problems = []
         if of_backup := backup.find_problem(self._shop, self._location, self._started_ns):
             problems.append(of_backup)
+        if notice := backup.restore_notice(self._state):
+            problems.append(notice)
         try:
             problems += self._restarter.check()
         finally:  # a damaged file must not hide that it has stopped the backup

@@ -8,8 +8,10 @@ from tallystick_gateway.store import audit_log, status
 from tallystick_gateway.store.database import Database
 
 _DISMISSED: Final = "problem.dismissed"
-# An early warning is left out once the problem that it warns of is there.
-_WARNS_OF: Final = {
+# An early warning or a general notice is left out while the more exact problem is there.
+_SUPERSEDED_BY: Final = {
+    ProblemKind.LEDGER_RESTORED: ProblemKind.SHOP_RESTORED,
+    ProblemKind.LEDGER_RESTORED_WITHOUT_CONSOLE: ProblemKind.SHOP_RESTORED,
     ProblemKind.FLOAT_LOW: ProblemKind.TOP_UPS_OVER_BALANCE,
     ProblemKind.FLOAT_LIMIT_LOW: ProblemKind.TOP_UPS_OVER_LIMIT,
 }
@@ -26,7 +28,7 @@ def list_problems(database: Database) -> list[Problem]:
     return [
         each
         for each in sorted(found, key=lambda each: order.index(each.kind))
-        if _WARNS_OF.get(each.kind) not in kinds and not _is_dismissed(database, each)
+        if _SUPERSEDED_BY.get(each.kind) not in kinds and not _is_dismissed(database, each)
     ]
 
 

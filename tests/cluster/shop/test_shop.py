@@ -68,8 +68,9 @@ def test_the_guide_opens_restores_and_grows_a_shop(tmp_path, model, vendor):  # 
         assert "input 0.3, output 1.2, cache_read 0.1" in said
         assert guide.cost(second, "resold")
         assert "lab" in second.succeed("gateway providers")
-        with cured(second.shop / "gateway", ProblemKind.LEDGER_RESTORED) as problem:
-            assert invoke(second.shop, *words_of(problem))[0] == 0
+        with cured(second.shop / "gateway", ProblemKind.SHOP_RESTORED) as problem:
+            for text in (problem.cause(), second.succeed("console lost-calls")):
+                assert re.search(r"payments up to 2\d{3}-.*Later calls are unknown", text)
             Visitor(guide.origin, link).post("/overview/dismiss", problem=problem.id)
         guide.check_that_the_original_does_not_sell(first)
         for _ in range(2):
@@ -117,6 +118,7 @@ def test_a_folder_with_only_the_saved_keys_is_left_alone(tmp_path):
         (("URL", "--host", "a b"), "Invalid host"),
         (("URL", "--backup", "shop/backup"), "lost together"),
         (("URL", "--backup", "ftp://a"), "Invalid backup location"),
+        (("URL", "--new-backup"), "no backup that"),
         (("--restore", "backup"), "needs shop/keys/operator.key"),
     ],
 )

@@ -4,6 +4,7 @@ Each case damages a stopped shop, starts it, and follows the advice that it prin
 then sell with everything that it had, unless the output says what is lost.
 """
 
+import errno
 import random
 import re
 import shlex
@@ -13,7 +14,9 @@ import time
 from contextlib import closing
 from dataclasses import replace
 from itertools import product
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from nacl.exceptions import CryptoError
@@ -37,6 +40,7 @@ from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store import customers
 from tallystick_gateway.store.database import Database
 from tallystick_ledger.genesis import Genesis
+from tallystick_node.object_store.storage import DirectoryStorage
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -167,6 +171,7 @@ def test_a_database_and_a_log_that_are_newer_than_the_backup_are_kept(world, has
     world.damage("node-1/identity", "deleted")
     world.follow_advice()
     assert not (world.location / "RESTORED").exists()
+    assert "ledger has survived" in str(backup.restore_notice(world.shop.state))
 
 
 def test_a_lost_backup_starts_anew_and_a_stopped_node_is_restarted(world):
@@ -234,6 +239,7 @@ def test_a_customer_and_a_provider_in_damaged_log_come_back(world):
         for name in ("bob", "bob.USD"):  # the address book has both names
             world.host.succeed(f"top-up credit {name} '1 USD' --id later-{name}")
         assert world.available("bob") == 9
+        assert "Later calls are unknown" in str(backup.restore_notice(world.shop.state))
         assert "again under a new name" in world.host.succeed("gateway audit-log --json")
         world.add_provider("lab-2")
 
@@ -264,6 +270,7 @@ def test_an_interrupted_restore_does_not_sell_and_can_be_repeated(world):
         with pytest.raises(ZeroDivisionError):
             world.start("shop --restore backup --yes", None)
     assert "was interrupted" in world.follow_advice()
+    assert "Later calls are unknown" in str(backup.restore_notice(world.shop.state))
 
 
 @pytest.fixture
@@ -290,13 +297,14 @@ def test_copies_follow_changes_are_bounded_and_never_take_in_damage(world):
         settings.write_bytes(intact + b"\n[routes.damaged]\nmax_outpud = 1\n")
         (world.shop.gateway / "tokenizer.json").write_text("8")
         writer.run_round()
-    assert "routes.damaged" in world.shop.progress.error
+    assert not world.shop.progress.error
     files = world.files.newest_copy().decrypt(world.shop.operator_key(""))
-    assert (files["gateway/gateway.toml"], files["gateway/tokenizer.json"]) == (intact, b"8")
+    assert files["gateway/gateway.toml"] == settings.read_bytes()  # with the other routes' changes
+    assert files["gateway/tokenizer.json"] == b"8"
     assert world.start("shop", None)[0] == 0
+    world.host.succeed("gateway rotate bob")
     progress = world.back_up()
-    assert "routes.damaged" in progress.error
-    assert progress.copy_number == 9  # a disabled route does not stop the database's copies
+    assert (progress.error, progress.copy_number) == ("", 9)
     settings.write_bytes(intact)
     world.back_up()
     before = contents_of(world.location)
@@ -319,6 +327,7 @@ def test_a_revocation_is_saved_with_the_last_files_that_worked(world, name):
     files, intact = world.files, path.read_bytes()
     with closing(BackupWriter(world.shop)) as writer:
         writer.run_round()
+        damaged_ns = time.time_ns()
         world.host.succeed("gateway rotate bob")
         if name == "tallystick.toml":  # still valid, so only the connection fails
             path.write_bytes(intact.replace(b"127.0.0.1", b"127.0.0.3"))
@@ -329,6 +338,8 @@ def test_a_revocation_is_saved_with_the_last_files_that_worked(world, name):
     assert world.shop.progress.error
     newest = files.newest_copy()
     assert (newest.header.number, newest.decrypt(world.shop.operator_key(""))[name]) == (3, intact)
+    if name == "gateway/gateway.toml":
+        assert restore._Restore(world.shop, str(world.location))._changes_until_ns < damaged_ns
 
 
 def test_the_host_of_a_lost_node_gets_a_warning(world, capsys):
@@ -451,15 +462,85 @@ def test_a_heartbeat_from_the_future_blocks_a_restore_only_while_it_changes(worl
 
 @pytest.mark.usefixtures("_without_nodes")
 def test_an_unreachable_backup_is_a_problem_but_does_not_stop_the_shop(world, monkeypatch):
+    def fail(*_):
+        raise PermissionError(errno.EACCES, "Permission denied")
+
     monkeypatch.setattr(limits, "BACKUP_STALE_S", 10**6)
+    world.shop.save_progress(world.shop.progress.model_copy(update={"shares_file_system": False}))
     assert not backup.find_problem(world.shop, str(world.location), 0)
-    shutil.rmtree(world.location)
+    monkeypatch.setattr(DirectoryStorage, "read", fail)
     assert world.start("shop", None)[0] == 0
+    assert "is not backed up" in command._backup_message(world.shop)
     assert world.back_up().error
-    assert not world.location.exists()
     monkeypatch.setattr(limits, "BACKUP_STALE_S", 0)
     problem = backup.find_problem(world.shop, str(world.location), time.time_ns())
-    assert re.search("ends at 2.*no backup found", str(problem))
+    assert re.search("ends at 2.*Permission denied", str(problem))
+
+
+@pytest.mark.usefixtures("_without_nodes", "_without_ledger")
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_only_the_flag_replaces_a_missing_backup(world, is_lost):
+    disk = world.location.rename(world.host.home / "unmounted")
+    for line in ("shop", "shop --backup backup", f"shop --backup {world.location}/"):
+        assert world.start(line, None)[0] == 0
+        assert "is not backed up" in command._backup_message(world.shop)
+        assert "no backup found" in world.back_up().error
+        Fence(world.shop).write_heartbeat(is_running=False)
+        assert not world.location.exists()
+    run._Monitor(world.shop).check()
+    with cured(world.shop.gateway, ProblemKind.MISSING_BACKUP) as problem:
+        if is_lost:
+            assert world.start(shlex.join(words_of(problem)), None)[0] == 0
+        else:
+            disk.rename(world.location)
+        assert not world.back_up().error
+        run._Monitor(world.shop).check()
+    assert world.files.newest_copy()
+
+
+@pytest.mark.usefixtures("_without_ledger")
+def test_a_backup_on_the_same_file_system_is_pointed_out(world):
+    world.back_up()
+    run._Monitor(world.shop).check()
+    with (
+        TemporaryDirectory(dir="/dev/shm") as elsewhere,
+        cured(world.shop.gateway, ProblemKind.BACKUP_ON_OWN_DISK) as problem,
+    ):
+        line = shlex.join(words_of(problem, DIRECTORY_OR_S3=elsewhere))
+        assert world.start(line, lambda _: world.back_up())[0] == 0
+        assert world.files.newest_copy()
+        run._Monitor(world.shop).check()
+
+
+def test_an_idle_round_leaves_the_backup_alone_but_misses_no_change(world, monkeypatch):
+    def check(_settings):
+        with closing(BackupWriter(world.shop)) as writer:
+            writer._copy_all = Mock(wraps=writer._copy_all)
+
+            def is_idle():
+                writer._copy_all.reset_mock()
+                started_ns = time.time_ns()
+                writer.run_round(may_idle=True)
+                assert world.shop.progress.complete_ns >= started_ns
+                return not writer._copy_all.called
+
+            for change, counter in (
+                (lambda: world.host.succeed("gateway rotate bob"), "copy_number"),
+                (lambda: (world.shop.gateway / "new.json").write_text("1"), "copy_number"),
+                (lambda: world.host.succeed("issue float.USD '1 USD'"), "last_sequence"),
+            ):
+                eventually(is_idle)
+                before = getattr(world.shop.progress, counter)
+                change()
+                assert not is_idle()
+                assert getattr(world.shop.progress, counter) > before
+            eventually(is_idle)
+            shutil.rmtree(world.location)
+            writer.run_round(may_idle=True)
+            assert world.shop.progress.is_missing
+
+    monkeypatch.setattr(limits, "IDLE_BACKUP_EVERY_S", 10**6)
+    assert world.start("shop", check)[0] == 0
 
 
 @pytest.mark.usefixtures("_without_ledger")

@@ -11,6 +11,7 @@ from datetime import UTC
 import pytest
 from tests.console.browsing import steps, table, tile
 from tests.console.conftest import eventually
+from tests.gateway.monitoring.cures import cured, words_of
 from tests.gateway.processes import TALLYSTICK
 
 from tallystick.cli.support.options import session
@@ -18,6 +19,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.auditor.reports import AuditSync
 from tallystick_console.reports.projection_sync import FILE_NAME
+from tallystick_gateway.problems import ProblemKind
 from tallystick_node.admin.key_backup import back_up_keys
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -127,7 +129,9 @@ def test_totals_are_corrected_without_a_restart(shop):
 @pytest.mark.usefixtures("reused")
 def test_the_operator_lists_the_lost_calls(shop):
     options = "--dir", shop.settings.directory, "--json"
-    calls = json.loads(command(shop, "console", "lost-calls", *options))["calls"]
+    with cured(shop.settings.directory, ProblemKind.LEDGER_RESTORED) as problem:
+        calls = json.loads(command(shop, *words_of(problem), *options))["calls"]
+        shop.staff("seller").post("/overview/dismiss", problem=problem.id)
     lost = [("lab-a", shop.hub.labs["lab-a"].cost()), ("lab-a", -7), ("late", 12)]
     assert [(each["provider"], int(each["amount"])) for each in calls] == lost
     assert {(each["customer"], each["model"]) for each in calls} == {("ann", "m-small")}
