@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from datetime import tzinfo
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
@@ -13,14 +14,16 @@ from tallystick import AccessDenied, AccountId, ArchiveUnavailable
 from tallystick.prices.meters import BY_LABEL, Meter
 from tallystick.statements import reports
 from tallystick.statements.commission import rounded
-from tallystick.statements.reports import Charge, Dimension, Selection
+from tallystick.statements.invoice import Sum
+from tallystick.statements.reports import Charge, Dimension, Group, Selection
+from tallystick.statements.sqlite_projection import Projection
 from tallystick_console.console import ConsoleContext
 from tallystick_console.pages.calls import check_exportable
 from tallystick_console.pages.forms import account_of
 from tallystick_console.pages.summaries import summarize, visible_charges
 from tallystick_console.reports.call_details import CallReader
 from tallystick_console.reports.period_balances import PeriodBalances, read_period_balances
-from tallystick_console.reports.unit_prices import Prices, UsageByPrice
+from tallystick_console.reports.unit_prices import Prices, UsageByPrice, daily_sums
 from tallystick_console.web import text
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_gateway.customers.lookup import Customer
@@ -46,8 +49,8 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
     is_file = bool(visit.query("download"))
     if is_file:
         check_exportable(console, visit, selection)
-    by = Dimension.MODEL, Dimension.END_USER, Dimension.COUNTERPARTY
-    summary = summarize(console, console.follower.read(lambda x: reports.sums(x, selection, *by)))
+    sums, days = console.follower.read(lambda x: _read_sums(x, selection, visit.site.zone))
+    summary = summarize(console, sums)
     labels = console.key_names(viewer, [customer.id], {x.end_user or b"" for x in summary.sums})
     total = summary.total()
     paid = summary.where(lambda group: group.counterparty == customer.id).total().net
@@ -61,7 +64,7 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
         seller=visit.site.title if has_title else urlsplit(visit.base_url).netloc,
         has_title=has_title,
         balances=is_whole_account and _read(visit, lambda: _balances(console, customer, selection)),
-        priced=_read(visit, lambda: _priced_lines(console, visit, selection)) or [],
+        priced=_read(visit, lambda: _priced_lines(console, visit, selection, days)) or [],
         period=period,
         number=f"{period.first:%Y%m}-{customer.account[:12]}",
         is_final=period.after <= visit.today,
@@ -80,6 +83,15 @@ def statement(console: ConsoleContext, visit: PageRequest) -> Response:
         name = f"statement-{period.first:%Y-%m}-{customer.account[:12]}.html"
         response.headers["content-disposition"] = f'attachment; filename="{name}"'
     return response
+
+
+def _read_sums(
+    projection: Projection, sales: Selection, zone: tzinfo
+) -> tuple[dict[Group, Sum], dict[Group, Sum]]:
+    """Reads the sums of all tables at one moment, so that they agree while calls go on."""
+    by = Dimension.MODEL, Dimension.END_USER, Dimension.COUNTERPARTY
+    with projection.snapshot():
+        return reports.sums(projection, sales, *by), daily_sums(projection, sales, zone)
 
 
 def _read(visit: PageRequest, read: Callable[[], _T]) -> _T | None:
@@ -103,7 +115,7 @@ def _balances(
 
 
 def _priced_lines(
-    console: ConsoleContext, visit: PageRequest, sales: Selection
+    console: ConsoleContext, visit: PageRequest, sales: Selection, days: dict[Group, Sum]
 ) -> list[tuple[str, str, int, int, int]]:
     """Returns each line's model, meter, price per million, quantity and amount."""
 
@@ -111,7 +123,7 @@ def _priced_lines(
         payee = console.providers()[AccountId(charge.provider)].payee
         return CallReader(console.ledger, charge, payee.account, payee.signer).details().prices
 
-    found = UsageByPrice(console.follower.charges(), read_prices).read(sales, visit.site.zone)
+    found = UsageByPrice(console.follower.charges(), read_prices).read(sales, visit.site.zone, days)
     name = console.names(each for line in found for each in (line.model, line.meter))
     quantities = Counter[tuple[str, str, int]]()  # by name, because each provider has its own IDs
     for line, count in found.items():

@@ -18,6 +18,7 @@ from tallystick.statements._old_charges import ChargeReader, OldChargesUnreadabl
 from tallystick.statements.commission import MILLION
 from tallystick.statements.invoice import Sum
 from tallystick.statements.reports import Charge, Dimension, EntryKind, Group, Selection
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import start_of
 from tallystick_console import limits
 
@@ -28,6 +29,11 @@ class PricedMeter(NamedTuple):
     model: bytes
     meter: bytes
     price: int  # per million
+
+
+def daily_sums(projection: Projection, selection: Selection, zone: tzinfo) -> dict[Group, Sum]:
+    by = Dimension.DAY, Dimension.PROVIDER, Dimension.MODEL
+    return reports.sums(projection, replace(selection, kinds=[EntryKind.CHARGE]), *by, zone=zone)
 
 
 class UsageByPrice:
@@ -43,11 +49,11 @@ class UsageByPrice:
         self._lookups_left = limits.MAX_STATEMENT_PRICE_LOOKUPS
         self._calls_left = limits.MAX_STATEMENT_CALLS
 
-    def read(self, selection: Selection, zone: tzinfo) -> Counter[PricedMeter]:
-        """Returns the quantities. It leaves out the calls whose prices it cannot find."""
+    def read(
+        self, selection: Selection, zone: tzinfo, sums: Mapping[Group, Sum]
+    ) -> Counter[PricedMeter]:
+        """Returns the quantities in `daily_sums`, without the calls whose prices it cannot find."""
         charges = replace(selection, kinds=[EntryKind.CHARGE])
-        by = Dimension.DAY, Dimension.PROVIDER, Dimension.MODEL
-        sums = self._reader.read(lambda x: reports.sums(x, charges, *by, zone=zone))
         with suppress(ArchiveUnavailable):
             for group, total in sorted(sums.items(), reverse=True):
                 if group.day and group.model and not self._add(group, total):

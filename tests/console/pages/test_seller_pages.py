@@ -2,6 +2,7 @@
 
 import html
 import re
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
@@ -176,6 +177,20 @@ def test_a_statement_has_a_line_for_each_price_of_a_day(shop):
         ["m-small · output", "5", "3.00"],
     ]
     assert sum(steps(line[3]) for line in lines) == steps(total[3]) == sum(costs)
+
+
+def test_a_statement_adds_up_while_calls_go_on(shop):
+    key = shop.customer("busy", money=10**9)
+    shop.call(key)
+    visitor = shop.visit(key)
+    eventually(lambda: tile(visitor.page("/statement"), "Calls") == "1")
+
+    def call_and_read(_):
+        assert shop.chat(key).is_success
+        return visitor.page("/statement")
+
+    with ThreadPoolExecutor(3) as threads:
+        assert not any("Other calls" in page for page in threads.map(call_and_read, range(45)))
 
 
 def test_the_seller_sees_an_offer_accepts_it_pauses_and_removes_the_provider(shop):
