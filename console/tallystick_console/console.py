@@ -23,6 +23,7 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.customers.idle_people import paused_members
 from tallystick_gateway.customers.lookup import MAIN, Ends, Lookup
 from tallystick_gateway.customers.managed import Customers
+from tallystick_gateway.facts.lookup import FactLookup
 from tallystick_gateway.selling.models import OwnModels
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.store.logins import Login, Role
@@ -74,6 +75,7 @@ class ConsoleContext:
         )
         self.balances = Balances(self.lookup, async_ledger, self.follower)
         self.customers = Customers(async_ledger, keys, settings)
+        self.facts = FactLookup(async_ledger.now_ns)
         self.models = OwnModels(ledger, self.database, settings)
         self._loop = asyncio.get_running_loop()
         self._providers: tuple[object, dict[AccountId, ProviderInfo]] = (-1, {})

@@ -52,6 +52,7 @@ EXPORT_WAIT_S: Final = 10.0  # for an invoice, before its request is answered wi
 EXPORT_PAGE_ROWS: Final = 1_000
 AUDIT_ROWS: Final = 20  # an entry takes several lines on a phone
 MAX_NEW_MODELS: Final = 20  # in one form; the server may get requests for all of them at once
+MODEL_LIST_WAIT_S: Final = 4.0  # for vendors' prices, so that a dead server hardly delays a page
 APPLY_WAIT_S: Final = 3.0  # for the workers to run a saved route, before the page says otherwise
 APPLY_POLL_S: Final = 0.1
 MAX_CODES_PER_BATCH: Final = 500

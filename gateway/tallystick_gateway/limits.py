@@ -321,6 +321,7 @@ UPSTREAM_CHECK_CACHE_S: Final = 1.0
 DISCOVERY_S: Final = 15.0
 TEST_CALL_S: Final = 45.0  # the server may have to load the model
 TEST_CALL_TOKENS: Final = 16
+TEST_REASONING_TOKENS: Final = 2_048  # for a model that fails if its reasoning is cut off
 MAX_OWN_SERVERS: Final = 100  # entered in the console; each worker reads all their keys
 MAX_UNCONFIRMED_PRICE_FACTOR: Final = 2  # a larger change may be a typing error
 # One event of a stream, and one response that is held in memory.
@@ -330,6 +331,10 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 MODEL_LISTS_BYTES: Final = 64 << 20
 MAX_LISTED_MODELS: Final = 2_000
 MAX_MODEL_LIST_PAGES: Final = 20  # a server could announce further pages forever
+MAX_PRICE_OVERRIDES: Final = 16  # of one listed model; vendors have up to four
+# How long the prices in a server's list are reused, and how soon a missing list is requested again.
+MODEL_FACTS_CACHE_S: Final = 300.0
+MODEL_FACTS_RETRY_S: Final = 60.0
 # Comparisons to match one chunk's tool calls with earlier ones. It allows 600 calls in a chunk.
 MAX_TOOL_CALL_COMPARISONS: Final = 200_000
 # Events before the first token are buffered up to this size.

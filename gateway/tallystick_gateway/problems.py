@@ -102,6 +102,26 @@ class ProblemKind(Enum):
         "gateway.toml.",
         page="/own-prices",
     )
+    BELOW_COST = Wording(
+        "The model %(model)s is sold below its vendor's list prices: %(prices)s.",
+        "Raise these prices. If you pay less or accept the loss, mark this as done, or add "
+        '`listed_as = ""` to the route in gateway.toml.',
+        page="/own-prices",
+        is_dismissible=True,
+    )
+    LONG_PROMPTS_BELOW_COST = Wording(
+        "For prompts above %(tokens)s tokens, the model %(model)s is sold below its vendor's list "
+        "prices: %(prices)s.",
+        "Raise these prices, or limit the prompt in the console or with `max_input = %(tokens)s` "
+        "in gateway.toml.",
+        page="/own-prices",
+        is_dismissible=True,
+    )
+    NOT_IN_CATALOG = Wording(
+        "The prices of %(model)s cannot be checked, because the price catalog has no entry "
+        "%(entry)s.",
+        "Correct or delete the route's `listed_as` in gateway.toml.",
+    )
     CHECK_FAILED = Wording(
         "Some checks cannot run: %(error)s",
         "Fix that error. Until then, this list may be incomplete.",

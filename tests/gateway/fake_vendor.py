@@ -51,9 +51,9 @@ async def _serving(vendor: Vendor):
 
 
 @contextmanager
-def running_vendor(**fields) -> Iterator[Vendor]:
+def running_vendor(kind=Vendor, **fields) -> Iterator[Vendor]:
     with (
         start_blocking_portal() as portal,
-        portal.wrap_async_context_manager(_serving(Vendor(**fields))) as vendor,
+        portal.wrap_async_context_manager(_serving(kind(**fields))) as vendor,
     ):
         yield vendor

@@ -20,6 +20,8 @@ ROUTE = {
     "wait_for_usage": False,
     "cap_field": "max_tokens",
     "context_length": 7,
+    "max_input": 6,
+    "listed_as": "",
     "recount": "charge",
     "hidden_reasoning": True,
     "max_price": {"input": "2", "output": "0.5"},

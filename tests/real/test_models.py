@@ -49,7 +49,7 @@ def sell(page, url, key, model, **fields):
     page.get_by_label(model).check()
     check_layout(page, "server")
     submit(page, _("Set prices"))
-    assert page.get_by_label(_("Output price")).is_visible() == ("output" in fields)
+    assert page.get_by_label(_("Output"), exact=True).is_visible() == ("output" in fields)
     check_layout(page, "new-models")
     submit(page, _("Start selling"), **{f"{name}-0": value for name, value in fields.items()})
     press(page, fields["name"], "Test call")

@@ -112,8 +112,8 @@ FOLDER_LAYERS: Final = {
     "tallystick_gateway": """
         limits errors error_codes problems refusals
         settings background price_lists isolation billing
-        metrics apis asgi upstreams store api_keys hub routing top_up customers revocations calls
-        selling monitoring setup http runtime litellm_hook demo_model log_proxy cli
+        metrics apis asgi facts upstreams store api_keys hub routing top_up customers revocations
+        calls selling monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,
     "tallystick_gateway.store": "encryption postgresql engine migrations *",
     "tallystick_console": "limits errors web reports console pages auditor commands __main__",

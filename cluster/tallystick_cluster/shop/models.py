@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import time
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,8 @@ from tallystick.texts.escaping import for_terminal
 from tallystick_cluster.dev.directory import DECIMALS
 from tallystick_gateway import Route
 from tallystick_gateway.cli.shared import routes_of
+from tallystick_gateway.facts.lookup import FactLookup
+from tallystick_gateway.facts.model import ModelFacts, ModelKind
 from tallystick_gateway.limits import DISCOVERY_S
 from tallystick_gateway.settings import FREE
 from tallystick_gateway.upstreams.server_check import read_status, warnings_of
@@ -25,19 +28,30 @@ def choose_routes(
     server: Route, model: str, price: str, price_list: Path | None, unit: str
 ) -> dict[str, Route]:
     """Returns the routes for the command's options. `server` has the settings that they share."""
-    models = _list_models(server, model, has_list=price_list is not None)
+    lookup = FactLookup(time.time_ns)
+    models = _list_models(server, model, lookup, has_list=price_list is not None)
     if price_list:
         routes = routes_of(server.upstream, model, price, price_list, unit, server.max_output)
+        known = [lookup.find(server.upstream, name) for name in routes]
     else:
-        routes = {
-            name: _priced_route(server, name, price, unit, is_chat=is_chat)
-            for name, is_chat in _classify(server, models, is_chosen=bool(model)).items()
-        }
+        known = [lookup.find(server.upstream, name) for name in models]
+        known, routes = _sellable(server, known, is_chosen=bool(model)), {}
+        for each in known:
+            is_chat = each.kind is not ModelKind.EMBEDDING and server.max_output > 0
+            routes[each.name] = _priced_route(server, each.name, price, unit, is_chat=is_chat)
     for name, route in routes.items():
         for meter, text in (route.prices or {}).items():
             _check_price(name, meter, text, unit)
-    secret = {"secret_variable": server.secret_variable}
-    return {name: route.model_copy(update=secret) for name, route in routes.items()}
+    for each in known:
+        route = routes[each.name]
+        if shortfalls := each.shortfalls(unit, route.prices or {}, None):
+            when = f" for prompts above {above:,} tokens" if (above := shortfalls[0].above) else ""
+            prices = ", ".join(map(str, shortfalls))
+            _warn(f"{each.name} is sold below its vendor's list prices{when}: {prices}.")
+        image_tokens = each.image_tokens if route.max_output else 0
+        changes = {"secret_variable": server.secret_variable, "image_tokens": image_tokens}
+        routes[each.name] = route.model_copy(update=changes)
+    return routes
 
 
 def read_amount(text: str, unit: str, what: str) -> int:
@@ -49,8 +63,9 @@ def read_amount(text: str, unit: str, what: str) -> int:
     raise InvalidArgument(f"Invalid {what}: {text}. Expected a number above 0.")
 
 
-def _list_models(server: Route, model: str, *, has_list: bool) -> list[str]:
+def _list_models(server: Route, model: str, lookup: FactLookup, *, has_list: bool) -> list[str]:
     status = asyncio.run(read_status(server, DISCOVERY_S))
+    lookup.remember(server.upstream, status.entries)
     models = [model] if model or has_list else sorted(status.models)
     warnings = warnings_of(server, status, filter(None, models))
     if not (status.is_up and models) or status.status in {401, 403}:
@@ -66,19 +81,19 @@ def _list_models(server: Route, model: str, *, has_list: bool) -> list[str]:
     return models
 
 
-def _classify(server: Route, models: list[str], *, is_chosen: bool) -> dict[str, bool]:
-    """Returns whether each model that can be sold is a chat model."""
+def _sellable(server: Route, models: list[ModelFacts], *, is_chosen: bool) -> list[ModelFacts]:
+    """Returns the models that can be sold, with their kinds."""
     from tallystick_gateway.upstreams import discovery  # noqa: PLC0415 - slow to import
 
-    is_chat = {}
-    for name, kind in asyncio.run(discovery.detect_kinds(server, models)).items():
-        if kind is discovery.ModelKind.UNSUPPORTED and not is_chosen:
-            _warn(f"{name} is not sold, because it is neither a chat nor an embedding model.")
+    found = []
+    for each in asyncio.run(discovery.detect_kinds(server, models)):
+        if each.kind is ModelKind.UNSUPPORTED and not is_chosen:
+            _warn(f"{each.name} is not sold, because it is neither a chat nor an embedding model.")
         else:
-            is_chat[name] = kind is not discovery.ModelKind.EMBEDDING and server.max_output > 0
-    if not is_chat:
+            found.append(each)
+    if not found:
         raise ConfigurationError("The server lists no text model.", advice="Pass --model.")
-    return is_chat
+    return found
 
 
 def _priced_route(server: Route, model: str, price: str, unit: str, *, is_chat: bool) -> Route:

@@ -13,6 +13,7 @@ from tallystick_console.pages import (
     invoice,
     keys,
     lost_calls,
+    new_models,
     operator_page,
     overview,
     own_prices,
@@ -42,7 +43,7 @@ _GROUPS: Final = {
         sign_up,
         single_sign_on,
     ),
-    translatable("Models"): (own_prices, servers, providers, prices),
+    translatable("Models"): (own_prices, servers, new_models, providers, prices),
 }
 ALL_PAGES: Final = [
     replace(page, group=group)

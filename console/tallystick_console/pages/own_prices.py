@@ -12,11 +12,20 @@ from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import rejections, showing_rejections
+from tallystick_console.pages.price_fields import (
+    METERS,
+    chat_limits,
+    main_meters,
+    prompt_limit,
+    refresh_lists,
+)
 from tallystick_console.web.site import PageRequest, Pages
 from tallystick_console.web.text import translatable
 from tallystick_gateway.errors import ApiError
+from tallystick_gateway.facts.costs import Shortfall
+from tallystick_gateway.facts.model import ModelFacts
 from tallystick_gateway.selling import servers
-from tallystick_gateway.selling.models import version_of
+from tallystick_gateway.selling.models import is_large_change, version_of
 from tallystick_gateway.selling.settings_file import saved_settings, valid_route
 from tallystick_gateway.settings import Route, Settings
 from tallystick_gateway.store import audit_log
@@ -26,7 +35,6 @@ from tallystick_gateway.store.status import RouteStatus, read_routes
 from tallystick_gateway.upstreams import discovery
 
 PAGES: Final = Pages[ConsoleContext]()
-CHAT_METERS: Final = ("input", "output", "cache_read")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +62,11 @@ class _Model:
             for each in self.running
         )
 
-    @property
-    def meters(self) -> list[str]:
-        prices = (self.saved.prices if self.saved else None) or {}
-        return [*dict.fromkeys((*(CHAT_METERS if "output" in prices else ()), *prices))]
+
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    facts: ModelFacts
+    shortfalls: list[Shortfall]
 
 
 @PAGES.get("/own-prices", Role.SELLER, menu=translatable("Your models"))
@@ -70,11 +79,33 @@ def change_prices(console: ConsoleContext, visit: PageRequest) -> Response:
     model, seen = visit.form.get("model", ""), visit.field("before")
     prices = {meter: visit.field(meter) for meter in visit.form if meter in BY_LABEL}
     with rejections(visit):
-        is_confirmed = bool(visit.field("confirmed"))
-        if console.models.set_prices(model, seen, prices, is_confirmed=is_confirmed):
+        route = valid_route(saved_settings(console.settings.directory), model)
+        old, is_confirmed = route.prices or {}, bool(visit.field("confirmed"))
+        new = console.models.clean_prices(prices, has_output=route.max_output > 0)
+        refresh_lists(console, _own_upstreams(console.settings, route))
+        shortfalls = _compare(console, model, route, new).shortfalls
+        if (is_confirmed or not shortfalls) and console.models.set_prices(
+            model, seen, new, is_confirmed=is_confirmed
+        ):
             return show_when_applied(console, visit)
-        old = valid_route(saved_settings(console.settings.directory), model).prices
-    return visit.render("confirm_prices", model=model, old=old or {}, new=prices)
+    return visit.render(
+        "confirm_prices",
+        model=model,
+        old=old,
+        new=new,
+        is_large=is_large_change(old, new),
+        shortfalls=shortfalls,
+    )
+
+
+@PAGES.post("/own-prices/limits", Role.SELLER, form_page=own_prices)
+def change_limits(console: ConsoleContext, visit: PageRequest) -> Response:
+    max_output, images = chat_limits(visit, visit.field("max_output"), visit.field("image_tokens"))
+    max_input = prompt_limit(visit, visit.field("offered") or visit.field("max_input"))
+    values = {"max_output": max_output, "max_input": max_input, "image_tokens": images or None}
+    with rejections(visit):
+        console.models.set_limits(visit.form.get("model", ""), values)
+        return show_when_applied(console, visit)
 
 
 @PAGES.post("/own-prices/change", Role.SELLER, form_page=own_prices)
@@ -95,10 +126,12 @@ def call_model(console: ConsoleContext, visit: PageRequest) -> Response:
         settings = saved_settings(console.settings.directory)
         own = _own_upstreams(settings, valid_route(settings, model))
         routes = [servers.authorize(console.database, each) for each in own]
+    refresh_lists(console, routes)
     samples = {}
     for route in routes:
+        api = console.facts.of_route(model, route).api
         try:
-            samples[route.upstream] = console.run(discovery.sample(route, model))
+            samples[route.upstream] = console.run(discovery.sample(route, model, api))
         except ApiError as error:
             message = visit.gettext(
                 "The test call to %(server)s failed: %(reason)s",
@@ -128,8 +161,13 @@ def _render(
     models = _models(console, settings)
     remaining = [each for each in models if each.name > after]
     shown = remaining[: limits.ROWS_PER_PAGE]
+    saved = {each.name: each.saved for each in shown if each.saved}
+    refresh_lists(console, (y for x in saved.values() for y in _own_upstreams(console.settings, x)))
     return visit.render(
         "own_prices",
+        comparisons={name: _compare(console, name, x, x.prices) for name, x in saved.items()},
+        main_meters=main_meters,
+        all_meters=METERS,
         models=shown,
         is_applied=not any(each.is_pending or each.errors for each in models),
         samples=samples,
@@ -138,6 +176,19 @@ def _render(
         following=shown[-1].name if len(remaining) > len(shown) else "",
         is_replica=is_replica(console.settings.directory),
     )
+
+
+def _compare(
+    console: ConsoleContext, model: str, route: Route, prices: Mapping[str, str] | None
+) -> _Comparison:
+    """Compares `prices` at each of a route's servers, and returns the first with a loss, if any."""
+    found = []
+    for each in _own_upstreams(console.settings, route):
+        facts, unit = console.facts.of_route(model, each), console.settings.unit
+        charged = prices if each.prices == route.prices else each.prices
+        shortfalls = facts.shortfalls(unit, charged, each.max_input) if charged else []
+        found.append(_Comparison(facts, shortfalls))
+    return max(found, key=lambda x: bool(x.shortfalls), default=_Comparison(ModelFacts(model), []))
 
 
 def _models(console: ConsoleContext, settings: Settings | None) -> list[_Model]:

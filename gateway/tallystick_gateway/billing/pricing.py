@@ -63,6 +63,7 @@ _COSTLY_INPUT: Final = (
     Meter.CACHE_WRITE,
     Meter.CACHE_WRITE_5M,
     Meter.CACHE_WRITE_1H,
+    Meter.CACHE_WRITE_12H,
     Meter.INPUT_IMAGE,
 )
 _MARKER: Final = "gateway:"

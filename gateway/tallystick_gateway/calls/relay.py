@@ -50,7 +50,6 @@ from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstrea
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 REQUEST_ID: Final = "x-request-id"
-_BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, or keep-alives
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 
 
@@ -308,18 +307,17 @@ class Relay:
     def _retained_objects(self) -> list[object]:
         return [self._reader.retained(), self._preamble]
 
+    def _note_start(self) -> None:
+        if not self._request.streams_upstream:  # its headers or blanks show that it is alive
+            self._silent_since = self._loop.time()
+
     async def _read_response(self, body: UpstreamBody) -> None:
         """Reads the model server's response as JSON or as server-sent events, without relying on
         its content type.
         """
-        content, data, reader = body.response.content, b"", self._reader
-        while not data.lstrip(_BLANK) and not content.at_eof():
-            if not self._request.streams_upstream:  # its headers or blanks show that it is alive
-                self._silent_since = self._loop.time()
-            data = data[-1_024:] + await body.read()
-        body.is_json = data.lstrip(_BLANK).startswith((b"{", b"["))
+        data, reader = await body.read_start(self._note_start), self._reader
         if body.is_json:
-            await self._read_events([await body.read_all(data.lstrip(_BLANK))], reader.read_body)
+            await self._read_events([await body.read_all(data)], reader.read_body)
             return
         size, tracker, share = 0, self._tracker, self._request.share
         while data:

@@ -28,6 +28,7 @@ from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.upstreams.client import Upstreams
 from tallystick_gateway.upstreams.estimates import Estimator, new_tracker, size_prompt
+from tallystick_gateway.upstreams.prompt_limit import require_within_limit
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 
@@ -106,11 +107,21 @@ class Reserver:
     async def _size_prompt(
         self, request: Request, tokenizer: Tokenizer | None, caller: Caller
     ) -> tuple[int, int]:
-        """Returns an upper bound on a prompt's token count, and an estimate of the count."""
+        """Returns an upper bound on a prompt's token count, and an estimate of the count.
+
+        Raises:
+            ApiError: The prompt exceeds the route's `max_input`.
+        """
         if tokenizer is None:
-            return request.prompt_bound(), request.prompt_estimate()
-        async with self._turn_of(caller):
-            return await size_prompt(request, tokenizer)
+            bound, estimate = request.prompt_bound(), request.prompt_estimate()
+        else:
+            async with self._turn_of(caller):
+                bound, estimate = await size_prompt(request, tokenizer)
+        if (limit := request.route.max_input) and bound > limit:
+            is_counted = tokenizer is not None and request.size_bytes <= limits.MAX_ENCODED_BYTES
+            async with self._turn_of(caller):
+                await require_within_limit(request, limit, estimate if is_counted else None)
+        return bound, estimate
 
     async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold | NoHold:
         caller, upstream = plan.caller, plan.upstream

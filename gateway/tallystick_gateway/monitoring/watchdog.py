@@ -28,6 +28,7 @@ from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
+from tallystick_gateway.monitoring.cost_check import CostCheck
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Catalog
@@ -88,10 +89,12 @@ class Watchdog:
         self._providers = providers
         self._metrics = metrics
         self._catalog = catalog
+        self._costs = CostCheck(catalog, AmountFormat(client, catalog.settings.unit), client.now_ns)
         self._checks: dict[str, _Check] = {
             "top-ups": self._check_top_ups,
             "settings": self._check_settings,
             "servers": self._check_servers,
+            "the vendors' prices": self._check_costs,
             "removed providers": self._check_removals,
             "the providers' prices and counts": self._check_offers,
             "the webhook": self._check_webhook,
@@ -213,6 +216,10 @@ class Watchdog:
             if not each.is_up and each.provider in selling:
                 server = {"url": each.url, "provider": each.provider}
                 found.note(ProblemKind.SERVER_DOWN.of(**server, models=", ".join(each.models)))
+
+    async def _check_costs(self, found: CheckResults) -> None:
+        for problem in await self._costs.problems():
+            found.note(problem)
 
     async def _check_removals(self, found: CheckResults) -> None:
         removals = await self._database.run(partial(status.read_removals, self._database.blocking))

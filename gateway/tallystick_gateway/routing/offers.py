@@ -47,6 +47,7 @@ async def list_offers(
         if length is None:
             reported = servers[route.upstream].context_lengths
             length = reported.get(route.model or each.model, reported.get(""))
+        length = min(filter(None, (length, route.max_input)), default=None)
         offer = PricedUpstream(each, length, await _list_prices(each, caller, ledger))
         found.setdefault(each.model, []).append(offer)
     for offers in found.values():

@@ -6,16 +6,16 @@ Everything here blocks, and raises `Rejected` for bad input.
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from decimal import Decimal
 from typing import Final
 
 from tallystick import Client, InvalidArgument, NameKind
-from tallystick.prices.meters import BY_LABEL, SAME_AS
+from tallystick.prices.meters import BY_LABEL
 from tallystick.reading.price_comparison import WITHDRAWN
 from tallystick.statements.commission import FEE_MODEL
 from tallystick.texts.name_validation import composed, require_distinct, require_name_size
 from tallystick_gateway import limits
 from tallystick_gateway.errors import Conflict, Rejected
+from tallystick_gateway.facts.costs import rate_of, read_rates
 from tallystick_gateway.selling import servers
 from tallystick_gateway.selling.settings_file import editing, saved_settings, valid_route
 from tallystick_gateway.settings import FREE, Settings
@@ -35,6 +35,9 @@ class NewModel:
     served_as: str
     max_output: int
     prices: Prices
+    image_tokens: int = 0
+    max_input: int | None = None
+    listed_as: str | None = None
 
 
 class OwnModels:
@@ -62,11 +65,14 @@ class OwnModels:
                     raise Conflict("You already sell %(model)s. Choose another name.", model=name)
                 if not (served_as and served_as.isprintable()):
                     raise Rejected("Invalid model name: %(reason)s", reason=ascii(served_as))
-                prices = self._clean_prices(model.prices, has_output=model.max_output > 0)
+                prices = self.clean_prices(model.prices, has_output=model.max_output > 0)
                 fields = {
                     "model": None if served_as == name else served_as,
                     "max_output": model.max_output,
                     "prices": prices,
+                    "image_tokens": model.image_tokens,
+                    "max_input": model.max_input,
+                    "listed_as": model.listed_as,
                 }
                 edit.add(name, server.model_copy(update=fields))
                 audit_log.record(edit.change, "model.added", name, server=address, prices=prices)
@@ -79,7 +85,7 @@ class OwnModels:
         route = valid_route(saved_settings(self._database.directory), model)
         if (old := route.prices) is None:
             raise Rejected("This model has no prices in the gateway's settings.")
-        new = self._clean_prices(typed, has_output=route.max_output > 0)
+        new = self.clean_prices(typed, has_output=route.max_output > 0)
         for meter in new.keys() - old.keys():
             self._require_usable_meter(meter)
         with editing(self._database) as edit:
@@ -94,6 +100,17 @@ class OwnModels:
                 del table["prices"][meter]
             audit_log.record(edit.change, "prices.changed", model, before=old, after=new)
         return True
+
+    def set_limits(self, model: str, values: Mapping[str, int | None]) -> None:
+        """Changes limits such as `max_input`. None restores a setting's default."""
+        with editing(self._database) as edit:
+            table = edit.table(model)
+            for name, value in values.items():
+                if value is None:
+                    table.pop(name, None)
+                else:
+                    table[name] = value
+            audit_log.record(edit.change, "model.changed", model, after=dict(values))
 
     def pause(self, model: str) -> None:
         with editing(self._database) as edit:
@@ -124,7 +141,7 @@ class OwnModels:
         }
         return listed | {model for file in joined for model in file.routes}
 
-    def _clean_prices(self, typed: Prices, *, has_output: bool) -> dict[str, str]:
+    def clean_prices(self, typed: Prices, *, has_output: bool) -> dict[str, str]:
         """Returns the prices that were entered, if the gateway can charge them."""
         prices = dict.fromkeys(("input", "output") if has_output else ("input",), "")
         prices |= {meter: text for meter, text in typed.items() if text}
@@ -165,18 +182,10 @@ def is_large_change(old: Prices, new: Prices) -> bool:
     """Whether any price more than doubles or halves. A new discount, as for the cache, does not."""
     factor = limits.MAX_UNCONFIRMED_PRICE_FACTOR
     for meter in {*old, *new}:
-        before, after = _effective_price(old, meter), _effective_price(new, meter)
+        before, after = (rate_of(read_rates(each), BY_LABEL[meter]) for each in (old, new))
         if after > before * factor or (meter in old and after * factor < before):
             return True
     return False
-
-
-def _effective_price(prices: Prices, label: str) -> Decimal:
-    meter = BY_LABEL[label]
-    while meter.label not in prices and meter in SAME_AS:
-        meter = SAME_AS[meter][0]
-    text = prices.get(meter.label, FREE)
-    return Decimal(text if _NUMBER.fullmatch(text) else 0)
 
 
 def _clean_name(text: str) -> str:

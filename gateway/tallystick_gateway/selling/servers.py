@@ -25,6 +25,9 @@ from tallystick_proto.transport.http_settings import http_settings
 _ADDRESS: Final = re.compile(
     r"https?://([\w.-]{1,253}|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?(/[\w.~%@:/-]{0,500})?", re.ASCII
 )
+_ENDPOINT: Final = re.compile(
+    r"(/v[0-9]\w*(/openai)?)/(chat/completions|messages|responses|embeddings|models)$"
+)
 _KEY: Final = re.compile("[!-~]{0,4096}")
 # The settings that a new model takes from the server's other models.
 _OF_SERVER: Final = {
@@ -150,7 +153,7 @@ def _clean_address(text: str) -> str:
             address = Route(upstream=text, max_output=0).upstream
     if not address:
         raise Rejected("Invalid address. Expected a URL such as http://127.0.0.1:8000/v1.")
-    address = re.sub("(?<=/v1)/(chat/completions|embeddings|models)$", "", address)
+    address = _ENDPOINT.sub(r"\1", address)
     _require_allowed_network(address)
     return address
 

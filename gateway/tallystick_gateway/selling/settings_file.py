@@ -46,7 +46,7 @@ class Edit:
             if table is not route:
                 route["upstreams"].remove(table)
                 continue
-            for name in ("upstream", "secret_variable", "prices", "prices_confirmed"):
+            for name in ("upstream", "secret_variable", "prices", "prices_confirmed", "listed_as"):
                 route.pop(name, None)
         if not route.get("upstreams"):
             route.pop("upstreams", None)

@@ -58,6 +58,9 @@ class Route(Section):
         prices: The price of a million tokens of each meter, in the gateway's unit, such as `{ input
             = "0.15", cache_read = "free", output = "0.60" }`. If unset, the provider's published
             rate card applies.
+        listed_as: The entry in the bundled LiteLLM catalog with which the prices are compared,
+            unless the server lists its own. If unset, it is found by the server's address and the
+            model's name. `""` turns the comparison off.
         secret_variable: The environment variable with the server's API key; empty for none.
         running_usage: Whether the server can report usage in each chunk, as vLLM, SGLang and other
             Tallystick gateways do. Cancelled chat completions are then charged exactly.
@@ -73,6 +76,8 @@ class Route(Section):
             `max_tokens`, until the server rejects that field. With DashScope,
             `max_completion_tokens` also limits thinking tokens.
         context_length: The model's context, in tokens. If unset, the gateway asks the server.
+        max_input: The most tokens of a prompt, for a vendor that charges more for longer prompts.
+            Without `tokenizer`, the gateway estimates a prompt's length.
         tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds
             are then sized by tokens instead of bytes, and are about a quarter as large. Joined
             providers' calls are recounted. Needs the `tokenizers` extra.
@@ -109,6 +114,7 @@ class Route(Section):
     model: str | None = None
     sold_as: str | None = None
     prices: dict[str, Price] | None = None
+    listed_as: str | None = None
     secret_variable: str = ""
     running_usage: bool = False
     stream_upstream: bool | None = None
@@ -117,6 +123,7 @@ class Route(Section):
     probe_usage: bool = True
     cap_field: Literal["max_tokens", "max_completion_tokens"] | None = None
     context_length: int | None = Field(default=None, gt=0, le=1_000_000_000)
+    max_input: int | None = Field(default=None, gt=0, le=1_000_000_000)
     tokenizer: str | None = Field(default=None, min_length=1)
     recount: Literal["report", "charge"] = "report"
     recount_tolerance: float = Field(default=5, ge=0, le=100)

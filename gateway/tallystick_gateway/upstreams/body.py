@@ -5,6 +5,7 @@ a large one. Memory is allocated before anything is parsed.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 import aiohttp
 
@@ -14,6 +15,8 @@ from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import MemoryBusy, UpstreamError
 from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.isolation.memory import Allocation, size_of, size_when_parsed
+
+_BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, or keep-alives
 
 
 class UpstreamBody:
@@ -49,6 +52,15 @@ class UpstreamBody:
         if self._share.must_wait(len(data)):
             await self._share.wait()
         return data
+
+    async def read_start(self, before_read: Callable[[], None] = lambda: None) -> bytes:
+        """Returns the body's first bytes that are not all blank, and sets `is_json` by them."""
+        data = b""
+        while not data.lstrip(_BLANK) and not self.response.content.at_eof():
+            before_read()
+            data = data[-1_024:] + await self.read()
+        self.is_json = data.lstrip(_BLANK).startswith((b"{", b"["))
+        return data.lstrip(_BLANK) if self.is_json else data
 
     async def read_all(self, start: bytes = b"", limit: int = limits.MAX_RESPONSE_BYTES) -> bytes:
         """Returns the rest of the body, appended to `start`."""

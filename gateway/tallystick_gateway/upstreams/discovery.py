@@ -1,127 +1,166 @@
-"""Finds out what a server's models do, and tests them. No request here is billed."""
+"""Finds out what a server's models do, and tests them. No request here is billed.
+
+A test call is validated, sent, parsed and counted by the same code as a customer's call.
+"""
 
 import asyncio
-import re
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
-from enum import StrEnum
+from dataclasses import dataclass, replace
 from typing import Final
-
-from aiohttp import ClientResponse
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis import APIS
-from tallystick_gateway.apis.base import Request
-from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
-from tallystick_gateway.errors import ApiError, UpstreamError
+from tallystick_gateway.apis.base import Request, generated_text
+from tallystick_gateway.apis.json_codec import Json
+from tallystick_gateway.apis.upstream_errors import interrupted_response
+from tallystick_gateway.errors import ApiError, UpstreamError, malformed_response
+from tallystick_gateway.facts.model import ModelFacts, ModelKind
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstreams
+from tallystick_gateway.upstreams.estimates import new_tracker
 
-_EMBEDDING_NAME: Final = re.compile(r"embed|rerank|minilm|\b(bge|gte|e5)\b", re.IGNORECASE)
-_UNSUPPORTED_NAME: Final = re.compile(
-    r"\b(whisper|tts|transcribe|realtime|dall-e|gpt-image|imagen|sora|moderation)\b", re.IGNORECASE
-)
 _CHAT: Final = "chat/completions"
-# By API: the fields of a test request, and the field of a valid response.
+_HELLO: Final = {"messages": [{"role": "user", "content": "Hello!"}]}
+# By API: the fields of a test request, and the field of the response that has the result.
 _TESTS: Final[dict[str, tuple[Json, str]]] = {
-    _CHAT: ({"messages": [{"role": "user", "content": "Hello!"}]}, "choices"),
+    _CHAT: (_HELLO, "choices"),
+    "responses": ({"input": "Hello!"}, "output"),
+    "messages": (_HELLO, "content"),
+    "completions": ({"prompt": "Hello!"}, "choices"),
     "embeddings": ({"input": "Hello!"}, "data"),
     "rerank": ({"query": "Hello!", "documents": ["Hi!"]}, "results"),
 }
-
-
-class ModelKind(StrEnum):
-    CHAT = "chat"
-    EMBEDDING = "embedding"  # or reranking: only input is priced
-    UNSUPPORTED = "unsupported"  # speech, images and the like
+_CAP_REACHED: Final = "output limit was reached"  # OpenAI's error if reasoning uses up the cap
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The response to a test call. `tokens` is None if the server reports no usage."""
+    """The response to a test call.
+
+    Attributes:
+        text: What the model has generated.
+        tokens: The tokens that a customer would pay for; None if the server reports no usage.
+        api: The API that has served the call.
+        needs_stream: Whether the server has refused the same call without a stream.
+        refusal: Why the model's main API has refused the call, if another has served it.
+    """
 
     text: str
     tokens: int | None
+    api: str
+    needs_stream: bool = False
+    refusal: str = ""
 
 
-def kind_by_name(model: str) -> ModelKind | None:
-    if _EMBEDDING_NAME.search(model):
-        return ModelKind.EMBEDDING
-    return ModelKind.UNSUPPORTED if _UNSUPPORTED_NAME.search(model) else None
-
-
-async def detect_kinds(server: Route, models: Sequence[str]) -> dict[str, ModelKind]:
-    """Returns each model's kind. Model lists lack it, so a model may get two tiny requests."""
+async def detect_kinds(server: Route, models: Sequence[ModelFacts]) -> list[ModelFacts]:
+    """Fills in each model's kind. If no list has it, the model may get two tiny requests."""
     async with Upstreams(logs_refusals=False) as upstreams:
-        kinds = await asyncio.gather(*(_detect_kind(upstreams, server, each) for each in models))
-    return dict(zip(models, kinds, strict=True))
+        return await asyncio.gather(*(_detect_kind(upstreams, server, each) for each in models))
 
 
-async def sample(route: Route, model: str) -> Sample:
-    """Makes a short call to a route's server, or raises ApiError."""
-    is_reranker = "rerank" in f"{model} {route.model}".lower()
-    api = _CHAT if route.max_output else "rerank" if is_reranker else "embeddings"
-    async with Upstreams() as upstreams:
-        body = await _call(upstreams, _request(api, route, model), limits.TEST_CALL_S)
-    messages = [as_object(each.get("message")) for each in objects_in(body.get("choices"))]
-    text = "".join(str(each.get("content") or "") for each in messages)
-    if route.secret:
-        text = text.replace(route.secret, "[redacted]")
-    tokens = as_object(body.get("usage")).get("total_tokens")
-    return Sample(text[: limits.MAX_ERROR_CHARACTERS], tokens if type(tokens) is int else None)
+async def sample(route: Route, model: str, main_api: str = "") -> Sample:
+    """Makes a short call to a route's server, or raises ApiError.
+
+    Customers choose the API, so the other APIs are tried if the server refuses the main one.
+    """
+    main_api = main_api or ("rerank" if "rerank" in f"{model} {route.model}".lower() else "")
+    apis = [each for each in _TESTS if APIS[each].generates is bool(route.max_output)]
+    errors: list[UpstreamError] = []
+    try:
+        async with Upstreams() as upstreams, asyncio.timeout(limits.TEST_CALL_S):
+            for api in sorted(apis, key=lambda each: each != main_api):
+                try:
+                    found = await _sample_api(upstreams, api, route, model)
+                    return replace(found, refusal=errors[0].message if errors else "")
+                except UpstreamError as error:
+                    errors.append(error)
+                    if error.status not in {400, 404, 422}:
+                        break
+    except TimeoutError:
+        message = f"The model server did not respond within {limits.TEST_CALL_S:.0f} s."
+        raise UpstreamError(504, "upstream_timeout", message) from None
+    raise next((each for each in errors if each.status != 404), errors[0])
 
 
-async def _detect_kind(upstreams: Upstreams, server: Route, model: str) -> ModelKind:
+async def _sample_api(upstreams: Upstreams, api: str, route: Route, model: str) -> Sample:
+    request = _request(api, route, model)
+    try:
+        return await _call(upstreams, request)
+    except UpstreamError as error:
+        if _CAP_REACHED in error.message:
+            return await _call(upstreams, _request(api, route, model, limits.TEST_REASONING_TOKENS))
+        if error.status in {400, 422} and request.api.generates and not request.streams_upstream:
+            streaming = _request(api, route.model_copy(update={"stream_upstream": True}), model)
+            with suppress(UpstreamError):
+                return replace(await _call(upstreams, streaming), needs_stream=True)
+        raise
+
+
+async def _detect_kind(upstreams: Upstreams, server: Route, model: ModelFacts) -> ModelFacts:
     async def serves(api: str) -> bool:
         try:
-            await _call(upstreams, _request(api, server, model), limits.DISCOVERY_S)
-        except ApiError:
+            async with asyncio.timeout(limits.DISCOVERY_S):
+                await _call(upstreams, _request(api, server, model.name))
+        except (ApiError, TimeoutError):
             return False
         return True
 
-    if kind := await _ask_ollama(upstreams, server, model) or kind_by_name(model):
-        return kind
+    if not model.cost and (capabilities := await _ask_ollama(upstreams, server, model.name)):
+        kind = ModelKind.EMBEDDING if "embedding" in capabilities else ModelKind.UNSUPPORTED
+        kind = ModelKind.CHAT if "completion" in capabilities else kind
+        return replace(model, kind=kind, takes_images="vision" in capabilities)
+    if model.kind:
+        return model
     is_embedding = await serves("embeddings") and not await serves(_CHAT)
-    return ModelKind.EMBEDDING if is_embedding else ModelKind.CHAT
+    return replace(model, kind=ModelKind.EMBEDDING if is_embedding else ModelKind.CHAT)
 
 
-async def _ask_ollama(upstreams: Upstreams, server: Route, model: str) -> ModelKind | None:
+async def _ask_ollama(upstreams: Upstreams, server: Route, model: str) -> list[object]:
     """Reads a model's capabilities, which unlike a call does not load the model."""
     if ":" not in model:  # Ollama lists each model with a tag
-        return None
+        return []
     request = _request(_CHAT, server, model)
     with suppress(UpstreamError, *NETWORK_ERRORS):
         async with asyncio.timeout(limits.DISCOVERY_S):
             response = await upstreams.post(request, "/api/show", {"model": model})
-            capabilities = (await _read(upstreams, request, response)).get("capabilities")
-        if isinstance(capabilities, list) and capabilities:
-            if "completion" in capabilities:
-                return ModelKind.CHAT
-            return ModelKind.EMBEDDING if "embedding" in capabilities else ModelKind.UNSUPPORTED
-    return None
+            with closing(upstreams.body_of(request, response)) as body:
+                shown = body.parse(await body.read_all(limit=limits.MAX_EVENT_BYTES))
+        if isinstance(capabilities := shown.get("capabilities"), list):
+            return capabilities
+    return []
 
 
-def _request(api: str, route: Route, model: str) -> Request:
-    max_output = limits.TEST_CALL_TOKENS if api == _CHAT else 0
-    route = route.model_copy(update={"max_output": max_output, "stream_upstream": False})
-    return APIS[api].parse({"model": model, **_TESTS[api][0]}, {model: route})
+def _request(path: str, route: Route, model: str, cap: int = limits.TEST_CALL_TOKENS) -> Request:
+    api, cap = APIS[path], min(cap, route.max_output or cap)
+    route = route.model_copy(update={"max_output": cap if api.generates else 0})
+    request = api.parse({"model": model, **_TESTS[path][0]}, {model: route})
+    request.headers = api.forwarded_headers({})
+    return request
 
 
-async def _call(upstreams: Upstreams, request: Request, timeout_s: float) -> Json:
+async def _call(upstreams: Upstreams, request: Request) -> Sample:
+    api, tracker = request.api, new_tracker(request)
+    reader = api.reader(request, tracker)
     try:
-        async with asyncio.timeout(timeout_s):
-            body = await _read(upstreams, request, await upstreams.call(request, Attempt()))
-    except TimeoutError:
-        message = f"The model server did not respond within {timeout_s:.0f} s."
-        raise UpstreamError(504, "upstream_timeout", message) from None
+        with closing(upstreams.body_of(request, await upstreams.call(request, Attempt()))) as body:
+            reader.parse = body.parse
+            data = await body.read_start()
+            if body.is_json:
+                reader.read_body(await body.read_all(data, limits.MAX_EVENT_BYTES))
+            while data and not (body.is_json or tracker.is_runaway):
+                for event in body.split(data, reader.retained):
+                    reader.read_event(event)
+                data = b"" if reader.is_done else await body.read()
+        if not reader.is_complete:
+            raise interrupted_response()
+        result = reader.response().get(_TESTS[api.path][1])
+        text = generated_text(result) if api.generates else ""
+    except RecursionError:
+        raise malformed_response() from None
     except NETWORK_ERRORS as error:
         raise upstreams.unreachable(request.route, error) from None
-    if not objects_in(body.get(field := _TESTS[request.api.path][1])):
-        raise UpstreamError(502, "bad_upstream", f"The model server's response has no {field}.")
-    return body
-
-
-async def _read(upstreams: Upstreams, request: Request, response: ClientResponse) -> Json:
-    with closing(upstreams.body_of(request, response)) as body:
-        return body.parse(await body.read_all(limit=limits.MAX_EVENT_BYTES))
+    if request.route.secret:
+        text = text.replace(request.route.secret, "[redacted]")
+    tokens = tracker.prompt_tokens + tracker.output_tokens if tracker.is_exact else None
+    return Sample(text[: limits.MAX_ERROR_CHARACTERS], tokens, api.path)

@@ -104,13 +104,15 @@ class ModelListReader:
             data = (await source.read_all(limit=self._bytes_left)).strip()
             self._bytes_left -= len(data)
             page = source.parse(b'{"data":%b}' % data if data.startswith(b"[") else data)
+        # llama.cpp has the capabilities in a second list.
+        details = {str(each.get("model")): each for each in objects_in(page.get("models"))}
         name = ""
         for entry in objects_in(page.get("data"))[: limits.MAX_LISTED_MODELS - len(self._lengths)]:
             name = str(entry.get("id"))[:_MODEL_CHARACTERS]
             self._lengths[name] = _context_length(entry)
             self._is_openrouter |= "top_provider" in entry
             if not self._is_probe:
-                self._entries[name] = entry
+                self._entries[name] = details.get(name, {}) | entry
         return name if page.get("has_more") is True else ""
 
 

@@ -95,7 +95,7 @@ ALLOWED = {
     "POST /providers/accept": {"seller"},
     "POST /providers/change": {"seller"},
     "GET /own-prices": {"seller"},
-    **{f"POST /own-prices{x}": {"seller"} for x in ("", "/change", "/test")},
+    **{f"POST /own-prices{x}": {"seller"} for x in ("", "/change", "/limits", "/test")},
     "GET /servers": {"seller"},
     **{f"POST /servers{x}": {"seller"} for x in ("", "/change", "/remove", "/choose", "/sell")},
     "GET /codes": {"seller"},

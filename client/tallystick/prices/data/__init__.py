@@ -15,6 +15,7 @@ from importlib.resources import files
 from typing import Final
 
 LITELLM: Final = "litellm-1.109.1.json.gz"
+LITELLM_DATE: Final = "2026-11-25"  # when it was copied, because the file has no date
 GENAI: Final = "genai-prices-data.v2.json.gz"
 
 

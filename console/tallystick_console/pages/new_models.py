@@ -1,0 +1,208 @@
+"""The form that puts a server's models on sale, filled in from what is known about them.
+
+A price that the seller leaves empty is the vendor's price plus the markup.
+"""
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from decimal import Decimal
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick_console import limits
+from tallystick_console.console import ConsoleContext
+from tallystick_console.errors import PageError
+from tallystick_console.pages.forms import rejections
+from tallystick_console.pages.own_prices import show_when_applied
+from tallystick_console.pages.price_fields import (
+    METERS,
+    chat_limits,
+    main_meters,
+    prompt_limit,
+    refresh_lists,
+)
+from tallystick_console.pages.servers import servers_page
+from tallystick_console.web.site import PageRequest, Pages
+from tallystick_gateway.facts.costs import Cost, Shortfall
+from tallystick_gateway.facts.model import ModelFacts, ModelKind
+from tallystick_gateway.selling import servers
+from tallystick_gateway.selling.models import NewModel, version_of
+from tallystick_gateway.store.logins import Role
+from tallystick_gateway.upstreams.discovery import detect_kinds
+
+PAGES: Final = Pages[ConsoleContext]()
+_DEFAULT_OUTPUT: Final = 4_096
+_MARKUP: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4})?")
+_FIELDS: Final = (
+    *("model", "name", "deployment", "kind", "max_output", "max_input", "image_tokens"),
+    *("listed_as", "seen", "matches", "accepted", *METERS),
+)
+
+
+@dataclass(slots=True)
+class _Row:
+    """One model's `fields` in the form, with the `prices` that result from them."""
+
+    facts: ModelFacts
+    fields: dict[str, str]
+    prices: dict[str, str] = field(default_factory=dict)
+    shortfalls: list[Shortfall] = field(default_factory=list)
+
+    @property
+    def cost(self) -> Cost | None:
+        """The vendor's prices, if the seller confirms that they apply."""
+        return self.facts.cost if self.fields["matches"] else None
+
+    @property
+    def meters(self) -> list[str]:
+        return main_meters(self.facts, [each for each in METERS if self.fields[each]])
+
+    @property
+    def is_new_match(self) -> bool:
+        """Whether the seller has not yet seen this entry of the catalog, or these prices."""
+        return self.fields["seen"] != _fingerprint(self.facts)
+
+    @property
+    def loss(self) -> str:
+        """What the seller accepts by selling below the vendor's prices."""
+        return ", ".join(map(str, self.shortfalls))
+
+
+@PAGES.post("/servers/choose", Role.SELLER, form_page=servers_page)
+def choose_models(console: ConsoleContext, visit: PageRequest) -> Response:
+    chosen = {visit.field(name) for name in visit.form if name.startswith("model")} - {""}
+    _require_count(visit, len(chosen))
+    with rejections(visit):
+        server = servers.get(console.database, visit.field("server"))
+        route = servers.authorize(console.database, server.base_route)
+    refresh_lists(console, [route])
+    known = [console.facts.find(server.address, name) for name in sorted(chosen)]
+    rows = [
+        _Row(x, dict.fromkeys(_FIELDS, "") | {"model": x.name, "name": x.name} | _proposal(x))
+        for x in console.run(detect_kinds(route, known))
+    ]
+    return _render(console, visit, rows)
+
+
+def _price_form(console: ConsoleContext, visit: PageRequest) -> Response:
+    rows = _read_rows(console, visit)
+    for row in rows:
+        if row.is_new_match:
+            row.fields |= _proposal(row.facts)
+        with suppress(PageError):  # `sell_models` reports it
+            _new_model(console, visit, row)
+    return _render(console, visit, rows)
+
+
+@PAGES.post("/servers/sell", Role.SELLER, form_page=_price_form, has_file=True)
+def sell_models(console: ConsoleContext, visit: PageRequest) -> Response:
+    with rejections(visit):
+        refresh_lists(console, [servers.get(console.database, visit.field("server")).base_route])
+    rows = _read_rows(console, visit)
+    _require_count(visit, len(rows))
+    for row in rows:
+        if (entry := row.fields["listed_as"]) and not row.facts.listed_as:
+            message = visit.gettext(
+                "The price catalog has no entry %(entry)s. Expected a name such as azure/gpt-4o.",
+                entry=entry[:100],
+            )
+            raise PageError(message)
+    if visit.field("preview"):
+        _markup(visit)
+        return _price_form(console, visit)
+    if any(row.is_new_match for row in rows):
+        raise PageError(visit.gettext("The vendor's prices below are new. Check them first."), 409)
+    models = [_new_model(console, visit, row) for row in rows]
+    for row in rows:
+        _require_complete(visit, row)
+    with rejections(visit):
+        console.models.add(visit.field("server"), models)
+        return show_when_applied(console, visit)
+
+
+def _render(console: ConsoleContext, visit: PageRequest, rows: list[_Row]) -> Response:
+    has_costs = any(x.facts.cost and x.facts.cost.is_in(console.settings.unit) for x in rows)
+    return visit.render("new_models", rows=rows, has_costs=has_costs, all_meters=METERS)
+
+
+def _proposal(facts: ModelFacts) -> dict[str, str]:
+    """Returns the fields that follow from a model's facts."""
+    return {
+        "kind": facts.kind or ModelKind.CHAT,
+        "max_output": str(facts.max_output or _DEFAULT_OUTPUT),
+        "max_input": str((facts.cost and facts.cost.long_prompt) or ""),
+        "image_tokens": str(facts.image_tokens),
+        "matches": "yes",
+        "seen": _fingerprint(facts),
+    }
+
+
+def _fingerprint(facts: ModelFacts) -> str:
+    bands = facts.cost.bands.items() if facts.cost else ()
+    prices = {f"{x.label}>{above}": str(rates[x]) for above, rates in bands for x in rates}
+    return f"{facts.listed_as} {version_of(prices)}".strip()
+
+
+def _read_rows(console: ConsoleContext, visit: PageRequest) -> list[_Row]:
+    """Returns each model's fields, whose names in the form end in the model's index."""
+    rows = []
+    for index in range(limits.MAX_NEW_MODELS):
+        fields = {name: visit.field(f"{name}-{index}") for name in _FIELDS}
+        if fields["model"]:
+            facts = console.facts.find(visit.field("server"), fields["model"], fields["listed_as"])
+            rows.append(_Row(facts, fields))
+    return rows
+
+
+def _new_model(console: ConsoleContext, visit: PageRequest, row: _Row) -> NewModel:
+    """Also stores the resulting prices and shortfalls in the row."""
+    fields, unit, markup = row.fields, console.settings.unit, _markup(visit)
+    is_chat = fields["kind"] != ModelKind.EMBEDDING
+    max_input = prompt_limit(visit, fields["max_input"])
+    marked_up = {}
+    if row.cost and row.cost.is_in(unit) and markup is not None:
+        marked_up = row.cost.marked_up(markup, max_input, console.exponent)
+    meters = METERS if is_chat else ("input", "request")
+    row.prices = {x: price for x in meters if (price := fields[x] or marked_up.get(x))}
+    if row.cost and not row.prices and row.cost.is_in(unit):
+        raise PageError(visit.gettext("Enter a markup, or your own prices."))
+    with rejections(visit):
+        console.models.clean_prices(row.prices, has_output=is_chat)
+    row.shortfalls = row.facts.shortfalls(unit, row.prices, max_input) if row.cost else []
+    model = NewModel(
+        fields["name"],
+        fields["deployment"] or fields["model"],
+        0,
+        row.prices,
+        max_input=max_input,
+        listed_as="" if row.facts.cost and not row.cost else row.facts.listed_as or None,
+    )
+    if not is_chat:
+        return model
+    max_output, image_tokens = chat_limits(visit, fields["max_output"], fields["image_tokens"])
+    return replace(model, max_output=max_output, image_tokens=image_tokens)
+
+
+def _require_complete(visit: PageRequest, row: _Row) -> None:
+    if row.facts.needs_deployment and not row.fields["deployment"]:
+        raise PageError(visit.gettext("Azure serves a model only under its deployment's name."))
+    if row.loss not in {"", row.fields["accepted"]}:
+        message = visit.gettext("Nothing is saved yet, because a price is below the vendor's.")
+        raise PageError(message, 409)
+
+
+def _markup(visit: PageRequest) -> Decimal | None:
+    text = visit.field("markup").rstrip("%\N{FULLWIDTH PERCENT SIGN} ")
+    if text and not _MARKUP.fullmatch(text):
+        message = visit.gettext(
+            "Invalid markup: %(value)s. Expected a percentage such as 10.", value=text[:40]
+        )
+        raise PageError(message)
+    return Decimal(text) if text else None
+
+
+def _require_count(visit: PageRequest, count: int) -> None:
+    if not 0 < count <= limits.MAX_NEW_MODELS:
+        raise PageError(visit.gettext("Choose 1 to %(most)s models.", most=limits.MAX_NEW_MODELS))

@@ -1,0 +1,49 @@
+"""What the price forms of new and of existing models share."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from tallystick_console import limits
+from tallystick_console.console import ConsoleContext
+from tallystick_console.errors import PageError
+from tallystick_console.web.site import PageRequest
+from tallystick_gateway.errors import Rejected
+from tallystick_gateway.facts.costs import CHARGEABLE
+from tallystick_gateway.facts.model import MAX_OUTPUT, ModelFacts
+from tallystick_gateway.selling import servers
+from tallystick_gateway.settings import Route
+from tallystick_gateway.upstreams.server_check import read_lists
+
+METERS: Final = tuple(each.label for each in CHARGEABLE)
+# As in the settings.
+_MAX_INPUT: Final = 10**9
+_MAX_IMAGE_TOKENS: Final = 10**6
+
+
+def main_meters(facts: ModelFacts, priced: Iterable[str], *, is_chat: bool = True) -> list[str]:
+    """Returns the meters that a form shows at first: the usual ones, and all that have a price."""
+    usual = ("input", "output", "cache_read") if is_chat else ("input",)
+    listed = [each.label for each in facts.cost.meters] if facts.cost and is_chat else []
+    return [*dict.fromkeys((*usual, *listed, *priced))]
+
+
+def prompt_limit(visit: PageRequest, text: str) -> int | None:
+    return visit.number(text, most=_MAX_INPUT) or None
+
+
+def chat_limits(visit: PageRequest, max_output: str, image_tokens: str) -> tuple[int, int]:
+    if not (output := visit.number(max_output, most=MAX_OUTPUT)):
+        raise PageError(visit.gettext("A chat model needs an output limit above 0."))
+    return output, visit.number(image_tokens, most=_MAX_IMAGE_TOKENS)
+
+
+def refresh_lists(console: ConsoleContext, routes: Iterable[Route]) -> None:
+    """Reads the servers' lists of models, unless they are recent."""
+    authorized = []
+    for address, route in {each.upstream: each for each in routes}.items():
+        if console.facts.needs_list(address):
+            try:
+                authorized.append(servers.authorize(console.database, route))
+            except Rejected:  # the server's page shows why
+                console.facts.remember(address, {})
+    console.run(read_lists(console.facts, authorized, limits.MODEL_LIST_WAIT_S))

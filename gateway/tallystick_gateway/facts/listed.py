@@ -1,0 +1,109 @@
+"""Reads the facts in one entry of a server's list of models. Any field can be missing or invalid.
+
+It knows the formats of Anthropic, OpenRouter, Mistral, Groq, Azure, llama.cpp and this gateway.
+"""
+
+import re
+from decimal import Decimal
+from typing import Final
+
+from tallystick import Meter
+from tallystick_gateway import limits
+from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
+from tallystick_gateway.facts.costs import CHARGEABLE, Cost, complete_bands
+from tallystick_gateway.facts.model import ModelFacts, ModelKind, output_limit
+
+_SELF_HOSTED: Final = ("vllm", "sglang", "llamacpp", "library", "organization_owner")
+_NUMBER: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,30})?([eE]-[0-9]{1,2})?")
+_UNIT: Final = re.compile(r"\w{1,16}")
+_MILLION: Final = 1_000_000
+# Some servers use OpenRouter's names for prices per million. No single token costs this much.
+_MAX_TOKEN_PRICE: Final = Decimal("0.005")
+_OPENROUTER_METERS: Final = {
+    "prompt": Meter.INPUT,
+    "completion": Meter.OUTPUT,
+    "input_cache_read": Meter.CACHE_READ,
+    "input_cache_write": Meter.CACHE_WRITE,
+    "input_cache_write_1h": Meter.CACHE_WRITE_1H,
+    "internal_reasoning": Meter.REASONING,
+    "request": Meter.REQUEST,
+}
+
+
+def read_listed(name: str, entry: Json) -> ModelFacts:
+    is_anthropic = entry.get("type") == "model" and "object" not in entry
+    pricing = as_object(entry.get("pricing"))
+    return ModelFacts(
+        name,
+        ModelKind.CHAT if is_anthropic else _kind(entry),
+        "messages" if is_anthropic else "",
+        takes_images=_takes_images(entry),
+        max_output=output_limit(
+            as_object(entry.get("top_provider")).get("max_completion_tokens"),
+            *map(entry.get, ("max_completion_tokens", "max_output_tokens")),
+            entry.get("max_tokens") if is_anthropic else None,
+        ),
+        cost=_gateway_cost(pricing) if "per_tokens" in pricing else _openrouter_cost(pricing),
+        is_self_hosted=entry.get("owned_by") in _SELF_HOSTED,
+        needs_deployment="lifecycle_status" in entry,
+    )
+
+
+def _kind(entry: Json) -> ModelKind | None:
+    outputs = as_object(entry.get("architecture")).get("output_modalities")
+    if isinstance(outputs, list) and outputs:
+        if "embeddings" in outputs or "rerank" in outputs:
+            return ModelKind.EMBEDDING
+        return ModelKind.CHAT if "text" in outputs else ModelKind.UNSUPPORTED
+    capabilities = as_object(entry.get("capabilities"))
+    if capabilities.get("chat_completion") or capabilities.get("completion_chat"):
+        return ModelKind.CHAT
+    return ModelKind.EMBEDDING if capabilities.get("embeddings") else None
+
+
+def _takes_images(entry: Json) -> bool | None:
+    inputs = as_object(entry.get("architecture")).get("input_modalities")
+    if isinstance(inputs, list):
+        return "image" in inputs
+    if isinstance(capabilities := entry.get("capabilities"), list):
+        return "multimodal" in capabilities or "vision" in capabilities
+    flags = as_object(capabilities)
+    flag = as_object(flags.get("image_input")).get("supported", flags.get("vision"))
+    return flag if type(flag) is bool else None
+
+
+def _gateway_cost(pricing: Json) -> Cost | None:
+    rates = {x: rate for x in CHARGEABLE if (rate := _number(pricing.get(x.label))) is not None}
+    unit = str(pricing.get("unit", ""))
+    is_valid = pricing["per_tokens"] == _MILLION and Meter.INPUT in rates and _UNIT.fullmatch(unit)
+    return Cost(unit, {0: rates}) if is_valid else None
+
+
+def _openrouter_cost(pricing: Json) -> Cost | None:
+    """An override applies to long prompts or at certain hours."""
+    bands = {0: _openrouter_rates(pricing)}
+    unit, prompt = str(pricing.get("currency", "USD")).upper(), _number(pricing.get("prompt"))
+    if prompt is None or prompt > _MAX_TOKEN_PRICE or not _UNIT.fullmatch(unit):
+        return None
+    for override in objects_in(pricing.get("overrides"))[: limits.MAX_PRICE_OVERRIDES]:
+        rates = bands.setdefault(output_limit(override.get("min_prompt_tokens")) or 0, {})
+        for meter, rate in _openrouter_rates(override).items():
+            rates[meter] = max(rate, rates.get(meter, rate))
+    has_image_fee = (_number(pricing.get("image")) or 0) > prompt
+    return Cost(unit, complete_bands(bands), has_other_fees=has_image_fee)
+
+
+def _openrouter_rates(pricing: Json) -> dict[Meter, Decimal]:
+    """Only input and output can be free. For other meters, 0 means "no price of its own"."""
+    rates = {}
+    for name, meter in _OPENROUTER_METERS.items():
+        rate = _number(pricing.get(name))
+        if rate is not None and (rate or meter in {Meter.INPUT, Meter.OUTPUT}):
+            rates[meter] = rate * _MILLION
+    if Meter.CACHE_WRITE in rates and rates[Meter.CACHE_WRITE] < rates.get(Meter.INPUT, 0):
+        rates[Meter.CACHE_WRITE] += rates[Meter.INPUT]  # Gemini's is a fee for storage
+    return rates
+
+
+def _number(value: object) -> Decimal | None:
+    return Decimal(str(value)) if _NUMBER.fullmatch(str(value)) else None
