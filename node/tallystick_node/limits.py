@@ -12,6 +12,8 @@ _MIB: Final = 1024 * 1024
 
 # --- between nodes ------------------------------------------------------------------------------
 
+# The least bandwidth that the timeouts allow for, also to clients: 1 Mbit/s.
+SUPPORTED_BYTES_PER_S: Final = 125_000
 # The largest frame sent or accepted. Matches the default limits of gRPC and the core.
 MAX_FRAME_BYTES: Final = 4 * _MIB
 # Send queues per peer. Raft limits in-flight appends by count (16 of about 1 MiB). A full queue
@@ -78,8 +80,11 @@ MAX_EMPTY_APPEND_BYTES: Final = 256
 READ_INDEX_TIMEOUT_S: Final = 3.0
 # Send another ReadIndex request after this long. The response to the earlier request still counts.
 READ_INDEX_RETRY_S: Final = 0.2
-# A leader with pending entries and no commit for this long steps down.
+# A leader with pending entries and no progress for this long steps down. Large appends extend that.
 STALLED_LEADER_S: Final = 10.0
+LARGE_APPEND_BYTES: Final = 64 * _KIB
+# It may lead again after this many election timeouts without another leader.
+SUCCESSOR_ELECTION_TIMEOUTS: Final = 2
 # How long a node does not campaign after stalling as leader or with a wrong clock.
 NO_CAMPAIGN_S: Final = 30.0
 # Minimum log interval per alarm kind and peer. The metrics count every alarm.
@@ -140,6 +145,8 @@ SLOW_SYNC_NS: Final = 200_000_000
 SLOW_SYNC_FACTOR: Final = 5
 # Samples for the median fsync latency. One slow fsync is not significant.
 SYNCS_REMEMBERED: Final = 5
+# An fsync that is still in progress after this long is significant by itself.
+STALLED_SYNC_NS: Final = 1_000_000_000
 # Work up to this size runs on the event loop, where it is cheaper than two thread handoffs.
 SMALL_WORK_BYTES: Final = 64 * 1024
 # Write on the loop only if the median recent fsync was short and none was long. One in between is
@@ -291,9 +298,8 @@ OLD_HASH_RANGES_KEPT: Final = 1_024
 # --- the leader's write path ----------------------------------------------------------------------
 
 # A half-full block is proposed without waiting. Under bulk load, three can be uncommitted.
-BULK_BLOCK_BYTES: Final = 512 * _KIB
 BULK_ENTRIES_IN_FLIGHT: Final = 3
-# The size of all uncommitted blocks: three full blocks, and room for small blocks beside them.
+# The largest window of uncommitted blocks: three full blocks, and small blocks beside them.
 MAX_UNCOMMITTED_BLOCK_BYTES: Final = BULK_ENTRIES_IN_FLIGHT * _MIB + 256 * _KIB
 # After a group with more messages than this, the next group waits for more messages
 # (writing/group_commit.py), for a multiple of the commit latency within these bounds.

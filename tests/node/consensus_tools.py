@@ -103,7 +103,13 @@ class Shell:
             applied_index=0,
             applied_tip=ChainTip(1, 0),
             tail=(),
-            patience=Timeouts(500_000_000, stalled_ticks=50, silent_ticks=100),
+            patience=Timeouts(
+                500_000_000,
+                stalled_ticks=50,
+                silent_ticks=100,
+                successor_ticks=40,
+                min_bytes_per_tick=10_000,
+            ),
         )
 
     def carry_out(self) -> bool:

@@ -37,14 +37,18 @@ class Timeouts:
 
     Attributes:
         max_clock_ahead_ns: A block dated further ahead of this node's clock is dropped.
-        stalled_ticks: A leader that commits nothing for this long goes silent.
-        silent_ticks: How long a stalled leader then neither leads nor campaigns.
+        stalled_ticks: A leader that makes no progress for this long goes silent.
+        silent_ticks: How long a node that has stepped down neither leads nor campaigns.
+        successor_ticks: A stalled leader's pause ends after this long without another leader.
+        min_bytes_per_tick: The least supported bandwidth.
         reluctant_ticks: How long a reluctant node, with no leader, lets others campaign first.
     """
 
     max_clock_ahead_ns: int
     stalled_ticks: int
     silent_ticks: int
+    successor_ticks: int
+    min_bytes_per_tick: int
     reluctant_ticks: int = 100
 
 

@@ -153,6 +153,7 @@ class LeaderEligibility:
         companions: frozenset[int] = frozenset(),
         preferred_leader: int = 0,
         is_disk_low: Callable[[], bool] = lambda: False,
+        pending_sync_ns: Callable[[], int] = lambda: 0,
     ) -> None:
         """Creates the monitor, and restricts the node in elections if it may have started from an
         old copy of its directory.
@@ -162,7 +163,7 @@ class LeaderEligibility:
         None is assumed never to have been copied. `proved_until` caps a log index at the point up
         to which the membership can be proved. `lost` peers have permanently lost their data, and
         `companions` accepted this node's recovery, if there was one. `preferred_leader` is the
-        Raft id in this node's setting, or 0.
+        Raft id in this node's setting, or 0. `pending_sync_ns` returns the age of a running fsync.
         """
         self._raft_id = raft_id
         self._candidate = candidate
@@ -170,6 +171,7 @@ class LeaderEligibility:
         self._clock_ns = clock_ns
         self._monotonic_s = monotonic_s
         self._sync_ns = sync_ns
+        self._pending_sync_ns = pending_sync_ns
         self._act = act
         self._alarm = alarm
         self._any_clock = lead_with_any_clock
@@ -211,7 +213,7 @@ class LeaderEligibility:
         return HealthProbe(
             self._clock_ns(),
             log_time_ns,
-            self._sync_ns(),
+            max(self._sync_ns(), self._pending_sync_ns()),
             self._candidate.term,
             *self._candidate.log_end,
             durable_commit_index=min(
@@ -502,7 +504,7 @@ class LeaderEligibility:
         own, now = self.health_probe(), self.now()
         leap_ns = own.clock_ns - own.log_time_ns if own.log_time_ns else 0
         off_ns = 0 if self._any_clock else self._clocks.clock_skew_ns(now, own.log_time_ns)
-        is_slow = self._clocks.is_disk_slow(own.sync_ns, now)
+        is_slow = self._clocks.is_disk_slow(self._sync_ns(), now, self._pending_sync_ns())
         if off_ns:
             self._raise_alarm(AlarmKind.WRONG_CLOCK, _clock_skew_message(off_ns))
         if is_slow:

@@ -60,6 +60,7 @@ class Persister:
         self._marks_soon = False
         self._syncs_s: deque[float] = deque([0.0], maxlen=SYNCS_REMEMBERED)
         self._synced_s = -math.inf
+        self._sync_started_s = math.inf
         self._worker = machine.worker("persist")
         self._loop = asyncio.get_running_loop()
 
@@ -68,6 +69,11 @@ class Persister:
         """The median duration of recent fsyncs, or 0 if there were none recently."""
         is_old = self._now_s() - self._synced_s > SYNCS_VALID_S
         return 0 if is_old else int(median(self._syncs_s.copy()) * 1e9)
+
+    @property
+    def pending_fsync_ns(self) -> int:
+        """How long the fsync in progress has taken so far, or 0 if there is none."""
+        return int(max(0.0, self._now_s() - self._sync_started_s) * 1e9)
 
     def put(self, work: Persist, *, has_sent: bool = False) -> None:
         """Queues a write. Raft's flow control bounds the queue.
@@ -130,7 +136,7 @@ class Persister:
         started_s = self._now_s()
         self._store.write([(work.entries, work.hard_state) for work, _ in group])
         written_s = self._now_s()
-        self._store.sync()
+        self._run_fsync(self._store.sync)
         self._synced_s = self._now_s()
         self._syncs_s.append(self._synced_s - written_s)
         self._metrics.write_path.persist.observe(written_s - started_s)
@@ -142,9 +148,14 @@ class Persister:
                 self._loop.call_later, MARK_SYNC_S, self._worker.put, self._sync_mark
             )
 
+    def _run_fsync(self, sync: Callable[[], None]) -> None:
+        self._sync_started_s = self._now_s()
+        sync()
+        self._sync_started_s = math.inf
+
     def _sync_mark(self) -> None:
         self._marks_soon = False
-        self._store.sync_mark()
+        self._run_fsync(self._store.sync_mark)
         if self._taken_bytes - self._uncached_bytes >= CACHED_WAL_BYTES:
             self._uncached_bytes = self._taken_bytes
             self._store.uncache_wal()

@@ -12,9 +12,9 @@ These rules are enforced here and nowhere else:
 2. A block too far ahead of this node's clock is dropped with an alarm, but its leader is not
    distrusted: a wrong clock is not malice. A timestamp that a majority of nodes accepts is never
    too far ahead. The caller supplies that bound (peers/health_probes.py); the sender cannot.
-3. A leader that commits nothing for a long time, although a quorum responds, goes silent so that
+3. A leader that makes no progress for a long time, although a quorum responds, goes silent so that
    another is elected, and does not campaign for a while. This is how a leader whose clock is ahead
-   gets replaced (rule 2).
+   gets replaced (rule 2). The timers are in stalled_leader.py.
 4. Messages that promise durability are sent only after `on_persisted`. A new commit index alone
    triggers neither a write nor a message; it is piggybacked on the next one.
 5. A leader proposes only after it has applied its own term's first entry, and each proposal extends
@@ -87,6 +87,7 @@ from tallystick_node.consensus.elections import (
 from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.sent_entries import SentEntries
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
+from tallystick_node.consensus.stalled_leader import ElectionPause, StallDetector
 from tallystick_node.errors import NotLeaderError
 from tallystick_node.storage.row_encoding import LogEntry
 
@@ -134,8 +135,8 @@ class Consensus:
         self.role, self.may_propose = Role.FOLLOWER, False
         self._own_first_index: int | None = None
         self._tick_count = 0
-        self._progress_tick = 0
-        self._silent_until_tick = 0
+        self._stall = StallDetector(core, patience)
+        self._pause = ElectionPause(patience)
         self._is_reluctant = False
         self._doubt: StaleReplicaGuard | None = None
         self._leaderless_tick = 0
@@ -200,7 +201,7 @@ class Consensus:
 
     @property
     def sits_out_elections(self) -> bool:
-        return self._tick_count < self._silent_until_tick
+        return self._pause.is_active
 
     def backlog_bytes(self, peer: int) -> int:
         """Returns the size of the appends from `peer` that are waiting for validation."""
@@ -218,6 +219,7 @@ class Consensus:
 
     def tick(self) -> None:
         self._tick_count += 1
+        has_pause_ended = self._pause.tick(has_leader=self.leader_id != 0)
         speaks = not self.sits_out_elections
         may_campaign = speaks and self._candidature.is_allowed(self._doubt, self.log_end)
         self._core.allow_campaigns(may_campaign)
@@ -225,6 +227,9 @@ class Consensus:
         if speaks or self._core_role != RaftRole.LEADER:
             self._core.tick()
         self._drain_ready()
+        if has_pause_ended:
+            self._report_role(self._shown.term)
+            self._allow_proposals()
         self._check_progress()
 
     def receive(self, peer: int, frame: bytes, now_ns: int, taken_until_ns: int = 0) -> None:
@@ -392,6 +397,7 @@ class Consensus:
     def on_unreachable(self, peer: int) -> None:
         """Reports that messages to `peer` may have been lost."""
         self._sent.on_unreachable(peer)
+        self._stall.on_unreachable(peer)
         self._core.report_unreachable(peer)
         self._drain_ready()
 
@@ -419,7 +425,7 @@ class Consensus:
         """Sets whether this node lets other nodes campaign first."""
         self._is_reluctant = reluctant
 
-    def step_down(self) -> None:
+    def step_down(self, *, has_stalled: bool = False) -> None:
         """Steps down and sits out elections for a while. Another call extends the pause.
 
         A leader asks a successor to campaign, so that it need not wait for the election timeout.
@@ -428,7 +434,7 @@ class Consensus:
         if successor:
             self._core.nominate(successor)
             self._drain_ready()
-        self._silent_until_tick = self._tick_count + self._patience.silent_ticks
+        self._pause.start(has_stalled=has_stalled)
         self._report_role(self._shown.term)
 
     # -- appends ----------------------------------------------------------------------------------
@@ -512,7 +518,7 @@ class Consensus:
             return
         self._own_first_index = None
         self.role, self.may_propose = role, False
-        self._progress_tick = self._tick_count
+        self._stall.on_role_changed()
         self._shown = shown
         self._actions.append(shown)
 
@@ -523,7 +529,9 @@ class Consensus:
         unsaid = self._suppressed_types()
         for to, bulk, frame in messages:
             if frame[MESSAGE_TYPE_OFFSET] not in unsaid:
-                self._actions.append(Send(to, bulk, self._sent.trim(to, frame)))
+                trimmed = self._sent.trim(to, frame)
+                self._stall.on_sent(to, len(trimmed))
+                self._actions.append(Send(to, bulk, trimmed))
 
     def _suppressed_types(self) -> frozenset[int]:
         """Returns the Raft message types that this node must not send now, because it has stepped
@@ -564,7 +572,7 @@ class Consensus:
         self._commit_index = entries[-1].index
         for entry in entries:
             self._uncommitted_bytes -= len(entry.payload)
-        self._progress_tick = self._tick_count
+        self._stall.on_committed()
         self._actions.append(Commit(entries))
 
     # -- leading ----------------------------------------------------------------------------------
@@ -582,18 +590,10 @@ class Consensus:
             self._actions.append(MayPropose(self._shown.term))
 
     def _check_progress(self) -> None:
-        """Makes a leader that has committed nothing for too long step down and sit out elections,
-        and ends that pause when it expires.
-        """
-        if self._silent_until_tick == self._tick_count:
-            self._report_role(self._shown.term)
-            self._allow_proposals()
-        waits = self._chain.last > self._commit_index
-        if self.role is not Role.LEADER or not waits:
-            self._progress_tick = self._tick_count
-        elif self._tick_count - self._progress_tick >= self._patience.stalled_ticks:
+        """Makes a leader step down if its pending entries have made no progress for too long."""
+        if self.role is Role.LEADER and self.uncommitted_entries and self._stall.tick():
             detail = f"no commit progress, with {self.uncommitted_entries} entries pending"
             self._actions.append(
                 Alarm(AlarmKind.STALLED_LEADER, self._raft_id, self._shown.term, detail)
             )
-            self.step_down()
+            self.step_down(has_stalled=True)

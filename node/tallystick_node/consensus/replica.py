@@ -196,6 +196,7 @@ class Replica:
             clock_ns=self._machine.clock_ns,
             monotonic_s=self._machine.monotonic_s,
             sync_ns=lambda: self._persist.median_fsync_ns,
+            pending_sync_ns=lambda: self._persist.pending_fsync_ns,
             act=self._feed_input,
             alarm=self._alarms.alarm,
             lead_with_any_clock=config.raft.lead_with_any_clock,

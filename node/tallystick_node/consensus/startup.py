@@ -17,6 +17,8 @@ from tallystick_node.limits import (
     NO_CAMPAIGN_S,
     RELUCTANT_S,
     STALLED_LEADER_S,
+    SUCCESSOR_ELECTION_TIMEOUTS,
+    SUPPORTED_BYTES_PER_S,
 )
 from tallystick_node.storage import LogEntry, Store
 
@@ -71,6 +73,9 @@ def restore_consensus(
         max_clock_ahead_ns=settings.max_clock_ahead_ms * _NS_PER_MS,
         stalled_ticks=_seconds_to_ticks(STALLED_LEADER_S, settings.tick_ms),
         silent_ticks=_seconds_to_ticks(NO_CAMPAIGN_S, settings.tick_ms),
+        # The longest election timeout is twice the setting.
+        successor_ticks=SUCCESSOR_ELECTION_TIMEOUTS * 2 * settings.election_ticks,
+        min_bytes_per_tick=SUPPORTED_BYTES_PER_S * settings.tick_ms // 1000,
         reluctant_ticks=_seconds_to_ticks(RELUCTANT_S, settings.tick_ms),
     )
     return Consensus(

@@ -30,6 +30,7 @@ from tallystick_node.limits import (
     ROUND_TRIPS_REMEMBERED,
     SLOW_SYNC_FACTOR,
     SLOW_SYNC_NS,
+    STALLED_SYNC_NS,
     VITALS_VALID_NS,
 )
 
@@ -268,14 +269,22 @@ class PeerHealth:
             for clock_ns in clocks
         )
 
-    def is_disk_slow(self, sync_ns: int, now: ClockReading) -> bool:
-        """Returns whether this node's fsyncs are slow, and much slower than a majority's."""
-        if sync_ns < SLOW_SYNC_NS:
-            return False
+    def is_disk_slow(self, sync_ns: int, now: ClockReading, pending_ns: int = 0) -> bool:
+        """Returns whether this node's fsyncs are slow, and much slower than a majority's.
+
+        `pending_ns` is the age of the fsync in progress. It is compared only with responses from
+        the second half of that time, because the same cause may have stalled the peers.
+        """
+        if pending_ns >= STALLED_SYNC_NS and self._is_slower(pending_ns, now, pending_ns // 2):
+            return True
+        return sync_ns >= SLOW_SYNC_NS and self._is_slower(sync_ns, now, VITALS_VALID_NS)
+
+    def _is_slower(self, sync_ns: int, now: ClockReading, max_age_ns: int) -> bool:
         faster = [
             each
             for each in self._recent_samples(now)
             if 0 < each.vitals.sync_ns * SLOW_SYNC_FACTOR <= sync_ns
+            and now.monotonic_ns - each.heard_ns <= max_age_ns
         ]
         return len(faster) >= self._majority
 

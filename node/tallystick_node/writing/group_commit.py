@@ -24,6 +24,7 @@ from tallystick_node.limits import (
     GROUP_WAIT_COMMITS,
     GROUP_WAIT_LONGEST_S,
     GROUP_WAIT_S,
+    MAX_UNCOMMITTED_BLOCK_BYTES,
     UNCOMMITTED_WAIT_S,
 )
 from tallystick_proto.transport.pacing import Pacer
@@ -41,7 +42,7 @@ class GroupCommit:
     """Delays the next block under load, so that more messages share one commit.
 
     Attributes:
-        pacer: Takes the latency of each commit, and says how many small blocks may be uncommitted.
+        pacer: Takes the latency of each commit, and says how much may be uncommitted.
     """
 
     def __init__(
@@ -56,7 +57,7 @@ class GroupCommit:
         self._last_group = 0
         self._may_leave = False
         self._commit_s = 0.0
-        self.pacer = Pacer()
+        self.pacer = Pacer(MAX_UNCOMMITTED_BLOCK_BYTES)
 
     @property
     def is_collecting(self) -> bool:
@@ -98,6 +99,7 @@ class GroupCommit:
         """Cancels the wait and resets the load estimate, after a loss of leadership."""
         self._end_wait()
         self._last_group = 0
+        self.pacer.reset_window()
 
     def _wait(self, longest_s: float) -> None:
         self._end_wait()

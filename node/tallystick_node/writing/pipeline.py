@@ -13,7 +13,10 @@ Group commit keeps each small message from costing its own fsync:
 - Small messages: one block is uncommitted between nearby nodes, and several between distant nodes.
   The next group waits, unverified, for more messages (group_commit.py). A single request never
   waits. On a direct connection it takes the fast path, and is verified and proposed as it is read.
-- Bulk load: half a block is proposed without waiting, within ``MAX_UNCOMMITTED_BLOCK_BYTES``.
+- Bulk load: half a block is proposed without waiting.
+
+The uncommitted blocks are limited to a *window* of about a second of the measured throughput.
+Nothing can overtake a block in the log, so other messages wait in the fair queue.
 
 Invariants:
 
@@ -30,10 +33,11 @@ Invariants:
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import structlog
 from tallystick_core import Admission, Applied, build_block
@@ -46,9 +50,9 @@ from tallystick_node.errors import AdmissionError, NotLeaderError, ProposalRefus
 from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
-    BULK_BLOCK_BYTES,
     BULK_ENTRIES_IN_FLIGHT,
     CORRECTION_BYTES,
+    FAIR_QUANTUM_BYTES,
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
     MAX_UNCOMMITTED_BLOCK_BYTES,
@@ -93,6 +97,13 @@ class Proposer(Protocol):
         """Appends a block to the leader's log and returns its term and index."""
 
 
+class _Uncommitted(NamedTuple):
+    """A block's weight, and the weight of all uncommitted blocks just after it was proposed."""
+
+    weight_bytes: int
+    in_flight_bytes: int
+
+
 @dataclass(kw_only=True, eq=False)
 class Pipeline:
     """Admits, verifies, batches and proposes envelopes, and builds the responses.
@@ -135,9 +146,11 @@ class Pipeline:
         self._waiting: FairQueue[Submission] = FairQueue()
         self._ready: FairQueue[Submission] = FairQueue()
         self._proposed: dict[int, ProposedBlock] = {}
-        self._uncommitted: dict[int, int] = {}  # each block's weight in bytes, by log index
+        self._uncommitted: dict[int, _Uncommitted] = {}  # by log index
+        self._uncommitted_bytes = 0
         self._group_commit = GroupCommit(self._loop.call_later, self._on_wait_ended)
         self._leading = False
+        self._window_full_s = -math.inf  # when the window last held messages back
         self._wake = asyncio.Event()
         self._latest_valid_until_ns = 0
         self._responder = Responder(
@@ -395,12 +408,21 @@ class Pipeline:
             if not self._is_next_block_due() or not self._propose(self._next_group()):
                 return
 
+    @property
+    def _full_block_bytes(self) -> int:
+        """The size up to which messages share a block."""
+        share_bytes = self._group_commit.pacer.window_bytes // BULK_ENTRIES_IN_FLIGHT
+        return min(share_bytes, MAX_BLOCK_BODY_BYTES)
+
     def _is_next_block_due(self) -> bool:
         size_bytes = min(self._ready.size_bytes, MAX_BLOCK_BODY_BYTES)
-        if sum(self._uncommitted.values()) + size_bytes > MAX_UNCOMMITTED_BLOCK_BYTES:
+        if self._uncommitted_bytes >= self._group_commit.pacer.window_bytes:
+            self._window_full_s = self._loop.time()
+            return False
+        if self._uncommitted_bytes + size_bytes > MAX_UNCOMMITTED_BLOCK_BYTES:
             return False
         depth = self._group_commit.pacer.depth
-        if size_bytes >= BULK_BLOCK_BYTES:
+        if size_bytes >= self._full_block_bytes // 2:
             return len(self._uncommitted) < depth - 1 + BULK_ENTRIES_IN_FLIGHT
         return len(self._uncommitted) < depth and not self._group_commit.is_collecting
 
@@ -415,13 +437,13 @@ class Pipeline:
         """Takes the verified messages for the next block, in fair order.
 
         Abandoned messages are dropped. A rules upgrade or membership change gets a block of its
-        own.
+        own, and so does a message that is larger than a full block.
         """
         group: list[Submission] = []
-        room = MAX_BLOCK_BODY_BYTES
-        while (next_item := self._ready.pop_fitting(room)) is not None:
+        room = self._full_block_bytes
+        while next_item := self._ready.pop_fitting(room if group else MAX_BLOCK_BODY_BYTES):
             submission = next_item[1]
-            if submission.abandoned:
+            if submission.abandoned and not self._keeps_its_turn(submission):
                 submission.reply.cancel()
             elif self._needs_own_block(submission) and group:
                 self._ready.push_back(submission.payer, submission, submission.weight_bytes)
@@ -429,9 +451,19 @@ class Pipeline:
             elif not submission.reply.done():
                 room -= submission.weight_bytes
                 group.append(submission)
-                if self._needs_own_block(submission):
+                # Looking at another large message would give it the next turn.
+                if room <= 0 or self._needs_own_block(submission):
                     break
         return group
+
+    def _keeps_its_turn(self, submission: Submission) -> bool:
+        """Returns whether an abandoned message is small, and has waited for the window.
+
+        A large block can outlast a client's attempt. The client might then be between two attempts
+        whenever the window opens.
+        """
+        has_waited = submission.arrived_s <= self._window_full_s
+        return has_waited and submission.weight_bytes <= FAIR_QUANTUM_BYTES
 
     def _needs_own_block(self, submission: Submission) -> bool:
         return submission.changes_members or self._is_next_version(submission.upgrades_to)
@@ -477,7 +509,8 @@ class Pipeline:
                 self._ready.push_back(submission.payer, submission, submission.weight_bytes)
             self._group_commit.on_proposal_dropped()
             return False
-        self._uncommitted[index] = weight_bytes
+        self._uncommitted_bytes += weight_bytes
+        self._uncommitted[index] = _Uncommitted(weight_bytes, self._uncommitted_bytes)
         self._group_commit.on_proposed(len(group))
         self._proposed[index] = ProposedBlock(term, group, self._loop.time())
         self.metrics.order.observe(self._loop.time() - started_s)
@@ -491,10 +524,12 @@ class Pipeline:
             proposed = self._proposed.get(entry.index)
             if proposed is None:
                 continue
-            del self._uncommitted[entry.index]
+            weight_bytes, in_flight_bytes = self._uncommitted.pop(entry.index)
+            self._uncommitted_bytes -= weight_bytes
             now_s = self._loop.time()
             took_s = now_s - proposed.proposed_s
             self._group_commit.pacer.record(took_s, now_s)
+            self._group_commit.pacer.record_throughput(weight_bytes, took_s, in_flight_bytes)
             self.metrics.replicate.observe(took_s)
             if not self._uncommitted:
                 self._group_commit.on_committed(took_s)
@@ -530,4 +565,5 @@ class Pipeline:
                 self._responder.fail_unavailable(submission)
         self._proposed.clear()
         self._uncommitted.clear()
+        self._uncommitted_bytes = 0
         self._group_commit.reset()

@@ -80,6 +80,43 @@ def test_slow_follower_receives_at_most_twice_the_log_size(
     assert follower.blocks == leader.blocks
 
 
+@pytest.mark.parametrize("is_new_leader", [False, True])
+def test_a_leader_stays_while_a_needed_follower_catches_up(is_new_leader: bool) -> None:
+    net = SlowNet()
+    leader = net.elect()
+    follower, failed = net.others(leader)
+    net.cut_off = {follower.raft_id}
+    grow(leader, 30)
+    leader.shell.on_unreachable(follower.raft_id)
+    if is_new_leader:
+        leader, failed = failed, leader
+    net.cut_off, net.slow = {failed.raft_id}, follower.raft_id
+    if not is_new_leader:
+        grow(leader, 1)
+    for _ in range(400):
+        net.tick()
+        net.transmit(APPEND_BYTES // 20)
+    assert not leader.alarms
+    assert leader.shell.may_propose
+    assert not leader.shell.uncommitted_entries
+
+
+@pytest.mark.parametrize(("bytes_per_tick", "stalls"), [(10_000, False), (100, True)])
+def test_a_large_append_gets_the_time_of_the_slowest_supported_link(bytes_per_tick, stalls) -> None:
+    net = SlowNet()
+    leader = net.elect()
+    follower, failed = net.others(leader)
+    net.cut_off, net.slow = {failed.raft_id}, follower.raft_id
+    made = block(leader.shell.tip) + 90 * PADDING
+    leader.shell.propose(made, after(made))
+    leader.shell.on_unreachable(failed.raft_id)
+    for _ in range(145):
+        net.tick()
+        net.transmit(bytes_per_tick)
+    assert bool(leader.alarms) == stalls
+    assert leader.blocks == ([] if stalls else [made])
+
+
 def append(term: int, previous: tuple[int, int], *entries: tuple[int, bytes]) -> bytes:
     """Encodes an append after (term, index), with entries of (term, payload)."""
     header = struct.pack(

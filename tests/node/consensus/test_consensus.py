@@ -438,29 +438,6 @@ def test_new_leader_is_elected_immediately_after_step_down(net: Net) -> None:
     assert same_everywhere(net, blocks)
 
 
-def test_stepped_down_leader_is_reelected_without_successor(net: Net) -> None:
-    leader = net.elect()
-    for shell in net.others(leader):
-        shell.hold_checks = True
-    made = leader.propose()
-    for _ in range(55):  # the followers get heartbeats but check nothing
-        leader.shell.tick()
-        net.settle()
-    roles = [leader.shell.role]
-    for _ in range(110):  # only the leader's time passes: no election
-        leader.shell.tick()
-        net.settle()
-    roles.append(leader.shell.role)
-    assert roles == [Role.FOLLOWER, Role.LEADER]
-    for shell in net.others(leader):
-        shell.hold_checks = False
-        while shell.checks:
-            shell.answer_check()
-    net.tick(5)
-    assert leader.blocks == [made]
-    assert leader.shell.may_propose
-
-
 # -- changes of leader -----------------------------------------------------------------------------
 
 

@@ -64,6 +64,14 @@ def test_one_peers_reports_cannot_depose_healthy_leader(liar_s: int) -> None:
     assert clocks.is_disk_slow(SLOW_SYNC_NS, at()), "by the word of both"
 
 
+def test_an_fsync_in_progress_counts_only_if_it_is_long_and_the_peers_have_not_stalled() -> None:
+    healthy = heard(0, 0, sync_ns=1)
+    assert healthy.is_disk_slow(1, at(), 2 * SECOND_NS)
+    assert not healthy.is_disk_slow(1, at(), SECOND_NS // 2)
+    assert not healthy.is_disk_slow(1, at(later_s=2), 2 * SECOND_NS), "silent since it began"
+    assert not heard(0, 0, sync_ns=SECOND_NS).is_disk_slow(1, at(), 2 * SECOND_NS)
+
+
 def test_log_time_exposes_clock_that_is_far_ahead() -> None:
     """Two nodes remain, and one was started with a clock in another century."""
     century_s = 73 * 365 * 86_400

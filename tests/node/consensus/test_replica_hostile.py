@@ -3,6 +3,7 @@
 import json
 import os
 import socket
+import threading
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,7 +16,7 @@ from tests.cluster.credentials import read_node_credentials
 from tests.node.replica_tools import Cluster, Node, force_propose
 
 from tallystick_admin import pki
-from tallystick_node.consensus import startup
+from tallystick_node.consensus import persist, startup
 from tallystick_node.consensus.replica import Role
 from tallystick_node.errors import NotInitialisedError, RefusedByPeerError, WrongStoreError
 from tallystick_node.fatal_errors import ExitCode
@@ -127,6 +128,21 @@ async def test_future_dated_block_is_dropped_and_leader_replaced(
     blocks += await cluster.commit(2)
     await cluster.until_all_have(blocks)
     assert early not in blocks
+
+
+async def test_leader_hands_over_during_an_fsync_that_does_not_return(cluster, monkeypatch) -> None:
+    monkeypatch.setattr(startup, "STALLED_LEADER_S", 3_600.0)
+    monkeypatch.setattr(persist, "SMALL_WORK_BYTES", -1)  # the nodes share this event loop
+    await cluster.start()
+    await cluster.until_all_have(await cluster.commit(5))
+    stuck, released = await cluster.leader(), threading.Event()
+    monkeypatch.setattr(stuck.store, "sync", released.wait)
+    try:
+        stuck.running.propose(*cluster.block(stuck.running.tip))
+        await cluster.other_leader(stuck)
+        await cluster.until(lambda: stuck.count("tallystick_alarms_total", "slow_disk") == 1)
+    finally:
+        released.set()
 
 
 async def test_leader_with_fast_clock_steps_down_when_block_is_rejected(
