@@ -29,10 +29,10 @@ from tests.simulator.trouble import Trouble, profile_of
 _SEEDS_A_PROCESS: Final = 50
 
 
-def play(seed: int, nodes: int, seconds: float, rtt_ms: int = 0) -> tuple[Simulation, str]:
+def play(seed: int, nodes: int, seconds: float, **network: float) -> tuple[Simulation, str]:
     """Runs a seed and returns the violation, if any."""
     founded = found(nodes)
-    simulation = Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms)
+    simulation = Simulation(seed, founded.ledger, founded, **network)
     try:
         simulation.run(Trouble(profile_of(seed), seconds))
     except Violation as violation:
@@ -40,10 +40,10 @@ def play(seed: int, nodes: int, seconds: float, rtt_ms: int = 0) -> tuple[Simula
     return simulation, ""
 
 
-def play_many(seeds: range, nodes: int, seconds: float, rtt_ms: int, *, traces: bool) -> int:
+def play_many(seeds: range, nodes: int, seconds: float, *, traces: bool, **network: float) -> int:
     """Runs seeds, prints a table, and returns the number that failed."""
     seen, simulated_s, spent_s, failed = Counter[str](), 0.0, 0.0, 0
-    play_one = partial(_play_one, nodes=nodes, seconds=seconds, rtt_ms=rtt_ms, trace=traces)
+    play_one = partial(_play_one, nodes=nodes, seconds=seconds, trace=traces, **network)
     for played in _played(seeds, play_one):
         seen += played.seen
         simulated_s += played.simulated_s
@@ -73,9 +73,9 @@ class _Played(NamedTuple):
     trace: str
 
 
-def _play_one(seed: int, nodes: int, seconds: float, rtt_ms: int, *, trace: bool) -> _Played:
+def _play_one(seed: int, nodes: int, seconds: float, *, trace: bool, **network: float) -> _Played:
     began_s = time.process_time()
-    simulation, violation = play(seed, nodes, seconds, rtt_ms)
+    simulation, violation = play(seed, nodes, seconds, **network)
     simulated_s = simulation.loop.time() - found(nodes).ended_s
     spent_s = time.process_time() - began_s
     told = str(simulation.trace) if trace else ""
@@ -140,6 +140,7 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=3, help="1, 3 or 5")
     parser.add_argument("--seconds", type=float, default=30.0, help="of trouble in each seed")
     parser.add_argument("--rtt-ms", type=int, default=0, help="between all nodes and clients")
+    parser.add_argument("--mbit-per-s", type=float, default=0, help="bandwidth of each link")
     parser.add_argument("--trace", action="store_true", help="print all that happened")
     parser.add_argument("--faults", type=int, help="look for planted faults with so many seeds")
     parser.add_argument("--power-cuts", type=int, help="of all nodes, while nodes join and leave")
@@ -159,7 +160,8 @@ def main() -> int:
         return 0
     first, count = (1, options.seeds) if options.seed is None else (options.seed, 1)
     seeds = range(first, first + count)
-    failed = play_many(seeds, options.nodes, options.seconds, options.rtt_ms, traces=options.trace)
+    network = {"rtt_ms": options.rtt_ms, "mbit_per_s": options.mbit_per_s}
+    failed = play_many(seeds, options.nodes, options.seconds, traces=options.trace, **network)
     return int(failed > 0)
 
 

@@ -118,7 +118,7 @@ class Call:
     def send(self, request: Any) -> None:
         if (served := self._there) is not None:
             message = self._encode(request)
-            self._way.carry(lambda: served.receive(MESSAGE, message), served.context)
+            self._way.carry(lambda: served.receive(MESSAGE, message), served.context, len(message))
 
     async def write(self, request: Any) -> None:
         if self.done():
@@ -219,7 +219,7 @@ class _Served:
         self._way.carry(lambda: setattr(self._answers, "metadata", metadata), self._client)
 
     def send(self, message: bytes) -> None:
-        self._way.carry(lambda: self._answers.put(message), self._client)
+        self._way.carry(lambda: self._answers.put(message), self._client, len(message))
 
     def end(self, status: Status) -> None:
         """Sends the call's final status to the client."""

@@ -44,7 +44,7 @@ class Socket:
 
     def write(self, data: bytes) -> None:
         if not self._is_over:
-            self.tell(lambda: self.other.receive(data))
+            self.way.carry(lambda: self.other.receive(data), self.other.context, len(data))
 
     def receive(self, data: bytes) -> None:
         if self._kept is not None:

@@ -80,12 +80,11 @@ class SimLinks:
         self._switch.open.pop(self._raft_id, None)
 
     def send(self, to: int, frame: bytes, *, bulk: bool) -> None:
-        del bulk
         there = self._switch.open.get(to)
         if there is None:
             asyncio.get_running_loop().call_soon(self._events.unreachable, to)
             return
-        self._carry(there, frame, lambda: there.take(self, frame))
+        self._carry(there, frame, lambda: there.take(self, frame), bulk=bulk)
 
     def take(self, sender: "SimLinks", frame: bytes) -> None:
         """Handles an incoming frame."""
@@ -136,5 +135,7 @@ class SimLinks:
     def client_address(self, member: Member) -> str:
         return member.client_address
 
-    def _carry(self, to: "SimLinks", frame: bytes, arrive: Callable[[], None]) -> None:
-        self._switch.network.carry(self._raft_id, to._raft_id, frame, arrive, to.context)
+    def _carry(
+        self, to: "SimLinks", frame: bytes, arrive: Callable[[], None], *, bulk: bool = False
+    ) -> None:
+        self._switch.network.carry(self._raft_id, to._raft_id, frame, arrive, to.context, bulk=bulk)

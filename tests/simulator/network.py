@@ -1,4 +1,4 @@
-"""A simulated network with delays, loss, duplication and one-way partitions.
+"""A simulated network with delays, bandwidth, loss, duplication and one-way partitions.
 
 `Network.carry` delivers or drops a message. Addresses are Raft ids, and clients are at 0. Peer
 frames may be lost, duplicated or reordered. A call's messages stay in order, as on a connection,
@@ -17,6 +17,7 @@ from typing import Final
 from tests.simulator.virtual_loop import VirtualLoop
 
 CLIENT: Final = 0
+_PACKET_BYTES: Final = 1_500
 
 
 @dataclass(slots=True)
@@ -45,6 +46,8 @@ class Network:
         weather: The current conditions.
         round_trip_s: The steady distance between any two nodes, which no repair removes.
         client_round_trip_s: The same between the clients and each node.
+        mbit_per_s: The bandwidth from each node to each other node, or 0 for no limit.
+        client_mbit_per_s: The same between the clients and each node.
         cuts: The (sender, receiver) pairs that are blocked.
         later_s: Extra latency for peer frames, by (sender, receiver).
         stops: Selects additional peer frames to drop, for scenes that need it.
@@ -55,6 +58,8 @@ class Network:
         self._chance = chance
         self.weather = Weather()
         self.round_trip_s = self.client_round_trip_s = 0.0
+        self.mbit_per_s = self.client_mbit_per_s = 0.0
+        self._busy_until_s: dict[tuple[int, int], float] = {}
         self.cuts: dict[tuple[int, int], None] = {}
         self.later_s: dict[tuple[int, int], float] = {}
         self.stops: Stops = lambda _, __, ___: False
@@ -92,8 +97,25 @@ class Network:
         round_trip_s = self.client_round_trip_s if CLIENT in (sender, to) else self.round_trip_s
         return round_trip_s / 2 + late_s / 10 + self._chance.expovariate(1 / late_s) * 0.9
 
+    def transmit(self, sender: int, to: int, size_bytes: int) -> float:
+        """Queues bytes on a link, and returns the time until the last of them has been sent."""
+        mbit_per_s = self.client_mbit_per_s if CLIENT in (sender, to) else self.mbit_per_s
+        if not mbit_per_s:
+            return 0.0
+        now_s = self._loop.time()
+        start_s = max(now_s, self._busy_until_s.get((sender, to), 0.0))
+        self._busy_until_s[sender, to] = start_s + 8 * size_bytes / (mbit_per_s * 1e6)
+        return self._busy_until_s[sender, to] - now_s
+
     def carry(
-        self, sender: int, to: int, frame: bytes, arrive: Callable[[], None], context: Context
+        self,
+        sender: int,
+        to: int,
+        frame: bytes,
+        arrive: Callable[[], None],
+        context: Context,
+        *,
+        bulk: bool = False,
     ) -> None:
         """Delivers a peer frame, unless it is dropped.
 
@@ -103,10 +125,15 @@ class Network:
             frame: The frame.
             arrive: The callback that handles the frame.
             context: The receiver's context.
+            bulk: Whether the frame waits for earlier bulk frames. Control frames overtake them.
         """
         if self.stops(sender, to, frame) or not self.passes(sender, to):
             return
         doubled, later_s = self.weather.doubled, self.later_s.get((sender, to), 0.0)
+        if bulk and self.mbit_per_s:  # in order, or the bandwidth would go to needless resends
+            later_s += self.round_trip_s / 2 + self.transmit(sender, to, len(frame))
+            self._loop.call_later(later_s + self.weather.late_s, arrive, context=context.copy())
+            return
         for _ in range(1 + bool(doubled and self._chance.random() < doubled)):
             self._loop.call_later(
                 self.delay_s(sender, to) + later_s, arrive, context=context.copy()
@@ -127,11 +154,12 @@ class Way:
         self._free_s = 0.0
         self._is_lost = False
 
-    def carry(self, arrive: Callable[[], None], context: Context) -> None:
-        """Sends the next message."""
+    def carry(self, arrive: Callable[[], None], context: Context, size_bytes: int = 0) -> None:
+        """Sends the next message. A single packet does not wait for other connections."""
         self._is_lost = self._is_lost or not self._network.passes(*self._places)
         if not self._is_lost:
-            self._free_s = max(
-                self._free_s, self._loop.time() + self._network.delay_s(*self._places)
-            )
+            delay_s = self._network.delay_s(*self._places)
+            if size_bytes > _PACKET_BYTES:
+                delay_s += self._network.transmit(*self._places, size_bytes)
+            self._free_s = max(self._free_s, self._loop.time() + delay_s)
             self._loop.call_at(self._free_s, arrive, context=context.copy())

@@ -45,7 +45,7 @@ from tallystick_node import app, fatal_errors
 from tallystick_node.archive import old_log
 from tallystick_node.clients import direct_connections
 from tallystick_node.epochs import table_file
-from tallystick_node.storage import disk_space
+from tallystick_node.storage import Store, disk_space
 
 Scene = Callable[["Simulation"], Awaitable[None]]
 RECOVERY_S: Final = 60.0
@@ -67,7 +67,13 @@ class Simulation:
     customers: Customers
 
     def __init__(
-        self, seed: int, ledger: Ledger, founded: Founded | None = None, *, rtt_ms: int = 0
+        self,
+        seed: int,
+        ledger: Ledger,
+        founded: Founded | None = None,
+        *,
+        rtt_ms: int = 0,
+        mbit_per_s: float = 0,
     ) -> None:
         self.seed = seed
         self.ledger = ledger
@@ -79,6 +85,7 @@ class Simulation:
         self.chance = Random(f"{seed} faults")
         self.network = Network(self.loop, Random(f"{seed} network"))
         self.network.round_trip_s = self.network.client_round_trip_s = rtt_ms / 1000
+        self.network.mbit_per_s = self.network.client_mbit_per_s = mbit_per_s
         self.switch = Switch(self.network, self.trace)
         self.archive = SimArchive(self)
         self.seen: Counter[str] = Counter()
@@ -281,6 +288,7 @@ class Simulation:
                 (fatal_errors, "os", system),
                 (fatal_errors, "sys", stderr),
                 (disk_space, "os", statvfs),
+                (Store, "uncache_wal", lambda _: None),
                 (app, "ClientServer", self._serve),
                 (sdk_nodes, "dial", self._dial),
                 (sdk_nodes, "open_link", self._open_link),

@@ -7,7 +7,7 @@ from tests.simulator.faults.planting import Fault
 from tests.simulator.faults.reading import a_late_response_completes_a_newer_read
 from tests.simulator.founding import found
 from tests.simulator.playing import play
-from tests.simulator.scenes import distance, elections, preferences, reads, stored_epochs
+from tests.simulator.scenes import disks, distance, elections, preferences, reads, stored_epochs
 from tests.simulator.simulation import Scene
 from tests.simulator.trouble import Trouble, profile_of
 
@@ -57,6 +57,14 @@ def test_scripted_scenarios_succeed_at_shorter_distances(module, rtt_ms: int) ->
     for scene in SCENES:
         if scene.__module__ == module.__name__:
             play(scene, rtt_ms=rtt_ms)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("module", [disks, elections, preferences, reads])
+def test_scripted_scenarios_succeed_on_thin_links(module) -> None:
+    for scene in SCENES:
+        if scene.__module__ == module.__name__:
+            play(scene, rtt_ms=300, mbit_per_s=1)
 
 
 @pytest.mark.parametrize("rtt_ms", [0, 30, 150, 300])

@@ -10,11 +10,16 @@ from tests.simulator.trouble import PROFILES, Trouble, profile_of
 
 
 def play(
-    seed: int, nodes: int = 3, seconds: float = 10.0, rtt_ms: int = 0, **ways: bool
+    seed: int,
+    nodes: int = 3,
+    seconds: float = 10.0,
+    rtt_ms: int = 0,
+    mbit_per_s: float = 0,
+    **ways: bool,
 ) -> Simulation:
     """Runs a seed, which must pass all checks."""
     founded = found(nodes)
-    simulation = Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms)
+    simulation = Simulation(seed, founded.ledger, founded, rtt_ms=rtt_ms, mbit_per_s=mbit_per_s)
     simulation.run(Trouble(profile_of(seed), seconds, **ways))
     return simulation
 
@@ -39,6 +44,14 @@ def test_distant_ledger_survives_random_faults(nodes: int, rtt_ms: int) -> None:
     runs = [play(rtt_ms + each, nodes, 15.0, rtt_ms) for each in range(len(PROFILES))]
     assert all(each.seen["Receipt"] for each in runs)
     assert any(each.seen["reads"] for each in runs)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("nodes", "rtt_ms"), [(3, 150), (5, 300)])
+def test_ledger_on_thin_links_survives_random_faults(nodes: int, rtt_ms: int) -> None:
+    """The payments are small, so only links below the supported bandwidth build queues."""
+    runs = [play(seed, nodes, 10.0, rtt_ms, mbit_per_s=0.2) for seed in range(len(PROFILES))]
+    assert all(each.seen["Receipt"] for each in runs)
 
 
 def lose_power(seeds: range) -> None:
