@@ -241,7 +241,7 @@ DEFAULT_MOST_HELD_S: Final = 7 * 86_400.0
 MAX_RECONCILED_BYTES: Final = 1 << 30
 # The maximum size of a payout file, which is checked in memory: about a million rows.
 MAX_PAYOUT_BYTES: Final = 64 << 20
-# The rows of a payout file that are paid between two updates of the progress bar.
+# The most rows of a payout file that are paid between two updates of the progress bar.
 PAYOUT_ROWS_PER_CALL: Final = 8_000
 
 # How long to wait for a check of the address book's units, which must not stall offline work.

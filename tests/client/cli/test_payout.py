@@ -4,6 +4,7 @@ import re
 import shutil
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.client.cli.command_line import run
@@ -75,6 +76,9 @@ SAME_PAYOUT = [
     CLEAN.replace("12.50", "12.50 USD"),
     CLEAN.replace("\n", ",,\n") + ",,,,\n\n",
     CLEAN.replace("key,payee,amount", "Idempotency Key,Recipient,Amount (USD)"),
+    CLEAN.replace("amount", "Amount ($)"),
+    CLEAN.replace("amount", "Amount:"),
+    "key,payee,amount,date\npay-1,shop,12.5,2031-04-01\npay-2,shop,3,2031-04-01\n",
     "sep=,\nPayout for April 2031,,\n\n" + CLEAN,
     CLEAN + "Total,,15.50\n",
     CLEAN + ",,15.5\n",
@@ -104,6 +108,13 @@ REFUSED = {
     "key,payee,amount,amount (net)\nk,shop,2,1\n": "could be the amount",
     "key,payee,amount_cents\nk,shop,1\n": "line 1: the heading 'amount_cents'",
     "key,payee,amount (EUR)\nk,shop,1\n": "line 1: the heading 'amount (EUR)'",
+    "key,payee,Amount (€)\nk,shop,1\n": "line 1: the heading 'Amount (€)'",
+    "key,payee,£ amount\nk,shop,1\n": "line 1: the heading '£ amount'",
+    "key,payee,amount %\nk,shop,1\n": "line 1: the heading 'amount %'",
+    "key,payee,amount,Currency Code\nk,shop,1,EUR\n": "Line 2: The amount is in 'EUR'",
+    "key,payee,amount,note\nk,shop,1,500.00,\n": "Line 2: The amount could be '1' or '1,500.00'",
+    "key,payee,amount,note\nk,shop,12,50\n": "Line 2: The amount could be '12' or '12,50'",
+    "payee,amount,key,note\nshop,12,50,k,\n": "Line 2: The amount could be '12' or '12,50'",
     "All amounts in EUR\n" + CLEAN: "line 1: the title may mean another unit",
     "In thousands\n" + CLEAN: "line 1: the title may mean another unit",
     "a-1,shop,1\n" + CLEAN: "line 1: a row is above the header",
@@ -164,14 +175,31 @@ def test_a_terminal_asks_first(pay, monkeypatch):
     assert received() == TOTAL
 
 
-@pytest.mark.parametrize("mark", ["\ufeff", "\xef\xbb\xbf"])
-def test_a_row_that_was_paid_with_a_byte_order_mark_is_not_paid_again(pay, mark, recwarn):
-    sequence = pay_by_sdk(f"{mark}pay-2", 3 * 10**9)
+@pytest.mark.parametrize("key", ["\ufeffpay-2", "\xef\xbb\xbfpay-2", '\ufeff"pay-2"'])
+def test_a_row_that_was_paid_with_a_byte_order_mark_is_not_paid_again(pay, key, recwarn):
+    sequence = pay_by_sdk(key, 3 * 10**9)
     assert all(each.category is AmbiguousKeyWarning for each in recwarn)
     ran = pay(CLEAN, "--json")
     assert statuses(ran) == ["PAID", "PAID_BEFORE"]
     assert ran.json["rows"][1]["sequence"] == sequence
     assert received() == TOTAL
+
+
+@pytest.mark.filterwarnings("ignore::tallystick.AmbiguousKeyWarning")
+def test_a_rare_spelling_is_found_anywhere_in_a_file_that_was_paid(pay, monkeypatch):
+    pay_by_sdk('\ufeff"pay-2"', 3 * 10**9)
+    pay_by_sdk("pay-1", TOTAL - 3 * 10**9)
+    monkeypatch.setattr(limits, "MAX_KEYS_PER_LOOKUP", 1)
+    assert statuses(pay(CLEAN, "--json")) == ["PAID_BEFORE"] * 2
+
+
+def test_ctrl_c_reports_each_row(pay, monkeypatch):
+    monkeypatch.setattr(limits, "PAYOUT_ROWS_PER_CALL", 1)
+    with Client.from_profile(key="alice") as client:
+        interrupted = Mock(side_effect=KeyboardInterrupt)
+        monkeypatch.setattr(type(client.payments), "transfer_many", interrupted)
+    ran = pay(CLEAN, "--json")
+    assert (ran.exit_code, statuses(ran)) == (4, ["UNKNOWN", "NOT_PAID"])
 
 
 def test_minor_units_under_a_new_header_pay_nothing(pay):
@@ -185,7 +213,7 @@ def test_a_paid_row_is_not_advised_to_get_a_new_key(pay):
     sequence = pay_by_sdk("dec-30", 10**9)
     ran = pay(HEADER + "".join(f"dec-{day},shop,1\n" for day in range(1, 31)))
     first, second = ran.err.splitlines()[2:4]
-    assert first.endswith(f"Record {sequence} has used this key, so delete the row.")
+    assert f"Record {sequence} has used this key for 1.00 USD to shop. If that is this" in first
     assert "Use a key such as pay-1042" in second
     assert "and 10 more" in ran.err
 

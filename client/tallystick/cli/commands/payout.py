@@ -6,7 +6,7 @@ ledger's idempotency keys, not the lookup, keep two concurrent runs from paying 
 
 import sys
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ from tallystick.cli.support.formatting import counted, format_duration, moment
 from tallystick.cli.support.options import AmountOptions
 from tallystick.cli.support.output import Table
 from tallystick.cli.support.payout_file import Payer, PayoutFile, PayoutRow, quote, read_payout
-from tallystick.cli.support.payout_keys import BYTE_ORDER_MARKS
+from tallystick.cli.support.payout_keys import COMMON_SPELLINGS, RARE_SPELLINGS
 from tallystick.cli.support.progress import progress
 from tallystick.cli.support.session import Session
 from tallystick.errors import BatchInterrupted, InvalidArgument, TallystickError
@@ -31,6 +31,7 @@ from tallystick.errors.key_lookups import KeyLookup
 from tallystick.texts.escaping import Exact, for_terminal
 from tallystick_ledger.records import Transfer
 
+_FIRST_CALL_ROWS: Final = 1_000
 _SHOWN_PROBLEMS: Final = 20
 _MAX_ALIGNED_ROWS: Final = 200  # a longer table is printed line by line, which is much faster
 _EXIT_NOT_PAID: Final = 3
@@ -68,7 +69,7 @@ def pay_file(options: AmountOptions, account: str, path: Path, *, dry_run: bool)
     with options.session(sends=True, owner=account) as opened:
         payer = _find_payer(opened, account)
         file = read_payout(path, payer)
-        _advise_on_keys(opened, file)
+        _advise_on_keys(opened, payer, file)
         outcomes = {} if file.problems else _look_up(opened, payer, file)
         _require_valid(path, file.problems)
         window_ns, started_ns = opened.client.status().reference_window_ns, opened.client.now_ns()
@@ -101,21 +102,32 @@ def _find_payer(opened: Session, name: str) -> Payer:
 def _find_uses(opened: Session, keys: Sequence[str]) -> list[list[KeyLookup]]:
     """Returns the records that have used each key, also with a byte-order mark in front of it.
 
-    A program that reads a file as plain UTF-8 takes that mark for a part of the first key.
+    A program that reads a file as plain UTF-8 takes that mark for a part of the first key. Each
+    spelling adds a third to the bytes sent. So if nothing shows that the file was paid before, the
+    rare spellings are looked up only for its first rows.
     """
+    uses = _find_spellings(opened, keys, COMMON_SPELLINGS)
+    suspects = keys if any(uses) else keys[: limits.MAX_KEYS_PER_LOOKUP]
+    for found, more in zip(uses, _find_spellings(opened, suspects, RARE_SPELLINGS), strict=False):
+        found.extend(more)
+    return uses
+
+
+def _find_spellings(
+    opened: Session, keys: Sequence[str], spellings: Sequence[str]
+) -> list[list[KeyLookup]]:
     uses: list[list[KeyLookup]] = []
-    prefixes = ("", *BYTE_ORDER_MARKS)
-    with ThreadPoolExecutor(len(prefixes)) as threads, progress("looking up the keys") as update:
+    with ThreadPoolExecutor(len(spellings)) as threads, progress("looking up the keys") as update:
         for start in range(0, len(keys), limits.MAX_KEYS_PER_LOOKUP):
             page = keys[start : start + limits.MAX_KEYS_PER_LOOKUP]
-            spellings = [[reference_number(each + key) for key in page] for each in prefixes]
-            found = threads.map(opened.client.payments.find_many, spellings)
+            numbers = [[reference_number(each.format(key)) for key in page] for each in spellings]
+            found = threads.map(opened.client.payments.find_many, numbers)
             uses += ([each for each in row if each.used] for row in zip(*found, strict=True))
             update(len(uses), len(keys))
     return uses
 
 
-def _advise_on_keys(opened: Session, file: PayoutFile) -> None:
+def _advise_on_keys(opened: Session, payer: Payer, file: PayoutFile) -> None:
     """Adds a cure to the problem of each unstable key. A paid row must not get a new key."""
     spellings = []
     for line, key in file.unstable_keys.items():
@@ -123,10 +135,12 @@ def _advise_on_keys(opened: Session, file: PayoutFile) -> None:
             with suppress(InvalidArgument):  # the ledger has never accepted such a key
                 spellings += [(line, spelling)] if reference_number(spelling) else []
     uses = _find_uses(opened, [spelling for _, spelling in spellings])
-    used = {line: each[0].sequence for (line, _), each in zip(spellings, uses, strict=True) if each}
+    used = {line: each[0] for (line, _), each in zip(spellings, uses, strict=True) if each}
     for line in file.unstable_keys:
         file.problems[line] += (
-            f"Record {used[line]} has used this key, so delete the row."
+            f"Record {used[line].sequence} has used this key for "
+            f"{_describe(opened, payer, used[line].record)}. If that is this payment, delete the "
+            "row. Otherwise give it a key such as pay-1042."
             if line in used
             else "Use a key such as pay-1042, unless the row was paid before its key changed."
         )
@@ -171,6 +185,8 @@ def _has_paid(use: KeyLookup, payer: Payer, row: PayoutRow) -> bool:
 
 
 def _describe(opened: Session, payer: Payer, record: object) -> str:
+    if record is None:
+        return "a payment that is in an unreachable archive"
     if not isinstance(record, Transfer) or record.debit_account != payer.account:
         return "a payment from another account"
     return f"{payer.format(record.amount)} to {opened.book.account_name(record.credit_account)}"
@@ -219,9 +235,8 @@ def _pay(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> dict[int, _
         (row.line for row in due), _Outcome(_Status.NOT_PAID, reason="It was not sent.")
     )
     with progress("paying") as update:
-        for start in range(0, len(due), limits.PAYOUT_ROWS_PER_CALL):
+        for start, rows in _calls(due):
             update(start, len(due))
-            rows = due[start : start + limits.PAYOUT_ROWS_PER_CALL]
             lines = [row.line for row in rows]
             try:
                 result = opened.client.payments.transfer_many(
@@ -233,6 +248,9 @@ def _pay(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> dict[int, _
                 )
             except BatchInterrupted as error:
                 return outcomes | dict(zip(lines, map(_outcome, error.rows), strict=True))
+            except KeyboardInterrupt:
+                interrupted = _Outcome(_Status.UNKNOWN, reason="The command was interrupted.")
+                return outcomes | dict.fromkeys(lines, interrupted)
             except TallystickError as error:
                 if not start:
                     raise
@@ -241,6 +259,15 @@ def _pay(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> dict[int, _
                 )
             outcomes |= zip(lines, map(_outcome, result.rows), strict=True)
     return outcomes
+
+
+def _calls(rows: Sequence[PayoutRow]) -> Iterator[tuple[int, Sequence[PayoutRow]]]:
+    """Yields each call's first index and rows. Small first calls show progress on a thin link."""
+    start = 0
+    while start < len(rows):
+        count = min(max(start, _FIRST_CALL_ROWS), limits.PAYOUT_ROWS_PER_CALL)
+        yield start, rows[start : start + count]
+        start += count
 
 
 def _outcome(row: RowOutcome) -> _Outcome:

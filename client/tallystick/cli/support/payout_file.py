@@ -31,12 +31,12 @@ _HEADINGS: Final = {
     "key": "(idempotency)?key|幂等键",
     "payee": "(payee|recipient|credit)(account)?|to(account)?|收款(人|方|账户)",
     "amount": "amount|金额",
-    "unit": "unit|currency|币种|单位",
+    "unit": "unit|(payment|amount)?currency(code)?|ccy|curr?|währung|币种|货币|单位",
     "payer": "(payer|debit)(account)?|from(account)?|付款(人|方|账户)",
 }
 _REQUIRED: Final = ("key", "payee", "amount")
 _AMOUNT_AND_REMARK: Final = re.compile(
-    r"(?:amount|金额)[\W_]*(?:in\b[\W_]*)?(.*?)[\s)\]]*", re.IGNORECASE
+    r"(?:amount|金额)[\s_(\[:,/*-]*(?:in\b[\s_]*)?(.*?)[\s)\]:*]*", re.IGNORECASE
 )
 _SCALE: Final = re.compile(
     r"\b(cents?|minor|nano|micro|milli|thousands?|millions?|tausend)\b|'000|[千万]元|单位.?分",
@@ -46,6 +46,9 @@ _TOTAL: Final = re.compile(r"((grand )?totals?|sum|summe|gesamt|合计|总计)?:
 _MAYBE_THOUSANDS: Final = re.compile(r"\D*[1-9][0-9]{0,2}\.[0-9]{3}\D*")
 _DECIMAL_POINT: Final = re.compile(r"\D*(0\.[0-9]+|[0-9,]+\.([0-9]{1,2}|[0-9]{4,}))\D*")
 _DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*,[0-9]+\D*")
+# What an unquoted comma leaves of 12,50 or 1,500.00 or 1.500,00, in the amount's cell and the next.
+_BEFORE_COMMA: Final = re.compile(r"\D*[0-9]+([. ][0-9]{3})*")
+_AFTER_COMMA: Final = re.compile(r"([0-9]{1,9}|[0-9]{3}\.[0-9]+)( ?[A-Z]{3})?")
 _SHOWN_CHARACTERS: Final = 60
 
 
@@ -139,13 +142,19 @@ def _find_columns(table: CsvTable, payer: Payer) -> dict[str, int]:
         )
     heading = unicodedata.normalize("NFKC", table.header[columns["amount"]]).strip()
     remark = _AMOUNT_AND_REMARK.fullmatch(heading)
-    if remark and remark[1].upper() not in {"", payer.unit.symbol}:
+    if not _means_unit(remark[1] if remark else heading, payer.unit.symbol):
         raise SavedTextError(
             f"the heading {heading!r} may mean another unit than {payer.unit.symbol}; give the "
             f"amounts in {payer.unit.symbol}, under the heading amount",
             line,
         )
     return columns
+
+
+def _means_unit(remark: str, symbol: str) -> bool:
+    """Whether a heading's remark is empty, or the unit's symbol or currency sign."""
+    is_sign = len(remark) == 1 and any(symbol in each for each in title_units(remark).currencies)
+    return is_sign or remark.upper() in {"", symbol}
 
 
 def _check_titles(table: CsvTable, columns: dict[str, int], payer: Payer) -> None:
@@ -250,6 +259,15 @@ class _RowReader:
             raise InvalidArgument(
                 "It has more cells than there are headings.",
                 advice=f"Put quotation marks around a cell with {self._table.delimiter!r}.",
+            )
+        amount, following = self._cell(cells, "amount"), "".join(cells[after_amount:][:1])
+        may_be_surplus = len(cells) > len(header) or after_amount not in self._columns.values()
+        may_be_one_number = _BEFORE_COMMA.fullmatch(amount) and _AFTER_COMMA.fullmatch(following)
+        if self._table.delimiter == "," and may_be_surplus and may_be_one_number:
+            raise InvalidArgument(
+                f"The amount could be {quote(amount)} or {quote(f'{amount},{following}')}.",
+                advice="Write it without a comma. If these are two cells, make the amount the "
+                "last column.",
             )
 
     def _check_key(self, line: int, key: str) -> None:

@@ -22,7 +22,10 @@ _DATE_WORDS: Final = re.compile(
 _TIME: Final = re.compile(r"[0-9/.-]+T[0-9:.,+-]+Z?|[0-9:]+ [ap]", re.IGNORECASE)
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 # How UTF-8's byte-order mark reads in UTF-8, and in Windows-1252.
-BYTE_ORDER_MARKS: Final = ("\N{BYTE ORDER MARK}", "\xef\xbb\xbf")
+_BYTE_ORDER_MARKS: Final = ("\N{BYTE ORDER MARK}", "\xef\xbb\xbf")
+# What a program may have made of a file's first key. After a mark, quotes are part of the cell.
+COMMON_SPELLINGS: Final = ("{}", _BYTE_ORDER_MARKS[0] + "{}")
+RARE_SPELLINGS: Final = (_BYTE_ORDER_MARKS[1] + "{}", *(x + '"{}"' for x in _BYTE_ORDER_MARKS))
 
 
 def key_problem(key: str) -> str:
