@@ -269,6 +269,13 @@ def test_a_provider_that_has_joined_cannot_repeat_its_request_with_another_key(f
     admit_second, _ = with_other_operator(founders, "../d/node/request.json")
     assert "could be a second vote" in founders.error_of("b", admit_second)
     assert founders.run("b", "proposal list")["orders"] == []
+    home = founders.directory / "a"
+    with Client.from_profile(home, key=founders.directory / "d/operator.key") as cheat:
+        draft = cheat.draft()
+        draft.add_encoded(read(founders, "../altered.json").operator_order)
+        cheat.submit(draft.seal()).require_ok()
+    assert "could be a second vote" in founders.error_of("b", admit_second)
+    assert len(founders.scopes()) == 4
 
 
 def test_two_newcomers_at_once_join_as_advised(founders):

@@ -81,6 +81,16 @@ def open_accounts():
     shutil.copytree("cluster", "payer", ignore=ignored)
 
 
+def assert_is_discarded(client, cursor):
+    with pytest.raises(LedgerRestored) as raised:
+        client.history.since("alice.usd", cursor)
+    restore = client.history.restore_since(cursor.epoch)
+    assert restore.last_sequence == raised.value.last_sequence < cursor.next_sequence - 1
+    assert client.history.restore_since(restore.epoch) is None
+    with pytest.raises(InvalidArgument, match="Invalid restore epoch"):
+        client.history.restore_since(cursor)
+
+
 def test_later_providers_restore_twice(changeable, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("TALLYSTICK_CLUSTER", "cluster")
@@ -117,13 +127,7 @@ def test_later_providers_restore_twice(changeable, tmp_path, monkeypatch):
         create_node(raft_id)
     run("cluster up")
     with payer() as client:
-        with pytest.raises(LedgerRestored) as raised:
-            client.history.since("alice.usd", cursor)
-        restore = client.history.restore_since(cursor.epoch)
-        assert restore.last_sequence == raised.value.last_sequence < cursor.next_sequence - 1
-        assert client.history.restore_since(restore.epoch) is None
-        with pytest.raises(InvalidArgument, match="Invalid restore epoch"):
-            client.history.restore_since(cursor)
+        assert_is_discarded(client, cursor)
         pay(client)
     assert "restored this ledger" in refused("checkpoint log.note -p payer")
     run("members save members.json -p payer")

@@ -217,24 +217,24 @@ def _sign_proposals(providers: Providers, found: JoinFile, *, is_recorded: bool)
         is_operator = any(each.principal == operator.principal for each in providers.keys)
         if not (is_recorded if providers.powers is None else is_operator):
             records.insert(0, found.operator_order)  # this order links the operator to the node
-            if is_recorded:
-                _require_pending(providers, found)
     if not records:
         return 0
     decoded = [*map(decode, records)]
     require_one_newcomer(providers, decoded)
+    if is_recorded:  # so only the operator is left to sign
+        raise _second_vote_error(found)
     review(providers, decoded, asks=operator is not None)
     return propose(providers.opened, records).receipt.missing_signatures
 
 
-def _require_pending(providers: Providers, found: JoinFile) -> None:
-    """Raises `JoiningError` if a node that has joined asks for a further operator."""
-    if all(each.record != found.operator for each in providers.opened.client.orders()):
-        raise JoiningError(
-            f"node {found.raft_id} has already been approved, but not with the operator key in "
-            "this file, which could be a second vote for its provider. If it has no operator, it "
-            "can ask for one with `tallystick provider request-key`"
-        )
+def _second_vote_error(found: JoinFile) -> JoiningError:
+    """A pending proposal is no excuse, because a provider that has joined can make one itself."""
+    return JoiningError(
+        f"node {found.raft_id} has already been approved, but not with the operator key in this "
+        "file, which could be a second vote for its provider. Check with `tallystick provider "
+        "list`. If it has no operator, sign its pending proposal with `tallystick proposal sign`, "
+        "or have it ask for one with `tallystick provider request-key`"
+    )
 
 
 def _for_newcomer(providers: Providers, found: JoinFile, membership: Membership) -> JoinFile:
