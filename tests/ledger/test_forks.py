@@ -79,6 +79,15 @@ def test_receipts_alone_conflict_in_a_subtree_or_in_their_order():
     assert forks.find_conflicts([tree_of(longer, leaf=14), tree_of(shorter, leaf=10)])
 
 
+def test_a_smaller_tree_with_a_later_time_proves_a_rollback():
+    before, after = tree_of(log_of(15), leaf=14, at_s=1_000), tree_of(log_of(11, 9), at_s=2_000)
+    (conflict,) = forks.find_conflicts([before, after])
+    decision = Restoration("log", 9, tree_of(log_of(9)).checkpoint.root, 9, 1_500 * 10**9, b"")
+    assert forks.explaining_restore(conflict, [before, after], [decision])
+    assert not forks.find_conflicts([before, replace(after, is_time_agreed=False)])
+    assert not forks.find_conflicts([before, tree_of(log_of(11), at_s=1_000)])
+
+
 def test_a_false_proof_adds_nothing():
     tree = tree_of(log_of(13))
     other = merkle.consistency_proof([each.leaf_hash() for each in log_of(13, 2)], 6)

@@ -12,6 +12,8 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from typing import Final, NoReturn
 
+import grpc
+
 from tallystick.errors import (
     ConfigurationError,
     ConnectionFailed,
@@ -250,7 +252,12 @@ class Proofs(Resource):
             )
         history, within_s = self._connection.members.history, self._connection.within_s(deadline_s)
         request = ledger_pb2.GetCheckpointRequest(size=size, old_size=old_size)
-        answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+        try:
+            answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
+        except ProtocolError as error:
+            if grpc.StatusCode.INVALID_ARGUMENT.name not in error.details:
+                raise
+            raise InvalidArgument(f"Invalid log size: no block ends at {size}.") from error
         note = await self._collect_signatures(_read(answer, history)[0], history, quorum, within_s)
         return ConsistencyProof(old_size, _hashes(answer.consistency), note)
 

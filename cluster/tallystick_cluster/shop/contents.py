@@ -35,7 +35,6 @@ from tallystick_node.peers.identity import (
 )
 
 DATABASE: Final = f"gateway/{SQLITE_FILE}"
-_SETTINGS: Final = "gateway/gateway.toml"
 _REQUIRED: Final = (
     "shop.json",
     CLUSTER_FILE,

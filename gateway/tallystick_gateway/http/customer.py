@@ -109,10 +109,8 @@ class CustomerApi:
             try:
                 proof = await self._client.proofs.consistency(old_size, size or None)
             except InvalidArgument as error:
-                advice = (
-                    "If a receipt names that size, request one proof for each receipt: omit to."
-                )
-                message = f"{error.details} {advice}" if size else error.details
+                cure = "one proof for each receipt: omit to" if size else "from=1 instead"
+                message = f"{error.details} If a receipt names that size, request {cure}."
                 raise invalid_request("to" if size else "from", message) from error
             await _send_file(exchange, "log.consistency", proof.encode())
 

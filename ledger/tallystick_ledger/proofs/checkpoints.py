@@ -194,10 +194,19 @@ def signed_at_s(note: Note, genesis: Genesis, roster: Membership | None = None) 
     This is the time of the last block in the checkpoint. Call `check` first, with the same
     membership.
     """
-    nodes = (roster or Membership.from_genesis(genesis)).members.values()
-    ids = {cosigner_key(genesis, node).key_id for node in nodes}
-    stamps = [line.blob[:_STAMP_BYTES] for line in note.signatures if line.key_id in ids]
-    return max((int.from_bytes(stamp, "big") for stamp in stamps), default=0)
+    membership = roster or Membership.from_genesis(genesis)
+    return max(cosignature_times_s(note, genesis, membership), default=0)
+
+
+def cosignature_times_s(note: Note, genesis: Genesis, membership: Membership) -> set[int]:
+    """Returns the times in the members' cosignatures. Honest nodes all sign the same time.
+
+    Call `check` first, with the same membership.
+    """
+    keys = (cosigner_key(genesis, node) for node in membership.members.values())
+    known = {(key.name, key.key_id) for key in keys}
+    lines = (line for line in note.signatures if (line.name, line.key_id) in known)
+    return {int.from_bytes(line.blob[:_STAMP_BYTES], "big") for line in lines}
 
 
 def merged(notes: Iterable[Note]) -> Note:

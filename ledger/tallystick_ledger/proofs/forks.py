@@ -3,7 +3,7 @@
 The Merkle root of a range of envelopes is the same in every tree that contains the range. A proof
 reveals such roots, and the checkpoint's signatures cover them. Two different roots for one range
 are therefore proof that the nodes have signed two logs. So are two leaves whose order contradicts
-their sequence numbers or times.
+their sequence numbers or times, and a smaller tree whose last block is the later one.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -29,12 +29,14 @@ class SignedTree:
     Attributes:
         checkpoint: The checkpoint.
         signed_at_s: The time of its last block.
+        is_time_agreed: Whether all of its cosignatures have that time.
         roots: The known Merkle roots of ranges.
         leaves: The known leaves, by index.
     """
 
     checkpoint: Checkpoint
     signed_at_s: int
+    is_time_agreed: bool = True
     roots: dict[_Range, bytes] = field(default_factory=dict)
     leaves: dict[int, Leaf] = field(default_factory=dict)
 
@@ -127,6 +129,10 @@ def _differences(one: SignedTree, other: SignedTree) -> Iterator[int]:
         roots = one.root_of(start, end), other.root_of(start, end)
         if all(roots) and roots[0] != roots[1]:
             yield end
+    smaller, larger = sorted((one, other), key=lambda each: each.checkpoint.size)
+    has_shrunk = smaller.signed_at_s > larger.signed_at_s and not larger.extends(smaller)
+    if has_shrunk and one.is_time_agreed and other.is_time_agreed:
+        yield smaller.checkpoint.size
     for pair in product(one.leaves.items(), other.leaves.items()):
         (index, leaf), (later_index, later) = sorted(pair, key=lambda each: each[0])
         is_in_order = (

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
@@ -11,9 +12,12 @@ import pytest
 from tests.client import whole_command
 from tests.gateway.top_up.conftest import USD, Shop
 
+from tallystick import Transfer
 from tallystick_gateway import ApiKeys, Gateway
 from tallystick_gateway.customers.managed import CustomerDetails
 from tallystick_gateway.customers.rules import NewMember
+from tallystick_ledger.proofs.checkpoints import signed_at_s
+from tallystick_ledger.proofs.receipts import SignedReceipt
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -77,6 +81,29 @@ async def test_only_the_main_key_and_leads_read_their_customers_payments(shop: S
         assert (await get(member, "/v1/log/consistency?from=3"))[0] == 200
         for query in ("", "?from=x", "?from=5&to=4", f"?from={10**9}", f"?from=3&to={10**9}"):
             assert (await get(member, f"/v1/log/consistency{query}"))[0] == 400
+
+
+async def test_a_size_inside_a_block_gets_advice(shop: Shop):
+    team, key = await shop.customers.create(CustomerDetails("acme"), shop.client.signer)
+    drafts = [shop.client.draft(shop.issuer) for _ in range(8)]
+    for number, draft in enumerate(drafts, 1):
+        draft.add(Transfer(b"a" * 16, b"b" * 16, number))  # a rejected record is in the log too
+    await asyncio.gather(*(shop.client.submit(each.seal()) for each in drafts))
+    credit = await shop.top_ups.credit("bank", "1", team.id, USD)
+    async with serving(shop) as get:
+        _, receipt = await get(key, f"/v1/payments/{credit.sequence}/receipt")
+        size = SignedReceipt.parse(receipt).leaf_index
+        paths = [f"/v1/log/consistency?from=1&to={size - each}" for each in range(8)]
+        responses = dict([await get(key, path) for path in paths])
+    assert responses.keys() == {200, 400}
+    assert "omit to" in responses[400]
+
+
+async def test_an_unsigned_line_does_not_change_the_time_of_a_checkpoint(shop: Shop):
+    note, genesis = await shop.client.proofs.checkpoint(), shop.client.genesis
+    forged = [replace(x, name="other", blob=b"\x7f" + x.blob[1:]) for x in note.signatures]
+    altered = replace(note, signatures=(*note.signatures, *forged))
+    assert signed_at_s(altered, genesis) == signed_at_s(note, genesis) > 0
 
 
 async def test_a_rewrite_is_a_fork_unless_its_restore_is_given(shop: Shop, tmp_path, monkeypatch):

@@ -12,7 +12,7 @@ from tallystick_ledger.errors import ProofError, SavedTextError
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs import forks
-from tallystick_ledger.proofs.checkpoints import Checkpoint, signed_at_s
+from tallystick_ledger.proofs.checkpoints import Checkpoint, cosignature_times_s
 from tallystick_ledger.proofs.consistency import ConsistencyProof
 from tallystick_ledger.proofs.forks import SignedTree
 from tallystick_ledger.proofs.receipts import SignedReceipt
@@ -83,7 +83,8 @@ def compare_receipts(
 
 def _signed_tree(note: Note, history: History) -> SignedTree:
     checkpoint = Checkpoint.parse(note.text)
-    return SignedTree(checkpoint, signed_at_s(note, history.genesis, history.at(checkpoint.size)))
+    times_s = cosignature_times_s(note, history.genesis, history.at(checkpoint.size))
+    return SignedTree(checkpoint, max(times_s, default=0), is_time_agreed=len(times_s) == 1)
 
 
 def _request_for(*trees: SignedTree) -> str:
