@@ -47,3 +47,11 @@ def test_ollama_is_asked_for_capabilities_and_loads_no_model(vendor):
         "paraphrase:latest": (0, {"input": "1"}, True),
     }
     assert {path for path, _ in vendor.requests} == {"/v1/models", "/api/show"}
+
+
+def test_a_known_model_takes_images_and_a_low_price_gets_a_warning(capsys):
+    with running_vendor(key="", models={"gpt-4o": "completion"}) as server:
+        route = Route(upstream=server.url, max_output=9)
+        routes = models.choose_routes(route, "", "input=3,output=9", None, "USD")
+    assert routes["gpt-4o"].image_tokens > 0
+    assert "list prices: output 9 < 10." in capsys.readouterr().err
