@@ -71,6 +71,24 @@ MAX_ACCOUNT_ATTEMPTS: Final = 8
 # An upstream comes last for this long after it has failed the calls of this many customers.
 UNHEALTHY_S: Final = 30.0
 UNHEALTHY_CUSTOMERS: Final = 2
+# An upstream gets a test call once it has failed a call and served none for this long. A failed
+# test is repeated after the same time, so that a brief error is no problem.
+TEST_AFTER_S: Final = 5.0
+# A call without output for this long counts as failed for that purpose.
+STALLED_CALL_S: Final = 10.0
+# The timeout of a test call, and the pause between tests, which cost the seller a few tokens.
+# Together they stay below a minute.
+TEST_TIMEOUT_S: Final = 30.0
+TEST_PAUSE_S: Final = 20.0
+# A server that does not list its models must have served a call within this time.
+UNLISTED_TEST_S: Final = 900.0
+# How often a worker reads the others' findings, and how long a finding lasts without new evidence.
+FINDINGS_EVERY_S: Final = 3.0
+FINDING_LIFE_S: Final = 7 * 86_400
+# Only a hold shows that the ledger has disk space again, so without calls the problem ends by time.
+LEDGER_FULL_S: Final = 600.0
+# With less free disk space, neither the journal nor SQLite can be relied on to grow.
+MIN_FREE_DISK_BYTES: Final = 1 << 20
 # Prices are compared for this much output if a request sets no cap.
 USUAL_OUTPUT_TOKENS: Final = 500
 # How long a conversation stays with its upstream. Prompt caches last 5 to 10 minutes.
@@ -240,6 +258,8 @@ MAX_RECOUNTED_MESSAGES: Final = 2_000
 # After this many calls of a customer, their cost affects that customer's routing. The ratio needs
 # as many checked calls, so that a provider that loses its only customer is flagged, too.
 RATIO_CALLS: Final = 3
+# So many calls must show that a provider is mostly unchecked, or that a finding is outdated.
+FINDING_CALLS: Final = 10
 RATIO_DECAY: Final = 0.97  # of a customer's earlier calls, with each new one
 RATIO_CUSTOMERS: Final = 4_096  # of one provider and model, at about 700 bytes each
 # Then a provider that has lost all calls gets another chance.
@@ -303,6 +323,9 @@ MAX_IDLE_CONNECTIONS: Final = 1_024
 STOP_MARGIN_S: Final = 5
 # Open files besides connections: ledger, journal, metrics and Python's own.
 OWN_FILES: Final = 256
+# One member's share of a front end's concurrent calls. An upload can take hundreds of calls, and
+# the rest is enough for the colleagues' chats.
+MAX_SLOT_PERCENT: Final = 80
 # Response headers wait this long for the first token. It is also the interval of keep-alives.
 KEEP_ALIVE_S: Final = 15.0
 # The event loop is sampled at this interval, and is overloaded when it keeps lagging this much.
@@ -314,6 +337,9 @@ MAX_LAG_S: Final = 1.0
 CONNECT_S: Final = 10.0
 # uvicorn and llama.cpp close idle connections after 5 s, and a POST on a closed one fails.
 UPSTREAM_IDLE_S: Final = 4.0
+# If a reused connection closes this soon without a response, the server has probably not run the
+# request, so it is sent again.
+STALE_CONNECTION_S: Final = 1.0
 # Timeout of a health check, and how long its result is reused.
 UPSTREAM_CHECK_S: Final = 2.0
 UPSTREAM_CHECK_CACHE_S: Final = 1.0

@@ -33,10 +33,11 @@ _TOO_LARGE_RESPONSE: Final = (
 
 class IdleConnections:
     """The connections that have no running call, oldest first, each with the time at which it
-    became idle.
+    became idle. `spare` returns how many more than `capacity` there may be at present.
     """
 
-    def __init__(self, capacity: int) -> None:
+    def __init__(self, capacity: int, spare: Callable[[], int] = lambda: 0) -> None:
+        self._spare = spare
         self._capacity = capacity
         self._unused: dict[Connection, float] = {}
         self._used: dict[Connection, float] = {}
@@ -63,8 +64,9 @@ class IdleConnections:
             self._schedule_discard()
 
     def add(self, connection: "Connection", *, has_served: bool) -> None:
+        is_new = connection not in self._unused and connection not in self._used
         self.remove(connection)
-        if len(self._unused) + len(self._used) >= self._capacity:
+        while is_new and len(self._unused) + len(self._used) >= self._capacity + self._spare():
             # A flood evicts its own connections, but never the last few, which may be new clients'.
             is_flood = len(self._unused) > self._capacity // 4
             self._close(next(iter(self._unused if is_flood else self._used or self._unused)))

@@ -35,4 +35,6 @@ def named_member(source: str, api: Api, body: Json, headers: Iterable[tuple[byte
         with suppress(Rejected):
             return normalize(name)
     message = f"This API key acts for its team's members. Name one member in {place}."
+    if any(key.lower() == b"x-openwebui-user-jwt" for key, _ in headers):
+        message += " In Open WebUI, unset FORWARD_USER_INFO_HEADER_JWT_SECRET."
     raise invalid_request(None, message, "member_required")

@@ -101,7 +101,11 @@ class Pipeline:
                 caller = await self._authenticator.act_for(caller.key, member)
             plan = self._parser.parse(api, given, headers, caller)
             del given
-            yield plan
+            if caller.front_end and caller.key:
+                with budgets.slots.member_slot(caller.family, caller.key.family):
+                    yield plan
+            else:
+                yield plan
 
     async def _try_upstreams(self, exchange: Exchange, plan: Plan) -> None:
         """Tries upstreams until one serves the call, or no other may be tried."""

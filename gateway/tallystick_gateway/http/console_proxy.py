@@ -44,7 +44,7 @@ class ConsoleProxy:
         settings = settings or Console()
         self._home = f"{urlsplit(settings.url or '').path}{CONSOLE_PATH}/"
         self._proxies = settings.trusted_proxies
-        self._slots = CallSlots(limits.MAX_CONSOLE_REQUESTS, limits.MAX_CONSOLE_REQUESTS_EACH)
+        self.slots = CallSlots(limits.MAX_CONSOLE_REQUESTS, limits.MAX_CONSOLE_REQUESTS_EACH)
         self._session = aiohttp.ClientSession(
             # A POST would fail on a kept connection that the console has just closed.
             connector=aiohttp.UnixConnector(socket_path, force_close=True, limit=0),
@@ -70,7 +70,7 @@ class ConsoleProxy:
             with suppress(Disconnected):
                 # First, so that a client that sends no body takes no slot.
                 body = await exchange.body(limits.MAX_CONSOLE_BODY_BYTES, BODY_TIMEOUT_S)
-                with self._slots.slot(network_of(client)), exchange.keep_open(is_call=False):
+                with self.slots.slot(network_of(client)), exchange.keep_open(is_call=False):
                     async with await self._request(exchange, client, body) as response:
                         await _relay(exchange, response, send)
         except ApiError as error:

@@ -26,11 +26,36 @@ class CallSlots:
         self.in_use = 0
         self._total = total
         self._each = each
-        self._by_caller: Counter[str] = Counter()
+        self._by_caller: Counter[Hashable] = Counter()
 
     @property
     def is_full(self) -> bool:
         return self.in_use >= self._total
+
+    @property
+    def free_count(self) -> int:
+        return self._total - self.in_use
+
+    def lower_total(self, total: int) -> None:
+        """Lowers the total, and each caller's limit so that it leaves room for other callers."""
+        if total < self._total:
+            self._total, self._each = total, min(self._each, _share_of(total))
+
+    @contextmanager
+    def member_slot(self, caller: str, member: str) -> Iterator[None]:
+        """Counts a slot that a front end occupies as one of its member's, too.
+
+        Raises:
+            ApiError: The member has used up its share of the front end's slots.
+        """
+        if self._by_caller[caller, member] >= (limit := _share_of(self._each)):
+            message = f"Too many concurrent requests. The limit for one member is {limit}."
+            raise refusals.rate_limited(message)
+        self._by_caller[caller, member] += 1
+        try:
+            yield
+        finally:
+            self._release((caller, member))
 
     @contextmanager
     def slot(self, caller: str) -> Iterator[None]:
@@ -49,9 +74,16 @@ class CallSlots:
             yield
         finally:
             self.in_use -= 1
-            self._by_caller[caller] -= 1
-            if not self._by_caller[caller]:
-                del self._by_caller[caller]
+            self._release(caller)
+
+    def _release(self, caller: Hashable) -> None:
+        self._by_caller[caller] -= 1
+        if not self._by_caller[caller]:
+            del self._by_caller[caller]
+
+
+def _share_of(slots: int) -> int:
+    return max(1, slots * limits.MAX_SLOT_PERCENT // 100)
 
 
 class RateLimit:

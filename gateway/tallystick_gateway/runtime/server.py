@@ -35,6 +35,7 @@ from tallystick_gateway.http.admin_routes import PREFIX
 from tallystick_gateway.http.app import GatewayApp
 from tallystick_gateway.http.console_proxy import ConsoleProxy
 from tallystick_gateway.http.routes import split_admin
+from tallystick_gateway.isolation.fairness import CallSlots
 from tallystick_gateway.runtime.components import open_components
 from tallystick_gateway.runtime.supervisor import (
     ADMIN_ADVICE,
@@ -114,7 +115,7 @@ class Gateway:
                 routes, own = split_admin(routes)
                 self._start_admin(stack, settings.admin_listen, GatewayApp(own, (), parts.metrics))
             application = GatewayApp(routes, settings.cors_origins, parts.metrics)
-            idle = IdleConnections(_idle_capacity(self.settings))
+            idle = _share_open_files(settings, parts.budgets.slots, proxy)
             background.start(stack, idle.expire)
             server = _HttpServer(self.settings, application, idle, pipeline.abort_calls)
             origin = server.start(worker.socket, settings.listen, "The gateway", LISTEN_ADVICE)
@@ -224,14 +225,33 @@ def raise_open_file_limit(count: int) -> int:
     return max(soft, wanted)
 
 
-def _idle_capacity(settings: Settings) -> int:
-    """Returns how many idle connections the open file limit allows, after reserving two file
-    descriptors per call.
+def _share_open_files(
+    settings: Settings, calls: CallSlots, console: ConsoleProxy | None
+) -> IdleConnections:
+    """Fits concurrent requests, which take two file descriptors each, to the open-file limit.
+
+    Returns:
+        The idle connections, which get the rest.
     """
-    forwarded = limits.MAX_CONSOLE_REQUESTS if settings.console else 0
-    for_calls = 2 * (settings.max_calls + forwarded) + limits.OWN_FILES
-    allowed = raise_open_file_limit(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
-    return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
+    wanted = settings.max_calls + (limits.MAX_CONSOLE_REQUESTS if console else 0)
+    needed = 2 * wanted + limits.OWN_FILES + limits.MAX_IDLE_CONNECTIONS
+    allowed = raise_open_file_limit(needed + limits.MAX_IDLE_CONNECTIONS)
+    idle = min(limits.MAX_IDLE_CONNECTIONS, allowed // 4)
+    possible = (allowed - idle - min(limits.OWN_FILES, allowed // 4)) // 2
+    if possible < wanted:
+        max_calls = max(1, settings.max_calls * possible // wanted)
+        calls.lower_total(max_calls)
+        if console:
+            console.slots.lower_total(max(1, possible - max_calls))
+        _LOG.warning(
+            "The limit of %d open files allows only %d concurrent calls. Raise it to %d.",
+            allowed,
+            max_calls,
+            needed,
+        )
+    # With the files of free slots, a burst of clients gets status 429 instead of resets.
+    missing = limits.MAX_IDLE_CONNECTIONS - idle
+    return IdleConnections(idle, lambda: min(missing, 2 * calls.free_count))
 
 
 class _HttpServer(uvicorn.Server):

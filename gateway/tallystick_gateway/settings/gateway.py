@@ -52,7 +52,7 @@ class Settings(Section):
         max_x402_body_bytes: The largest request without an API key.
         max_buffered_bytes: A worker's memory for requests and responses. At least 16 times
             `max_body_bytes` is used.
-        max_calls: The most concurrent calls. Further calls get 429.
+        max_calls: The most concurrent calls, if the open-file limit allows. Further calls get 429.
         max_calls_each: The most concurrent calls of one API key.
         max_abandoned: How many calls one API key may abandon per minute before it gets 429. A call
             is abandoned if its client disconnects before any output, or leaves output unpaid. Raise

@@ -167,6 +167,20 @@ async def test_stream_stops_when_hold_renewal_fails(
             _ = [part async for part in stream]
 
 
+@pytest.mark.thorough
+async def test_no_more_calls_are_admitted_than_open_files_allow(place, monkeypatch, caplog):
+    monkeypatch.setattr("tallystick_gateway.runtime.server.raise_open_file_limit", lambda _: 12)
+    place.model.stops_at = 0
+    async with Gateway(place.settings()) as gateway:
+        assert "allows only 3 concurrent calls" in caplog.text
+        calls = [asyncio.create_task(place.chat(gateway)) for _ in range(2)]
+        await until(lambda: len(place.model.asked) == 2)
+        place.model.stops_at = None
+        assert "The limit is 2" in (await place.chat(gateway)).text  # one is left for other keys
+        place.model.goes_on.set()
+        assert [each.status for each in await asyncio.gather(*calls)] == [200, 200]
+
+
 def test_open_file_limit_is_raised_for_concurrent_calls() -> None:
     """Most systems default to 1,024 open files, half of what 1,000 calls need."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -10,6 +10,7 @@ from tests.gateway.litellm_stand_in import (
     hook,  # noqa: F401 - a fixture
     running,
 )
+from tests.gateway.waiting import until
 
 from tallystick import Reserve
 from tallystick_gateway import Gateway, Restrictions
@@ -65,6 +66,20 @@ async def test_the_members_budget_and_the_teams_limit_apply(seller, team):
         while (error := await first_refusal(seller, gateway, ANN))[0] == 402:
             pass  # until the worker has polled the database
         assert error == (403, "unknown_member")
+
+
+async def test_one_member_cannot_take_all_of_the_front_ends_slots(seller):
+    place, settings = seller.place, seller.settings.model_copy(update={"max_calls_each": 2})
+    place.model.stops_at = 0
+    async with Gateway(settings) as gateway:
+        upload = asyncio.create_task(place.chat(gateway, user=BEN, max_tokens=1))
+        await until(lambda: place.model.asked)
+        place.model.stops_at = None
+        assert "for one member is 1" in (await place.chat(gateway, user=BEN, max_tokens=1)).text
+        assert (await place.chat(gateway, user=ANN, max_tokens=1)).status == 200
+        place.model.goes_on.set()
+        assert (await upload).status == 200
+        assert (await place.chat(gateway, user=BEN, max_tokens=1)).status == 200
 
 
 async def test_only_a_member_of_the_team_can_be_named(seller):
