@@ -89,7 +89,7 @@ services:
         - CMD
         - python
         - -c
-        - import urllib.request as r; r.urlopen("http://127.0.0.1:8080/ready", timeout=5)
+        - import urllib.request as r; r.urlopen("http://127.0.0.1:8080/ready/gateway", timeout=5)
       start_period: 5m
     restart: unless-stopped
     # The gateway ends its calls after `stop_after_s`, which can be up to an hour.

@@ -97,5 +97,6 @@ jobs:
           } > "$RUNNER_TEMP/manual.sh"
           bash -eux "$RUNNER_TEMP/manual.sh"
           docker compose up --detach --wait
+          curl --fail --insecure --retry 10 --retry-all-errors https://localhost/ready/gateway
       - if: ${{ failure() }}
         run: docker compose logs

@@ -30,6 +30,7 @@ from types import MappingProxyType
 from typing import Final
 
 from tallystick import ConfigurationError, TallystickError
+from tallystick_gateway.server_faults import ServerFault
 
 __all__ = [
     "ApiError",
@@ -253,10 +254,13 @@ class UpstreamError(ApiError):
     """The model server refused or failed a call. `is_refusal` if its own status was 4xx.
 
     `is_denial` if the seller's account at the vendor is at fault, and `needs_other_account` if the
-    request has content that another account has encrypted or signed.
+    request has content that another account has encrypted or signed. `server_status` is the
+    server's own status, or 0. `fault` is the cause, provided that the request was valid.
     """
 
     is_refusal = is_denial = needs_other_account = False
+    server_status = 0
+    fault = ServerFault.BAD_RESPONSE
 
     @property
     def is_about_request(self) -> bool:

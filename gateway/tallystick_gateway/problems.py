@@ -12,7 +12,16 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-_CHANGING_VALUES: Final = {"amount", "count", "left", "needed", "percent", "ratio", "reason"}
+_CHANGING_VALUES: Final = {
+    "amount",
+    "count",
+    "form",
+    "left",
+    "needed",
+    "percent",
+    "ratio",
+    "reason",
+}
 
 
 def translatable(message: str) -> str:
@@ -69,6 +78,98 @@ class ProblemKind(Enum):
     SERVER_DOWN = Wording(
         "The server %(url)s of %(provider)s does not respond. It serves %(models)s.",
         "Have the server started, or pause its models or its provider.",
+    )
+    SERVER_TLS = Wording(
+        "TLS fails with the server %(url)s, which serves %(models)s.",
+        "Have its certificate renewed, or correct its address. For a private CA, restart the "
+        "gateway with `SSL_CERT_FILE` set to the CA's certificate.",
+        page="/servers",
+    )
+    SERVER_HANGS = Wording(
+        "The server %(url)s does not answer calls to %(models)s in time.",
+        "Restart the server, or add capacity if it is overloaded. Until then, pause these models.",
+        page="/own-prices",
+    )
+    SERVER_REJECTS_KEY = Wording(
+        "The server %(url)s rejects the API key, so calls to %(models)s fail.",
+        "Get a valid key, and enter it on the server's page in the console. If the route has a "
+        "`secret_variable`, you can instead set that variable and restart the gateway.",
+        page="/servers",
+    )
+    SERVER_OUT_OF_CREDIT = Wording(
+        "The account at %(url)s is out of credit or quota, so calls to %(models)s fail.",
+        "Add credit at the vendor, or raise the account's spending limit there.",
+    )
+    SERVER_DENIES_ACCESS = Wording(
+        "The server %(url)s denies access to %(models)s.",
+        "Check at the vendor that the account is active, and that its key may use these models "
+        "from this region and IP address.",
+        page="/servers",
+    )
+    SERVER_BUSY = Wording(
+        "The server %(url)s refuses all calls to %(models)s, because of a rate limit or overload.",
+        "Raise your rate limits and daily quota at the vendor, or wait until the server has "
+        "capacity again.",
+    )
+    SERVER_LACKS_MODEL = Wording(
+        "The server %(url)s does not have %(models)s.",
+        "Load the model on the server, or correct the server's address. If the vendor has retired "
+        "the model, remove it.",
+        page="/own-prices",
+    )
+    SERVER_REFUSES = Wording(
+        "The server %(url)s refuses even the simplest calls to %(models)s.",
+        "A test call in the console shows the server's reason. Fix that, or pause these models.",
+        page="/own-prices",
+    )
+    SERVER_FAILS = Wording(
+        "The server %(url)s fails calls to %(models)s with an error of its own.",
+        "Check the server's log and restart it, or check the vendor's status page. Until then, "
+        "pause these models.",
+        page="/own-prices",
+    )
+    SERVER_BAD_RESPONSES = Wording(
+        "The server %(url)s sends invalid or incomplete responses for %(models)s.",
+        "Check that the address is the API's final base URL. Then restart the server, and any "
+        "proxy in front of it.",
+        page="/servers",
+    )
+    PROVIDER_FAILS = Wording(
+        "The provider %(provider)s fails its calls. %(state)s",
+        "Pause the provider until it has fixed its server:",
+        "tallystick gateway pause-provider %(provider)s",
+        page="/providers",
+    )
+    LEDGER_FULL = Wording(
+        "The ledger's nodes are out of disk space, so calls are refused.",
+        "Free disk space on the nodes. This notice ends with the next paid calls, or after ten "
+        "minutes.",
+    )
+    JOURNAL_FULL = Wording(
+        "The disk of %(directory)s is full or failing, so calls are refused.",
+        "Free space on that disk, or repair it.",
+    )
+    DATABASE_READ_ONLY = Wording(
+        "The database is read-only, so changes and some calls are refused.",
+        "Make PostgreSQL writable again, or point the gateway at its primary server.",
+    )
+    ACCOUNT_FROZEN = Wording(
+        "The account of %(provider)s is frozen or suspended, so it cannot be paid for calls.",
+        "An operator lifts a suspension with `tallystick account resume`. Otherwise, have the "
+        "account's owner run:",
+        "tallystick account unfreeze %(account)s -k %(owner)s",
+    )
+    PROVIDER_SUSPENDED = Wording(
+        "The provider %(provider)s gets no calls, because it owes commission.",
+        "Ask the provider to add funds to its account, and to run:",
+        "tallystick gateway renew %(provider)s.provider.json",
+        page="/providers",
+    )
+    NO_PRICE = Wording(
+        "No rate card in effect prices the model %(model)s, so its calls are refused.",
+        "Set `prices` on its route in gateway.toml, or have its provider publish a rate card with "
+        "`tallystick card publish`.",
+        page="/own-prices",
     )
     GATEWAY_KEY_REVOKED = Wording(
         "The gateway's key %(file)s was revoked.",
@@ -251,6 +352,15 @@ class ProblemKind(Enum):
         "tallystick gateway pause-provider %(provider)s",
         page="/providers",
     )
+    UNCHECKED_OUTPUT = Wording(
+        "Since %(time)s UTC, most of what %(provider)s earns for %(model)s is unchecked, because "
+        "the hub cannot recount its output, such as repeated characters or short tool calls.",
+        "Its counts may be correct. Look at some of its responses, and if they are padded, pause "
+        "the provider:",
+        "tallystick gateway pause-provider %(provider)s",
+        page="/providers",
+        is_dismissible=True,
+    )
     PROVIDER_REMOVED = Wording(
         "The provider %(provider)s was removed on %(time)s UTC: it %(reason)s.",
         "If you want it back, have it join again, and accept its new file.",
@@ -309,6 +419,12 @@ class ProblemKind(Enum):
         "Ask its sponsor to run:",
         "tallystick grant renew %(grant)s",
     )
+
+    @property
+    def stops_calls(self) -> bool:
+        kinds = [*ProblemKind]
+        is_urgent = kinds.index(self) <= kinds.index(ProblemKind.ROUTE_DISABLED)
+        return is_urgent or self is ProblemKind.PRICES_NOT_ACCEPTED
 
     def of(self, **values: object) -> "Problem":
         return Problem(self, {name: str(value) for name, value in values.items()})

@@ -20,6 +20,11 @@ from tallystick_gateway.hub.joining import publish_fee_card
 TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
 SHOP, ACME = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
 MONEY = 10**9
+# For tests that compare each charge with a server's log, in which a test call could come any time.
+_WITHOUT_TEST_CALLS = (
+    "from tallystick_gateway import limits; limits.TEST_AFTER_S = 1e9; "
+    "from tallystick.cli import main; main()"
+)
 
 
 @contextmanager
@@ -85,9 +90,12 @@ def sell(home: Path, upstream: str, name: str = "gateway") -> str:
 
 
 @contextmanager
-def gateway(home: Path, name: str = "gateway") -> Iterator[tuple[subprocess.Popen[str], str]]:
+def gateway(
+    home: Path, name: str = "gateway", *, makes_test_calls: bool = True
+) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Starts a gateway and yields its process and URL."""
-    command = [TALLYSTICK, "gateway", "run", "--dir", name]
+    program = [TALLYSTICK] if makes_test_calls else [sys.executable, "-c", _WITHOUT_TEST_CALLS]
+    command = [*program, "gateway", "run", "--dir", name]
     process = subprocess.Popen(command, cwd=home, stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None

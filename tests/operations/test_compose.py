@@ -105,11 +105,12 @@ async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
         network = stack.enter_context(Network(tmp_path))
         compose = Compose(network, repository_root, tmp_path / "deploy", **VARIABLES)
         stack.enter_context(network.inside(ROUTER))
-        model = await stack.enter_async_context(model_server())
+        # As in the workflow's `containers` job, all services get healthy without a model server.
         output = await asyncio.to_thread(follow_manual, compose, page)
+        model = await stack.enter_async_context(model_server())
         (api_key,) = re.findall(r"sk-tally-\S+", output)
         (in_volume,) = re.findall(r"proxy:/data/(\S+)", page)
-        await until_async(lambda: network.get("https://localhost/health"), "the proxy")
+        await until_async(lambda: network.get("https://localhost/ready/gateway"), "the proxy")
         authority = compose.directory / "certificates" / in_volume
         events = await streamed_call(model, api_key, authority)
         assert events[-1]["tallystick"]["cost"] == "0.00000405 USD"  # 7 input, 5 output tokens

@@ -69,5 +69,5 @@ def open_shop(home: Path, **upstreams: str) -> Iterator[Shop]:
             file = directory / "gateway.toml"
             file.write_text(f"max_abandoned = 100\n{file.read_text()}")
             api_key = issue_api_key(client, directory, "acme", "acme.usd", owner=buyer)
-            with processes.gateway(home) as (_, url):
+            with processes.gateway(home, makes_test_calls=False) as (_, url):
                 yield Shop(url, api_key, customer)

@@ -59,7 +59,10 @@ def test_fallback_provider_is_paid_for_its_reported_usage(llama, tmp_path):
         lab = join(client, directory, hub, "lab", llama.url, PRICES)
         api_key = issue_api_key(client, directory, "acme", "acme.usd", owner=buyer)
 
-        with processes.gateway(home) as (_, url), Client.from_profile(home, key=buyer) as customer:
+        with (
+            processes.gateway(home, makes_test_calls=False) as (_, url),
+            Client.from_profile(home, key=buyer) as customer,
+        ):
             body = calls.text_request(calls.CHAT, calls.COUNTING, 6, stream=True)
             response = calls.post(url, calls.CHAT, body, api_key)
             assert response.status_code == 200, response.text
@@ -93,7 +96,10 @@ def recounting_hub(home, labs, recount, **settings):
         for name, (url, prices) in labs.items():
             join(client, home / "gateway", hub, name, url, prices)
         api_key = issue_api_key(client, home / "gateway", "acme", "acme.usd", owner=buyer)
-        with processes.gateway(home) as (_, url), Client.from_profile(home, key=buyer) as customer:
+        with (
+            processes.gateway(home, makes_test_calls=False) as (_, url),
+            Client.from_profile(home, key=buyer) as customer,
+        ):
             yield Shop(url, api_key, customer)
 
 

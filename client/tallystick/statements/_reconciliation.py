@@ -30,6 +30,9 @@ _PLAIN: Final = {Group.INPUT_TOKENS: Meter.INPUT, Group.OUTPUT_TOKENS: Meter.OUT
 _MAX_CLOCK_SKEW_NS: Final = 300 * 10**9  # between the log and the ledger
 _MAX_PENDING_NS: Final = 3_600 * 10**9  # a hub captures within seconds of a response
 _MAX_COUNTING_REQUESTS: Final = 8  # of one hold, to tokenize its prompt and its output
+_TEST_ID: Final = "health-check"
+_TEST_TOKENS: Final = {Group.INPUT_TOKENS: 256, Group.OUTPUT_TOKENS: 16}  # with a chat template
+_SPARE_TESTS: Final = 100  # for outages, during which the log gets no calls
 _MAX_UNDELIVERED_EVENTS: Final = 512  # what a fast server sends while a hub waits for its usage
 _STOPS_PER_LATE_STOP: Final = 20  # a late stop needs a stream that ends within one round trip
 _REUSED: Final = "logged long after its hold was paid: a reused ID, or the wrong --zone"
@@ -170,7 +173,7 @@ def reconcile_calls(
     context, paid = evidence.context, _paid_calls(evidence)
     by_hold: dict[bytes, list[Request]] = defaultdict(list)
     calls = []
-    for request in log:
+    for request in _with_free_tests(log):
         if request.hold in context.holds or request.hold in paid:
             by_hold[request.hold].append(request)
         elif request.time_ns is None or request.time_ns in period:
@@ -188,6 +191,21 @@ def reconcile_calls(
     _accept_late_stops(calls, waits_for_usage=waits_for_usage)
     order = list(Status)
     return sorted(calls, key=lambda call: order.index(call.status))
+
+
+def _with_free_tests(log: Sequence[Request]) -> list[Request]:
+    """Marks a hub's short test calls as free. Most follow a call, which bounds their number."""
+    tests = [index for index, each in enumerate(log) if each.is_owed and _is_short_test(each)]
+    free = {*tests[: _SPARE_TESTS + sum(bool(each.hold) for each in log)]}
+    return [replace(x, is_owed=False) if index in free else x for index, x in enumerate(log)]
+
+
+def _is_short_test(request: Request) -> bool:
+    if request.hold or _TEST_ID not in request.request_id:
+        return False
+    if request.usage is None:
+        return not request.events
+    return all(tokens(request.usage, group) <= limit for group, limit in _TEST_TOKENS.items())
 
 
 def _time_ns(request: Request, hold: Hold) -> int:

@@ -28,8 +28,8 @@ def servers_page(console: ConsoleContext, visit: PageRequest) -> Response:
         known = servers.list_servers(console.database, saved_settings(console.settings.directory))
     if server := known.get(visit.field("server") or visit.query("server")):
         return _server_page(console, visit, server)
-    is_up = {each.url: each.is_up for each in read_upstreams(console.database)}
-    return visit.render("servers", servers=known.values(), is_up=is_up)
+    statuses = {each.url: each for each in read_upstreams(console.database)}
+    return visit.render("servers", servers=known.values(), statuses=statuses)
 
 
 def _server_page(console: ConsoleContext, visit: PageRequest, server: servers.Server) -> Response:

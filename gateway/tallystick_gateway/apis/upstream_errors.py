@@ -11,6 +11,7 @@ from typing import Final
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.server_faults import ServerFault
 from tallystick_gateway.settings import Route
 
 CONTEXT_LENGTH: Final = "context_length_exceeded"
@@ -39,6 +40,23 @@ _ACCOUNT_MESSAGE: Final = re.compile(
     r"|(invalid|incorrect) (x-)?api.key|api key (is )?(not valid|not found|invalid|expired)"
     r"|location is not supported|unsupported countr|have access to (the |this )?model"
     r"|余额不足|额度不足|欠费",
+    re.IGNORECASE,
+)
+# With status 429, only these mean an empty account. Rate limits also mention quotas and billing.
+_EMPTY_ACCOUNT: Final = re.compile(
+    r"insufficient (account )?(balance|credit|fund)|credit balance|balance is insufficient"
+    r"|all available credits|credits are depleted|余额不足|额度不足|欠费",
+    re.IGNORECASE,
+)
+_ABOUT_CREDIT: Final = re.compile(
+    r"credit|balance|billing|quota|fund|budget|payment|arrearage|overdue|good standing"
+    r"|(usage|spend|spending|key) limit|余额|额度|欠费",
+    re.IGNORECASE,
+)
+_ABOUT_KEY: Final = re.compile(r"api.?key", re.IGNORECASE)
+_NO_MODEL: Final = re.compile(
+    r"model.{0,100}(not.found|not exist|decommissioned|deprecated|retired)"
+    r"|(invalid|unknown|not a valid).model|模型不存在",
     re.IGNORECASE,
 )
 _ENCRYPTED: Final = re.compile(r"invalid_encrypted_content|encrypted.content.{0,200}could not be")
@@ -77,7 +95,28 @@ def upstream_error(
     status = status or _status_of(error, *(_name(route, error.get(x)) for x in ("code", "type")))
     converted = _convert(route, model, body, status, retry_after)
     converted.is_refusal = 400 <= status < 500
+    text = str(error)[: limits.MAX_ERROR_BYTES]
+    converted.server_status = status
+    converted.fault = _account_fault(status, text) if converted.is_denial else _fault(status, text)
     return converted
+
+
+def _account_fault(status: int, text: str) -> ServerFault:
+    if status == 402 or _ABOUT_CREDIT.search(text):
+        return ServerFault.CREDIT
+    if status == 404:
+        return ServerFault.NO_MODEL
+    return ServerFault.KEY if status == 401 or _ABOUT_KEY.search(text) else ServerFault.ACCESS
+
+
+def _fault(status: int, text: str) -> ServerFault:
+    if status in {404, 405, 410, 501} or _NO_MODEL.search(text):
+        return ServerFault.NO_MODEL
+    if status in {429, 529}:
+        return ServerFault.BUSY
+    if 0 < status < 400:
+        return ServerFault.BAD_RESPONSE
+    return ServerFault.REFUSED if 400 <= status < 500 and status != 408 else ServerFault.FAILED
 
 
 def _convert(route: Route, model: str, body: Json, status: int, retry_after: str) -> UpstreamError:
@@ -125,6 +164,7 @@ def _account_error(status: int, names: str, message: str) -> UpstreamError | Non
     elif (
         status in _ABOUT_PROVIDER
         or _ACCOUNT_CODE.search(names)
+        or _EMPTY_ACCOUNT.search(message)
         or (status not in _BUSY and "rate_limit" in names)
         or (status not in _BUSY and _ACCOUNT_MESSAGE.search(message))
     ):

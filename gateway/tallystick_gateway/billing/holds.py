@@ -149,6 +149,7 @@ class Holds:
     def _track(
         self, hold: HoldId, parties: tuple[Payer, Payee], pricing: Pricing, at_ns: int, amount: int
     ) -> Hold:
+        self.health.note_hold()
         services = self._client, self.journal, self.settlement
         self._active[hold] = Hold(
             *services, hold, parties, pricing, at_ns, amount, self._active.pop

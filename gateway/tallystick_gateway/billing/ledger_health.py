@@ -50,6 +50,15 @@ class LedgerHealth:
         self._throttled: dict[bytes, float] = {}  # until when, by principal or public key
         self._quorum_check: asyncio.Task[bool] | None = None
         self._quorum_valid_until_s = 0.0
+        self._full_until_s = -inf
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the ledger has recently lacked disk space, and has accepted no hold since."""
+        return asyncio.get_running_loop().time() < self._full_until_s
+
+    def note_hold(self) -> None:
+        self._full_until_s = -inf
 
     @property
     def is_unreachable(self) -> bool:
@@ -99,6 +108,8 @@ class LedgerHealth:
         Raises:
             Throttled: The error is about that customer's own quota.
         """
+        if isinstance(error, StorageFull):
+            self._full_until_s = asyncio.get_running_loop().time() + limits.LEDGER_FULL_S
         is_quota = isinstance(error, Overloaded) and not isinstance(error, StorageFull)
         if isinstance(error, Overloaded) and is_quota and customer is not None:
             if len(self._throttled) >= limits.MAX_CACHE_ENTRIES:

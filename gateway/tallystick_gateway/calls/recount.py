@@ -20,7 +20,12 @@ from tallystick_gateway.apis.usage_tracker import UsageTracker
 from tallystick_gateway.billing.hold import Hold, NoHold
 from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.routing.count_ratio import CallCost, CountRatio
-from tallystick_gateway.upstreams.token_bounds import Bound, output_bound, prompt_bound
+from tallystick_gateway.upstreams.token_bounds import (
+    Bound,
+    allows_output_check,
+    output_bound,
+    prompt_bound,
+)
 from tallystick_gateway.upstreams.tokenizer import Tokenizer
 
 
@@ -46,16 +51,23 @@ class Recount:
 
     async def check(self, used: RecordedUsage, hold: Hold | NoHold) -> RecordedUsage:
         """Records how the usage compares with the hub's bounds, and returns what to charge."""
-        fair, checked = used.usage, set[Group]()
+        fair, checked, obscured = used.usage, set[Group](), set[Group]()
         if self.tokenizer is not None and isinstance(self.tracker, BoundedTracker):
             async with self.turn:
                 fair, checked = await asyncio.to_thread(
                     self._judge, dict(used.usage), self.tracker, self.tokenizer
                 )
+            if allows_output_check(self.request, self.tracker):
+                obscured = {Group.OUTPUT_TOKENS} - checked
         try:
             reported = hold.cost(used.usage)
             excess = 0 if fair == used.usage else max(0, reported - hold.cost(fair))
-            cost = CallCost(reported, _cost_of_groups(used.usage, checked, hold), excess)
+            cost = CallCost(
+                reported,
+                _cost_of_groups(used.usage, checked, hold),
+                excess,
+                _cost_of_groups(used.usage, obscured, hold),
+            )
         except TallystickError:  # a rate card with a gap; the charge reports it
             return used
         is_lowered = excess > 0 and self.request.route.recount == "charge"

@@ -43,6 +43,7 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.isolation.fairness import LoopMonitor
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.routing.conversations import Conversations
+from tallystick_gateway.routing.health import CallForm
 from tallystick_gateway.routing.plan import Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
 from tallystick_gateway.upstreams.body import UpstreamBody
@@ -106,6 +107,8 @@ class Relay:
         self._tracker = call.tracker
         self._reader = call.request.api.reader(call.request, call.tracker)
         self._attempt = Attempt()
+        self._form = CallForm(call.request.api.path, call.request.streams_upstream)
+        self._has_stalled = False
         self._body: UpstreamBody | None = None
         self._on_abandoned: Callable[[], None] | None = on_abandoned  # until it is called
         self._preamble = bytearray()  # events before the first token
@@ -125,6 +128,12 @@ class Relay:
     @property
     def _has_left(self) -> bool:
         return self._client is _ClientState.DISCONNECTED
+
+    @property
+    def _is_empty(self) -> bool:
+        tracker = self._tracker
+        has_signs = tracker.has_output or tracker.prompt or tracker.output_tokens
+        return self._request.api.generates and not has_signs
 
     @property
     def failure(self) -> ApiError | None:
@@ -195,13 +204,11 @@ class Relay:
         except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
             log_bug(error)
             self._error, ending = refusals.internal_error(), Ending.UNRECORDED
-        tracker = self._tracker
-        has_signs = tracker.has_output or tracker.prompt or tracker.output_tokens
         return Outcome(
             ending,
             was_sent=self._attempt.was_sent,
             has_delivered=self._progress is _AttemptState.DELIVERING,
-            is_empty=self._request.api.generates and not has_signs,
+            is_empty=self._is_empty,
             has_read_on=self.stopped is not None,
             is_json=self._body is not None and self._body.is_json,
             cut_at_tokens=self._cut_at_tokens,
@@ -251,14 +258,32 @@ class Relay:
         if self._plan.conversation:
             self._context.conversations.note(self._plan.conversation, self._upstream.id)
 
+    def _request_test_unless_served(self) -> None:
+        """Leaves it to a test call whether the upstream or this request is at fault."""
+        health, error = self._upstream.health, self._error
+        is_silent = (
+            not self._tracker.has_output or self._loop.time() > self._read_at + limits.DRAIN_S
+        )
+        is_served = self._reader.is_complete and not self._is_empty
+        if is_served or self._tracker.has_output:
+            health.supported.add(self._form)
+        if is_served:
+            health.succeeded()
+        elif isinstance(error, UpstreamError):
+            # OpenRouter refuses only the calls whose cap its remaining credit does not cover.
+            cap = self._request.cap if error.server_status == 402 else 0
+            health.suspect(self._form._replace(cap=cap))
+        elif error is None and self._attempt.was_sent and is_silent:
+            health.suspect(self._form)  # the response was empty, or the client gave up waiting
+
     def _update_upstream_health(self) -> None:
-        """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway says
-        nothing about it.
+        """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway does
+        not count against it.
         """
+        self._request_test_unless_served()
         health, error, outcome = self._upstream.health, self._error, ""
         if self._reader.is_complete:
             outcome = "served"
-            health.succeeded()
             if self._progress < _AttemptState.GENERATING:  # as with embeddings
                 health.measured(self._loop.time() - self._started_at)
         elif isinstance(error, UpstreamError) and not self._has_left:
@@ -364,7 +389,9 @@ class Relay:
             raise
         await self._deliver(b"".join(ready))
         if reader.pings - pings < len(events):
-            self._read_at = self._loop.time()
+            self._read_at, self._has_stalled = self._loop.time(), False
+            if self._read_at > self._started_at + limits.STALLED_CALL_S:
+                self._upstream.health.note_output()
 
     async def _deliver(self, events: bytes) -> None:
         if self._progress < _AttemptState.GENERATING and self._tracker.has_output:
@@ -485,6 +512,11 @@ class Relay:
             if now >= due[-1]:
                 message = f"The model server sent no token for {timeout_s:g} s."
                 self.abort(UpstreamError(504, "upstream_timeout", message))
+        if not self._has_stalled and not self._reader.is_complete:
+            due.append(self._read_at + limits.STALLED_CALL_S)
+            if now >= due[-1]:
+                self._has_stalled = True
+                self._upstream.health.suspect(self._form)
         if self._request.is_stream and not self._has_left:
             if now >= self.written_at + limits.KEEP_ALIVE_S:
                 self.written_at = now

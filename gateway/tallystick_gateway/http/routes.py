@@ -57,6 +57,7 @@ def route_table(
         HttpRoute(_GET, "/v1/log/restores", customer.restores),
         HttpRoute(_READ, "/health", status.health),
         HttpRoute(_READ, "/ready", status.ready),
+        HttpRoute(_READ, "/ready/gateway", status.gateway_ready),
         HttpRoute(_READ, openapi.PATH, openapi.serve),
         *_admin_routes(admin),
     ]

@@ -1,4 +1,4 @@
-"""`/health` and `/ready`. Both are public, so their bodies name no model or server."""
+"""`/health`, `/ready` and `/ready/gateway`. They are public, so they name no model or server."""
 
 import asyncio
 import logging
@@ -9,9 +9,8 @@ from tallystick_gateway.asgi.exchange import Exchange
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.ledger_health import LedgerHealth
 from tallystick_gateway.isolation.budgets import WorkerBudgets
-from tallystick_gateway.routing.catalog import Catalog
+from tallystick_gateway.monitoring.server_checks import ServerChecks
 from tallystick_gateway.store.async_database import AsyncDatabase
-from tallystick_gateway.upstreams.client import Upstreams
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 
@@ -19,15 +18,13 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 class StatusApi:
     def __init__(
         self,
-        catalog: Catalog,
-        upstreams: Upstreams,
+        servers: ServerChecks,
         ledger: LedgerHealth,
         journal: Journal,
         database: AsyncDatabase,
         budgets: WorkerBudgets,
     ) -> None:
-        self._catalog = catalog
-        self._upstreams = upstreams
+        self._servers = servers
         self._ledger = ledger
         self._journal = journal
         self._database = database
@@ -35,25 +32,35 @@ class StatusApi:
         self._latest: dict[str, Json] = {}  # by path
 
     async def health(self, exchange: Exchange) -> None:
-        await self._send(exchange, await self._check())
+        servers = await self._check_servers()
+        load = "overloaded" if self._budgets.is_overloaded else "ok"
+        await self._send(exchange, self._own_state() | {"load": load, "upstreams": servers})
 
     async def ready(self, exchange: Exchange) -> None:
+        body, servers = await asyncio.gather(self._check_readiness(), self._check_servers())
+        await self._send(exchange, body | {"upstreams": servers})
+
+    async def gateway_ready(self, exchange: Exchange) -> None:
+        """Ignores the model servers: replicas share them, so all would leave a balancer at once."""
+        await self._send(exchange, await self._check_readiness())
+
+    async def _check_readiness(self) -> Json:
         """Unlike `health`, this asks the ledger, so it notices an outage without any calls. It
         ignores overload, because taking a busy gateway out of rotation would overload the others.
         """
-        has_quorum, body = await asyncio.gather(self._ledger.has_quorum(), self._check())
-        del body["load"]
-        await self._send(exchange, body if has_quorum else body | {"ledger": "away"})
+        has_quorum = await self._ledger.has_quorum()
+        return self._own_state() | ({} if has_quorum else {"ledger": "away"})
 
-    async def _check(self) -> Json:
-        servers = await self._upstreams.check(each.route for each in self._catalog.upstreams)
-        down = sum(not server.is_up for server in servers.values())
+    async def _check_servers(self) -> str:
+        servers = await self._servers.probe()
+        down = sum(not is_up for is_up in servers.values())
+        return "down" if 0 < down == len(servers) else "degraded" if down else "ok"
+
+    def _own_state(self) -> Json:
         return {
             "ledger": "away" if self._ledger.is_unreachable else "ok",
             "journal": "ok" if self._journal.is_writable() else "full",
             "database": self._database_state(),
-            "load": "overloaded" if self._budgets.is_overloaded else "ok",
-            "upstreams": "down" if 0 < down == len(servers) else "degraded" if down else "ok",
         }
 
     def _database_state(self) -> str:

@@ -1,7 +1,9 @@
 """The one list of problems, for the console and for `gateway status`. All functions block."""
 
+import shutil
 from typing import Final
 
+from tallystick_gateway import limits
 from tallystick_gateway.customers import custody
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.store import audit_log, status
@@ -22,6 +24,7 @@ def list_problems(database: Database) -> list[Problem]:
     found = status.read_problems(database)
     if found is None:
         found = [ProblemKind.GATEWAY_STOPPED.of()]
+    found += [each for each in _unreportable(database) if each not in found]
     if custody.needs_copy(database):
         found.append(ProblemKind.CUSTODY_SEED_NOT_COPIED.of())
     kinds, order = {each.kind for each in found}, [*ProblemKind]
@@ -30,6 +33,14 @@ def list_problems(database: Database) -> list[Problem]:
         for each in sorted(found, key=lambda each: order.index(each.kind))
         if _SUPERSEDED_BY.get(each.kind) not in kinds and not _is_dismissed(database, each)
     ]
+
+
+def _unreportable(database: Database) -> list[Problem]:
+    """Returns the problems that keep a gateway from storing its report."""
+    if database.is_remote:
+        return [ProblemKind.DATABASE_READ_ONLY.of()] if database.is_read_only() else []
+    is_full = shutil.disk_usage(database.directory).free < limits.MIN_FREE_DISK_BYTES
+    return [ProblemKind.JOURNAL_FULL.of(directory=database.directory.resolve())] if is_full else []
 
 
 def dismiss(database: Database, problem_id: str) -> bool:

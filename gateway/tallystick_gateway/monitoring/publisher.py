@@ -12,6 +12,7 @@ from tallystick_gateway import background, limits
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.monitoring.server_checks import ServerChecks
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.offers import PricedUpstream, list_offers
 from tallystick_gateway.routing.plan import Caller
@@ -29,6 +30,7 @@ class StatusPublisher:
         providers: ProviderRegistry,
         catalog: Catalog,
         upstreams: Upstreams,
+        servers: ServerChecks,
         holds: Holds,
         metrics: Metrics,
         index: int,
@@ -37,6 +39,7 @@ class StatusPublisher:
         self._providers = providers
         self._catalog = catalog
         self._upstreams = upstreams
+        self._servers = servers
         self._holds = holds
         self._metrics = metrics
         self._index = index
@@ -123,7 +126,7 @@ class StatusPublisher:
         offers = [_offer_row(each) for found in models.values() for each in found]
         await self._publish(status.write_offers, limits.CATALOG_STATUS_LIFE_S, offers)
         upstreams, served = [*catalog.upstreams], dict[tuple[str, str, str], list[str]]()
-        probed = await self._upstreams.check(each.route for each in upstreams)
+        probed = await self._servers.probe()
         for each in upstreams:
             server = each.provider.name, _account_hex(each), each.route.upstream
             served.setdefault(server, []).append(each.model)
@@ -133,7 +136,7 @@ class StatusPublisher:
                 "account": account,
                 "url": url,
                 "models": x,
-                "is_up": probed[url].is_up,
+                "is_up": probed[url],
             }
             for (name, account, url), x in served.items()
         ]

@@ -25,18 +25,20 @@ from tallystick.statements._expiries import Expiry
 from tallystick.texts.timestamps import format_instant
 from tallystick_gateway import background
 from tallystick_gateway.billing.amounts import AmountFormat
+from tallystick_gateway.billing.payer import ProviderState
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.monitoring import expiry_scan
+from tallystick_gateway.monitoring.call_checks import CallChecks
 from tallystick_gateway.monitoring.cost_check import CostCheck
 from tallystick_gateway.monitoring.expiry_scan import ExpiryKind, ExpiryScan, Found
 from tallystick_gateway.problems import Problem, ProblemKind
-from tallystick_gateway.routing.catalog import Catalog
+from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.store import audit_log, outbox, status
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.audit_log import LOST_CHANGE
 from tallystick_gateway.store.payments import Payments, backlog
-from tallystick_gateway.top_up.diagnosis import explain_failure, explain_pending
+from tallystick_gateway.top_up.diagnosis import explain_failure, explain_pending, owner_option
 from tallystick_ledger.time_zones import DAY_NS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -44,6 +46,7 @@ MAX_LISTED: Final = 100  # of each kind; more would help nobody who reads them
 START_AFTER_S: Final = 2.0  # so that the first calls need not wait for the checks
 _REST_FACTOR: Final = 3  # a long scan then runs a quarter of the time
 _PENDING_S: Final = 300  # as in deploy/prometheus/alerts.yml
+_ALERT_EVERY_NS: Final = 60 * 10**9  # for a problem that comes and goes, or that replicas share
 _LOSS_NOTICE_NS: Final = 4 * DAY_NS
 _RESTORE_NOTICE_NS: Final = 4 * DAY_NS  # a restore decision is valid for three days
 
@@ -82,6 +85,7 @@ class Watchdog:
         providers: ProviderRegistry,
         catalog: Catalog,
         scan: ExpiryScan,
+        calls: CallChecks,
         metrics: Metrics,
     ) -> None:
         self._client = client
@@ -90,13 +94,15 @@ class Watchdog:
         self._metrics = metrics
         self._catalog = catalog
         self._costs = CostCheck(catalog, AmountFormat(client, catalog.settings.unit), client.now_ns)
+        self._calls = calls
         self._checks: dict[str, _Check] = {
             "top-ups": self._check_top_ups,
             "settings": self._check_settings,
-            "servers": self._check_servers,
+            "the providers' accounts": self._check_accounts,
+            "rate cards": self._check_rate_cards,
             "the vendors' prices": self._check_costs,
             "removed providers": self._check_removals,
-            "the providers' prices and counts": self._check_offers,
+            "the providers' prices": self._check_offers,
             "the webhook": self._check_webhook,
             "restores": self._check_restores,
             "lost changes": self._check_lost_changes,
@@ -107,7 +113,8 @@ class Watchdog:
         self._findings = {name: [CheckResults()] for name in self._checks}
         self._failures: dict[str, Problem] = {}
         self._logged_ns: dict[str, int] = {}
-        self._has_news = asyncio.Event()
+        self._alerted: set[str] = set()
+        self._has_news = calls.findings.has_changed
         metrics.checks_failing.set_function(lambda: len(self._failures))
         for kind in ExpiryKind:
             metrics.renewals_due.labels(kind).set_function(partial(self._count_due, kind))
@@ -118,7 +125,7 @@ class Watchdog:
         checks = (partial(self._check, name) for name in self._checks)
         await asyncio.gather(
             *(background.repeat(each, expiry_scan.EVERY_S, START_AFTER_S) for each in checks),
-            background.repeat(self._report, 0),
+            background.repeat(self._report, 0, START_AFTER_S),
         )
 
     async def _check(self, name: str) -> float:
@@ -143,7 +150,7 @@ class Watchdog:
         await self._has_news.wait()
         self._has_news.clear()
         now_ns = self._client.now_ns()
-        problems = {each.id: each for each in self._failures.values()}
+        problems = {each.id: each for each in (*self._failures.values(), *self._calls.problems())}
         for kind in (None, *ExpiryKind):
             problems |= self._due_renewals(kind)
         logged = {
@@ -155,6 +162,25 @@ class Watchdog:
         publish = partial(status.write_problems, self._database.blocking, [*problems.values()])
         with suppress(TallystickError):  # the poll reports an outage
             await self._database.run(publish)
+            self._alerted &= problems.keys()
+            for problem in problems.values():
+                await self._alert(problem, now_ns)
+                self._alerted.add(problem.id)
+
+    async def _alert(self, problem: Problem, now_ns: int) -> None:
+        """Notes a problem in the audit log, which the webhook and a shop's backup follow."""
+        notify, values = partial(audit_log.notify, self._database.blocking), problem.values
+        is_urgent = problem.kind.stops_calls and self._catalog.settings.webhook
+        if problem.kind is ProblemKind.INFLATED_COUNTS:
+            model, ratio = values["model"], float(values["ratio"])
+            alert = "alert.inflated_counts", values["provider"], f"{model} {now_ns // DAY_NS}"
+            await self._database.run(partial(notify, *alert, model=model, ratio=ratio))
+        elif problem.id not in self._alerted and (
+            is_urgent or problem.kind is ProblemKind.UNCHECKED_OUTPUT
+        ):
+            once = f"{problem.id} {now_ns // _ALERT_EVERY_NS}"
+            alert = "alert.problem", problem.kind.name.lower(), once
+            await self._database.run(partial(notify, *alert, **problem.as_json()))
 
     def _all_findings(self) -> Iterator[CheckResults]:
         return (each for runs in self._findings.values() for each in runs)
@@ -208,14 +234,24 @@ class Watchdog:
             if not route.prices_confirmed:
                 found.note(ProblemKind.DEFAULT_PRICES.of(model=model))
 
-    async def _check_servers(self, found: CheckResults) -> None:
-        """Uses the probes of `StatusPublisher`, which only a gateway with a console runs."""
-        servers = await self._database.run(partial(status.read_upstreams, self._database.blocking))
-        selling = {each.name for each in self._providers if each.is_selling}
-        for each in servers:
-            if not each.is_up and each.provider in selling:
-                server = {"url": each.url, "provider": each.provider}
-                found.note(ProblemKind.SERVER_DOWN.of(**server, models=", ".join(each.models)))
+    async def _check_accounts(self, found: CheckResults) -> None:
+        own = await self._client.accounts.get(self._providers.own.payee.account)
+        for each in self._providers:
+            payee = each.payee
+            if payee.state & (ProviderState.PAUSED | ProviderState.REMOVED):
+                continue
+            if ProviderState.FROZEN in payee.state or (payee.is_own and own and own.is_frozen):
+                owner = owner_option(self._catalog.settings, payee.signer.principal)
+                account = {"account": payee.account.hex(), "owner": owner}
+                found.note(ProblemKind.ACCOUNT_FROZEN.of(provider=each.name, **account))
+            elif each.is_suspended:
+                found.note(ProblemKind.PROVIDER_SUSPENDED.of(provider=each.name))
+
+    async def _check_rate_cards(self, found: CheckResults) -> None:
+        for name, model in self._catalog.models.items():
+            priced = [await _has_price(x) for x in model.upstreams if x.provider.is_selling]
+            if priced and not any(priced):
+                found.note(ProblemKind.NO_PRICE.of(model=name))
 
     async def _check_costs(self, found: CheckResults) -> None:
         for problem in await self._costs.problems():
@@ -245,13 +281,6 @@ class Watchdog:
             if problem:
                 unaccepted[provider.name] += 1
                 found.note(ProblemKind.PRICES_NOT_ACCEPTED.of(**offer, reason=problem))
-            if (ratio := each.ratio.shown) and each.ratio.is_inflated(each.route.recount_tolerance):
-                found.note(ProblemKind.INFLATED_COUNTS.of(**offer, ratio=f"{ratio:.2f}"))
-                once = f"{model} {self._client.now_ns() // DAY_NS}"
-                alert = self._database.blocking, "alert.inflated_counts", provider.name, once
-                await self._database.run(
-                    partial(audit_log.notify, *alert, model=model, ratio=ratio)
-                )
         for name, count in unaccepted.items():
             self._metrics.unaccepted.labels(name).set(count)
 
@@ -280,3 +309,13 @@ class Watchdog:
             if each.time * 10**9 >= since_ns:
                 values = {"customer": each.subject, "entry": each.number}
                 found.note(ProblemKind.CHANGE_LOST.of(**values, advice=each.text("problem")))
+
+
+async def _has_price(upstream: Upstream) -> bool:
+    if upstream.prices is None:
+        try:
+            pricing = await upstream.provider.cards.pricing(upstream.sold_as)
+            pricing.maximum(1, min(1, upstream.route.max_output))
+        except (Unpriced, InvalidArgument):
+            return False
+    return True

@@ -24,11 +24,13 @@ class CallCost(NamedTuple):
         reported: The whole cost.
         checked: The part of `reported` that the hub has checked.
         excess: The part of `checked` that is for too many tokens.
+        obscured: The part of `reported` that is unchecked because of the provider's own output.
     """
 
     reported: int
     checked: int = 0
     excess: int = 0
+    obscured: int = 0
 
 
 @dataclass(slots=True)
@@ -81,10 +83,13 @@ class CountRatio:
     Attributes:
         revenue: What the calls since the worker's start have cost, in minor units.
         checked_revenue: The part of `revenue` that the hub has checked.
+        calls: The number of those calls.
+        checked_calls: How many of them were checked, at least in part.
     """
 
     def __init__(self) -> None:
-        self.revenue = self.checked_revenue = 0
+        self.revenue = self.checked_revenue = self.calls = self.checked_calls = 0
+        self._recent_cost = self._recent_obscured = 0.0
         self._customers: dict[bytes, _History] = {}  # the latest caller is last
 
     def add(self, customer: bytes, cost: CallCost, fair: Usage, *, is_excess_paid: bool) -> None:
@@ -94,6 +99,10 @@ class CountRatio:
         unpaid = 0 if is_excess_paid else cost.excess
         self.revenue += cost.reported - unpaid
         self.checked_revenue += max(0, cost.checked - unpaid)
+        self.calls += 1
+        self.checked_calls += bool(cost.checked)
+        self._recent_cost = self._recent_cost * limits.RATIO_DECAY + cost.reported
+        self._recent_obscured = self._recent_obscured * limits.RATIO_DECAY + cost.obscured
 
         history = self._history_of(customer) or _History()
         history.add(cost, fair)
@@ -128,6 +137,11 @@ class CountRatio:
 
     def is_inflated(self, tolerance_percent: float) -> bool:
         return (self.shown or 1) > 1 + tolerance_percent / 100
+
+    @property
+    def is_mostly_obscured(self) -> bool:
+        """Whether the provider's own output has left most of its recent revenue unchecked."""
+        return self.calls >= limits.FINDING_CALLS and 2 * self._recent_obscured > self._recent_cost
 
     def _history_of(self, customer: bytes) -> _History | None:
         history = self._customers.get(customer)

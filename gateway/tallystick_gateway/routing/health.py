@@ -1,36 +1,59 @@
 """Judges a model server by the real calls of one worker."""
 
 import time
-from typing import Final
+from math import inf
+from typing import Final, NamedTuple
 
 from tallystick_gateway import limits
 
 _SMOOTHING: Final = 0.2
 
 
+class CallForm(NamedTuple):
+    """What a test call copies from a customer's call. `cap` is 0 for a short one."""
+
+    api: str
+    is_stream: bool
+    cap: int = 0
+
+
 class UpstreamHealth:
     """The recent failures and the speed of one upstream.
 
-    `latency_s` is the moving average of the time to the first token; 0 until one was measured.
-    `running` counts the calls that it is serving.
+    Attributes:
+        latency_s: The moving average of the time to the first token; 0 until one was measured.
+        running: The number of calls that it is serving.
+        fails_tests: Whether it fails the gateway's own test calls, and has served no call since.
+        suspicion: The form and time of the first failed call since the last success or test.
+        supported: The forms in which it has produced output.
+        succeeded_at: When it last completed a call or a test call.
+        output_at: When a long call last made progress.
     """
 
     def __init__(self) -> None:
         self.latency_s = 0.0
         self.running = 0
+        self.fails_tests = False
+        self.suspicion: tuple[CallForm, float] | None = None
+        self.supported: set[CallForm] = set()
+        self.succeeded_at = self.output_at = -inf
         self._failed_at: dict[bytes, float] = {}  # by customer, since the last success
 
     @property
     def is_unhealthy(self) -> bool:
+        return self.fails_tests or self.fails_several_customers()
+
+    def fails_several_customers(self, since: float = -inf) -> bool:
         """Whether the calls of several customers have failed recently, and none has succeeded
         since. One customer's requests could be the cause of their own failure.
         """
-        return sum(map(self.has_failed, [*self._failed_at])) >= limits.UNHEALTHY_CUSTOMERS
+        customers = [each for each, at in [*self._failed_at.items()] if at > since]
+        return sum(map(self.has_failed, customers)) >= limits.UNHEALTHY_CUSTOMERS
 
     @property
     def is_idle(self) -> bool:
         """Whether there is nothing to report."""
-        return not (self.latency_s or self.running or self._failed_at)
+        return not (self.latency_s or self.running or self._failed_at or self.fails_tests)
 
     def has_failed(self, customer: bytes) -> bool:
         failed_at = self._failed_at.get(customer)
@@ -42,7 +65,15 @@ class UpstreamHealth:
         if len(self._failed_at) > limits.UNHEALTHY_CUSTOMERS:  # more would not change the result
             del self._failed_at[next(iter(self._failed_at))]
 
+    def suspect(self, form: CallForm) -> None:
+        """Asks for a test call, which shows whether the server or the request was at fault."""
+        self.suspicion = self.suspicion or (form, time.monotonic())
+
+    def note_output(self) -> None:
+        self.output_at = time.monotonic()
+
     def succeeded(self) -> None:
+        self.fails_tests, self.suspicion, self.succeeded_at = False, None, time.monotonic()
         self._failed_at.clear()
 
     def measured(self, latency_s: float) -> None:

@@ -45,8 +45,11 @@ from tallystick_gateway.hub.monitor import ProviderMonitor
 from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.budgets import WorkerBudgets
 from tallystick_gateway.monitoring.alerts import Alerts
+from tallystick_gateway.monitoring.call_checks import CallChecks
 from tallystick_gateway.monitoring.expiry_scan import ExpiryScan
+from tallystick_gateway.monitoring.findings import Findings
 from tallystick_gateway.monitoring.publisher import StatusPublisher
+from tallystick_gateway.monitoring.server_checks import ServerChecks
 from tallystick_gateway.monitoring.watchdog import Watchdog
 from tallystick_gateway.monitoring.webhook import WebhookSender
 from tallystick_gateway.routing.catalog import Catalog
@@ -96,6 +99,10 @@ class Components:
         self.database = database = AsyncDatabase(keys.database, is_shared=is_shared)
         self.key_cache = KeyCache(keys, database)
         self.failures = FailureLog(database, is_enabled=settings.console is not None)
+        self.findings = Findings(database)
+        self.servers = ServerChecks(
+            self.catalog, upstreams or Upstreams(), self.findings, retests=worker.index == 0
+        )
         self.conversations = Conversations(database)
         reports_holds = rules_version >= _LIMITS_REPORT_HOLDS
         self.queue = WaitQueue(limits_report_holds=reports_holds, is_shared=is_shared)
@@ -175,7 +182,7 @@ class Components:
             CustomerApi(
                 authenticator, self.client, self.providers, amounts, budgets.slots, self.database
             ),
-            StatusApi(catalog, upstreams, ledger, self.holds.journal, self.database, budgets),
+            StatusApi(self.servers, ledger, self.holds.journal, self.database, budgets),
             AdminApi(self.client, self.keys, self.database, catalog, amounts),
             StripeEvents(lambda: self.top_ups, settings) if has_stripe else None,
             console,
@@ -224,13 +231,7 @@ async def open_components(
     _read_setting(parts, "max_call_cost", settings.max_call_cost or "0")
     is_main = worker.index == 0
     reloader = await _start_reloader(parts, worker)
-    jobs: list[background.Job] = []
-    if settings.console and upstreams:
-        publisher = StatusPublisher(
-            database, providers, parts.catalog, upstreams, holds, parts.metrics, worker.index
-        )
-        stack.push_async_callback(publisher.close)  # after the last charges
-        jobs.append(publisher.run)
+    jobs = _status_jobs(stack, parts, upstreams, worker) if settings.console and upstreams else []
     stack.push_async_callback(holds.settlement.close)
     await recover(
         client,
@@ -250,9 +251,7 @@ async def open_components(
     await monitor.start()
     publishes = is_main and not replicas.is_replica(settings.directory)
     jobs.append(partial(monitor.run, collects=is_main, publishes=publishes))
-    if is_main:
-        scan = ExpiryScan(client, settings, providers, parts.keys, database, parts.mandates)
-        jobs.append(Watchdog(client, database, providers, parts.catalog, scan, parts.metrics).run)
+    jobs += await _check_jobs(stack, parts, worker, has_servers=upstreams is not None)
     if is_main and upstreams:
         jobs.append(parts.retry_top_ups)
     if is_main:
@@ -271,6 +270,33 @@ async def open_components(
     ):
         background.start(stack, partial(background.repeat, job, every_s, every_s))
     return parts
+
+
+def _status_jobs(
+    stack: AsyncExitStack, parts: Components, upstreams: Upstreams, worker: Worker
+) -> list[background.Job]:
+    sources = parts.providers, parts.catalog, upstreams, parts.servers, parts.holds, parts.metrics
+    publisher = StatusPublisher(parts.database, *sources, worker.index)
+    stack.push_async_callback(publisher.close)  # after the last charges
+    return [publisher.run]
+
+
+async def _check_jobs(
+    stack: AsyncExitStack, parts: Components, worker: Worker, *, has_servers: bool
+) -> list[background.Job]:
+    """Returns the jobs that find problems. The first worker also reports them."""
+    client, database = parts.client, parts.database
+    catalog, providers = parts.catalog, parts.providers
+    await parts.findings.sync()
+    calls = CallChecks(client, catalog, parts.holds, parts.findings, worker.index, worker.count)
+    jobs: list[background.Job] = [partial(background.repeat, calls.check, limits.FINDINGS_EVERY_S)]
+    if has_servers:
+        stack.push_async_callback(parts.servers.close)
+        jobs.append(partial(background.repeat, parts.servers.check, limits.STATUS_EVERY_S))
+    if worker.index == 0:
+        scan = ExpiryScan(client, catalog.settings, providers, parts.keys, database, parts.mandates)
+        jobs.append(Watchdog(client, database, providers, catalog, scan, calls, parts.metrics).run)
+    return jobs
 
 
 async def _start_reloader(parts: Components, worker: Worker) -> Reloader:

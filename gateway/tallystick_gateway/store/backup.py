@@ -57,3 +57,8 @@ def copy_rows(engine: DatabaseEngine, source: Connection, target: Connection, ve
                 dict(x) for x in part if not verifies or engine.is_genuine(table, x, check)
             ]:
                 target.execute(table.insert(), rows)
+    if (problems := tables.get(schema.PROBLEMS.name)) is not None:
+        is_finding = problems.c.replica.startswith(schema.FINDING_PREFIX)
+        target.execute(problems.delete().where(is_finding))
+        for finding in source.execute(select(problems).where(is_finding)).mappings():
+            target.execute(problems.insert(), dict(finding))

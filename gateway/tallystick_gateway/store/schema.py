@@ -382,6 +382,7 @@ FAILED_REQUESTS: Final = _define_expiring_table(
 Index("ix_failed_requests_time_ns", FAILED_REQUESTS.c.time_ns)
 Index("ix_failed_requests_account", FAILED_REQUESTS.c.account, FAILED_REQUESTS.c.time_ns)
 PROBLEMS: Final = _define_expiring_table("replica_problems", replica=Text, problems=JSON)
+FINDING_PREFIX: Final = "finding "  # of the rows of PROBLEMS that outlast their reporter
 REMOVALS: Final = _define_expiring_table("provider_removals", provider=Text, reason=Text)
 
 

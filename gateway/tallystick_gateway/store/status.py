@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, Final, Self
 
-from sqlalchemy import Row, Table, select
+from sqlalchemy import ColumnElement, Row, Table, select
 
 from tallystick_gateway import limits
 from tallystick_gateway.problems import Problem, ProblemKind
@@ -19,6 +19,7 @@ from tallystick_gateway.settings import Route
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.directory import replica_id
 from tallystick_gateway.store.schema import (
+    FINDING_PREFIX,
     OFFERS,
     PROBLEMS,
     REMOVALS,
@@ -29,6 +30,7 @@ from tallystick_gateway.store.schema import (
 
 _REMOVAL_LIFE_S: Final = 86_400  # long enough for somebody to see the alert
 _PROBLEMS_LIFE_S: Final = 120  # four rounds of checks
+_IS_FINDING: Final = PROBLEMS.c.replica.startswith(FINDING_PREFIX)
 Fields = Mapping[str, object]  # of one row
 
 
@@ -47,7 +49,7 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class UpstreamStatus:
-    """One server of one provider. `is_up` is by the probe, and the rest by real calls.
+    """One server of one provider. `is_up` if it lists its models or serves calls.
 
     `latency_s` is the mean time to the first token; 0 until one was measured.
     """
@@ -183,15 +185,15 @@ def read_workers(database: Database) -> list[WorkerStatus]:
 
 def read_problems(database: Database) -> list[Problem] | None:
     """Returns what the checks have found, or None if no gateway has checked recently."""
-    reports = _read(database, PROBLEMS)
-    found = (
-        Problem(ProblemKind[each["kind"]], each["values"])
-        for report in reports
-        for each in report.problems
-        # Just after an upgrade, a report can still be that of another release.
-        if isinstance(each, dict) and each["kind"] in ProblemKind.__members__
-    )
-    return [*{each.id: each for each in found}.values()] if reports else None
+    reports = _read(database, PROBLEMS, ~_IS_FINDING)
+    found = {each.id: each for report in reports for each in _decode(report)}
+    return [*found.values()] if reports else None
+
+
+def read_findings(database: Database) -> dict[str, Problem]:
+    """Returns the problems that calls have shown, by their keys."""
+    rows = _read(database, PROBLEMS, _IS_FINDING)
+    return {row.replica.removeprefix(FINDING_PREFIX): x for row in rows for x in _decode(row)}
 
 
 def read_removals(database: Database) -> dict[str, tuple[str, int]]:
@@ -234,21 +236,39 @@ def delete_worker(database: Database, index: int) -> None:
 
 def write_problems(database: Database, problems: Sequence[Problem], reporter: str = "") -> None:
     """Replaces the problems of this replica, or those of another `reporter` beside it."""
-    stored = [{"kind": each.kind.name, "values": each.values} for each in problems]
-    row = {"replica": replica_id(database.directory) + reporter, "problems": stored}
+    row = {"replica": replica_id(database.directory) + reporter, "problems": _encode(problems)}
     _write(database, PROBLEMS, row, _PROBLEMS_LIFE_S)
+
+
+def write_finding(database: Database, key: str, problem: Problem | None) -> None:
+    """Stores a finding. None ends it."""
+    row = {"replica": FINDING_PREFIX + key, "problems": _encode([problem] if problem else [])}
+    _write(database, PROBLEMS, row, limits.FINDING_LIFE_S if problem else 0)
 
 
 def write_removal(database: Database, name: str, reason: str) -> None:
     _write(database, REMOVALS, {"provider": name, "reason": reason}, _REMOVAL_LIFE_S)
 
 
+def _encode(problems: Sequence[Problem]) -> list[Fields]:
+    return [{"kind": each.kind.name, "values": each.values} for each in problems]
+
+
+def _decode(report: Row[Any]) -> list[Problem]:
+    return [
+        Problem(ProblemKind[each["kind"]], each["values"])
+        for each in report.problems
+        # Just after an upgrade, a report can still be that of another release.
+        if isinstance(each, dict) and each["kind"] in ProblemKind.__members__
+    ]
+
+
 def _worker_id(database: Database, index: int) -> str:
     return f"{replica_id(database.directory)} {index}"
 
 
-def _read(database: Database, table: Table) -> Sequence[Row[Any]]:
-    query = select(table).where(table.c.expires_at > database.now_s())
+def _read(database: Database, table: Table, *conditions: ColumnElement[bool]) -> Sequence[Row[Any]]:
+    query = select(table).where(table.c.expires_at > database.now_s(), *conditions)
     with database.connect() as connection:
         return connection.execute(query.order_by(*table.primary_key)).all()
 

@@ -8,15 +8,13 @@ import asyncio
 import logging
 import os
 import re
-import socket
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Final, Self
 
 import aiohttp
-from aiohttp.abc import AbstractStreamWriter, ResolveResult
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
@@ -25,14 +23,21 @@ from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_err
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.isolation.fairness import CpuBudget, ResponseBudget
 from tallystick_gateway.isolation.memory import MemoryBudget
+from tallystick_gateway.server_faults import ServerFault
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.body import UpstreamBody
+from tallystick_gateway.upstreams.connections import JsonBody, open_session
 from tallystick_gateway.upstreams.model_list import ModelListReader, ServerStatus
-from tallystick_gateway.upstreams.networks import WrongNetwork, network_of
+from tallystick_gateway.upstreams.networks import WrongNetwork
 from tallystick_proto.transport.http_settings import http_settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
+_CONNECT_ERRORS: Final = (
+    aiohttp.ClientConnectorError,
+    aiohttp.ClientHttpProxyError,
+    aiohttp.ConnectionTimeoutError,
+)
 # aiohttp's `trust_env` would repeat the lookup on every request.
 _http_settings: Final = cache(http_settings)
 _CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
@@ -52,33 +57,8 @@ class Attempt:
 
     was_sent: bool = False
 
-
-class _JsonBody(aiohttp.BytesPayload):
-    """Notes when it is sent, which costs less than aiohttp's tracing."""
-
-    def __init__(self, data: bytes, attempt: Attempt) -> None:
-        super().__init__(data, content_type="application/json")
-        self._attempt = attempt
-
-    async def write_with_length(
-        self, writer: AbstractStreamWriter, content_length: int | None
-    ) -> None:
-        self._attempt.was_sent = True
-        await super().write_with_length(writer, content_length)
-
-
-class _RestrictedResolver(aiohttp.ThreadedResolver):
-    def __init__(self, networks: frozenset[str]) -> None:
-        super().__init__()
-        self._networks = networks
-
-    async def resolve(
-        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
-    ) -> list[ResolveResult]:
-        found = await super().resolve(host, port, family)
-        if any(network_of(each["host"]) not in self._networks for each in found):
-            raise WrongNetwork
-        return found
+    def note_sent(self) -> None:
+        self.was_sent = True
 
 
 class Upstreams:
@@ -86,7 +66,7 @@ class Upstreams:
         """`check_s` replaces the short timeout of `check`, which then also returns `entries`."""
         self._check_s = check_s
         self._refusal_level = logging.WARNING if logs_refusals else logging.DEBUG
-        self._sessions: dict[frozenset[str] | None, aiohttp.ClientSession] = {}  # by networks
+        self._sessions: dict[tuple[frozenset[str] | None, bool], aiohttp.ClientSession] = {}
         self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), CpuBudget()  # outside calls
         self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
@@ -105,23 +85,12 @@ class Upstreams:
         for session in self._sessions.values():
             await session.close()
 
-    def _session(self, route: Route) -> aiohttp.ClientSession:
+    def _session(self, route: Route, *, keeps_alive: bool = True) -> aiohttp.ClientSession:
         """Returns the session for a server. An HTTP proxy resolves host names itself."""
         networks = None if _http_settings(route.upstream).proxy else route.networks
-        if networks not in self._sessions:
-            connector = aiohttp.TCPConnector(
-                limit=0,
-                keepalive_timeout=limits.UPSTREAM_IDLE_S,
-                resolver=None if networks is None else _RestrictedResolver(networks),
-            )
-            self._sessions[networks] = aiohttp.ClientSession(
-                connector=connector,
-                timeout=aiohttp.ClientTimeout(connect=limits.CONNECT_S),
-                auto_decompress=False,  # no compression is requested, so nothing can blow up
-                cookie_jar=aiohttp.DummyCookieJar(),  # a cookie would pass between customers
-                read_bufsize=limits.STREAM_SLICE_BYTES,
-            )
-        return self._sessions[networks]
+        if (key := (networks, keeps_alive)) not in self._sessions:
+            self._sessions[key] = open_session(networks, keeps_alive=keeps_alive)
+        return self._sessions[key]
 
     async def call(self, request: Request, attempt: Attempt) -> aiohttp.ClientResponse:
         """Sends a request to the model server, and returns its successful (status 200) response.
@@ -178,7 +147,7 @@ class Upstreams:
         self, request: Request, path: str, body: Json, attempt: Attempt | None = None
     ) -> aiohttp.ClientResponse:
         """Posts JSON to the model server. The path is relative to `/v1`, or to the parent of `/v1`
-        if it starts with a slash.
+        if it starts with a slash. After a stale connection, it tries once on a new connection.
         """
         route = request.route
         url = f"{route.upstream}/{path}"
@@ -195,14 +164,23 @@ class Upstreams:
             headers["x-api-key"] = route.secret
         if body.get("stream") and route.upstream in self._closing_after_streams:
             headers["Connection"] = "close"
-        response = await self._session(route).post(
-            url,
-            data=_JsonBody(dumps(body), attempt or Attempt()),
+        send = partial(
+            aiohttp.ClientSession.post,
+            url=url,
             headers=headers,
             allow_redirects=False,
             proxy=_http_settings(route.upstream).proxy,
             ssl=_http_settings(route.upstream).tls or True,
         )
+        attempt = attempt or Attempt()
+        data = JsonBody(dumps(body), attempt.note_sent)
+        try:
+            response = await send(self._session(route), data=data)
+        except aiohttp.ClientConnectionError as error:
+            if not data.met_stale_connection(error):
+                raise
+            attempt.was_sent = False
+            response = await send(self._session(route, keeps_alive=False), data=data)
         if response.headers.get("Server") == "llama.cpp":
             self._closing_after_streams.add(route.upstream)
         return response
@@ -233,8 +211,13 @@ class Upstreams:
             reason = (
                 "its host name resolves into a kind of network that the gateway has not accepted"
             )
-        _LOG.warning("The request to %s failed: %s", route.upstream, reason)
-        return UpstreamError(502, "upstream_unavailable", "The model server is unreachable.")
+        _LOG.log(self._refusal_level, "The request to %s failed: %s", route.upstream, reason)
+        failure = UpstreamError(502, "upstream_unavailable", "The model server is unreachable.")
+        if isinstance(error, aiohttp.ClientSSLError):
+            failure.fault = ServerFault.TLS
+        elif isinstance(error, _CONNECT_ERRORS):
+            failure.fault = ServerFault.UNREACHABLE
+        return failure
 
     async def check(self, routes: Iterable[Route]) -> dict[str, ServerStatus]:
         """Returns the status of the servers of the given models, by address. Results are cached

@@ -83,6 +83,15 @@ async def sample(route: Route, model: str, main_api: str = "") -> Sample:
     raise next((each for each in errors if each.status != 404), errors[0])
 
 
+async def check_call(upstreams: Upstreams, route: Route, model: str, api: str, cap: int) -> None:
+    """Makes one test call for a running gateway, or raises ApiError. A `cap` of 0 is short."""
+    request = _request(api, route, model, cap or limits.TEST_CALL_TOKENS)
+    request.id = "health-check"  # `tallystick reconcile` knows this ID
+    found = await _call(upstreams, request)
+    if request.api.generates and not (found.text or found.tokens):
+        raise malformed_response()
+
+
 async def _sample_api(upstreams: Upstreams, api: str, route: Route, model: str) -> Sample:
     request = _request(api, route, model)
     try:

@@ -74,11 +74,16 @@ def prompt_bound(request: Request, tokenizer: Tokenizer) -> Bound | None:
     return Bound(sum(each.counted for each in parts), sum(each.assumed for each in parts))
 
 
+def allows_output_check(request: Request, tracker: BoundedTracker) -> bool:
+    """Whether neither the request nor the route prevents a bound on the output."""
+    if request.route.hidden_reasoning or not request.api.generates:
+        return False
+    return not (_is_steered(request) or (tracker.tool_calls and _has_tool_grammar(request)))
+
+
 def output_bound(request: Request, tracker: BoundedTracker, tokenizer: Tokenizer) -> Bound | None:
     """Returns the bound on a call's output, or None if only its bytes bound it."""
-    if tracker.texts is None or request.route.hidden_reasoning or not request.api.generates:
-        return None
-    if _is_steered(request) or (tracker.tool_calls and _has_tool_grammar(request)):
+    if tracker.texts is None or not allows_output_check(request, tracker):
         return None
     if tools_of(request) and tracker.output_tokens >= request.cap:
         return None  # servers drop a tool call that the cap has cut short

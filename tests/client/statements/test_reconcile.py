@@ -247,6 +247,19 @@ def test_a_line_without_counts_hides_neither_other_lines_nor_a_stream(hub, run):
     assert verdict(run) == (1, "NOT RECONCILED: 2 unpaid, 1 underpaid.")
 
 
+def test_only_a_bounded_number_of_short_test_calls_is_free(hub, run):
+    hub.call()
+    for _ in range(101):
+        hub.serve(b"", 30, 16, "health-check")
+    assert verdict(run)[0] == 0
+    hub.serve(b"", 30, 16, "health-check")
+    assert verdict(run) == (1, "NOT RECONCILED: 1 unpaid, 1 matched, 101 not owed.")
+    hub.log.unlink()
+    for counts in ((257, 16), (30, 17)):
+        hub.serve(b"", *counts, "health-check")
+    assert "2 unpaid" in verdict(run)[1]
+
+
 def test_what_the_log_cannot_show_is_not_checked_and_fails_only_if_strict(hub, run):
     hold = hub.reserve()
     hub.capture(hold, input=20, cache_read=80, output=10)

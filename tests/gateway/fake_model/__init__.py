@@ -52,6 +52,7 @@ class FakeModel:
     stops_at: int | None = None  # waits for `goes_on` after this many tokens per choice
     goes_on: asyncio.Event = field(default_factory=asyncio.Event)
     asked: list[Answered] = field(default_factory=list)
+    tests: list[Answered] = field(default_factory=list)  # a gateway's own, which come at any time
     probes: list[str] = field(default_factory=list)  # paths of all other requests
 
     @property
@@ -70,7 +71,8 @@ class FakeModel:
             self.probes.append(request.path)
             return self._probe(request.path, body)
         call = Answered(body, dict(request.headers), api)
-        self.asked.append(call)
+        is_test = request.headers.get("X-Request-Id") == "health-check"
+        (self.tests if is_test else self.asked).append(call)
         try:
             if self.status != 200:
                 headers = self.refusal_headers

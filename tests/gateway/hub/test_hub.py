@@ -12,6 +12,7 @@ from tests.gateway.hub.real_hub import (
     place,
 )
 from tests.gateway.hub.stated_losses import stated
+from tests.gateway.monitoring.cures import cured
 
 from tallystick import (
     AsyncClient,
@@ -28,6 +29,8 @@ from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.hub.commission import collect
 from tallystick_gateway.hub.joining import leave_hub
+from tallystick_gateway.monitoring import expiry_scan
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store.providers import ProviderStore
 
 __all__ = ["home", "place"]  # fixtures
@@ -261,6 +264,7 @@ async def test_a_provider_withholds_no_more_commission_than_stated(place, monkey
 
 
 async def test_arrears_stop_routing_until_they_are_paid(place, monkeypatch):
+    monkeypatch.setattr(expiry_scan, "EVERY_S", 0.5)
     monkeypatch.setattr(limits, "COMMISSION_EVERY_S", 0.2)
     hub, client, a = place.hub, place.hub.client, place.hub.labs["lab-a"]
     api_key, _ = await hub.customer("ann", money=10**9)
@@ -274,14 +278,15 @@ async def test_arrears_stop_routing_until_they_are_paid(place, monkeypatch):
     await eventually(lambda: serves("lab-b"))
     member = ProviderStore(ApiKeys(hub.directory).database).all()[0]
     assert (member.is_suspended, member.arrears > 30, member.totals.collected) == (True, True, 0)
-    await client.mandates.give(
-        a.file.account_id,
-        hub.principal,
-        10**9,
-        expires_in_s=3_600,
-        card=mandate.card,
-        signer=a.owner,
-    )
+    async with cured(hub.directory, ProblemKind.PROVIDER_SUSPENDED, "lab-a"):
+        await client.mandates.give(
+            a.file.account_id,
+            hub.principal,
+            10**9,
+            expires_in_s=3_600,
+            card=mandate.card,
+            signer=a.owner,
+        )
     await eventually(lambda: serves("lab-a"))
 
     async def is_exact():

@@ -23,7 +23,8 @@ def words_of(problem, **placeholders) -> list[str]:
 class cured:  # noqa: N801 - it is used like a function, with `with` or `async with`
     """Yields the problem of this kind whose text has `about`."""
 
-    def __init__(self, directory, kind, about=""):
+    def __init__(self, directory, kind, about="", url=None):
+        self._url = url
         self._directory, self._kind, self._about = directory, kind, about
 
     def __enter__(self):
@@ -45,7 +46,7 @@ class cured:  # noqa: N801 - it is used like a function, with `with` or `async w
 
     def _wait(self, *, is_listed):
         deadline = time.monotonic() + 90
-        with closing(Database(self._directory)) as database:
+        with closing(Database(self._directory, self._url)) as database:
             while True:
                 listed = list_problems(database)
                 found = [x for x in listed if x.kind is self._kind and self._about in str(x)]

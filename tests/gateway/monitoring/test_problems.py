@@ -10,6 +10,7 @@ from aiohttp import web
 from tests.gateway.hub.real_hub import COMMISSION, home, place
 from tests.gateway.monitoring.cures import cured
 from tests.gateway.monitoring.renewing import apply, quick_checks
+from tests.gateway.monitoring.server_failures import FAILURES, quick_tests
 from tests.gateway.monitoring.webhook_receiver import receiver
 
 from tallystick import Client
@@ -28,14 +29,13 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.providers import ProviderStore
 from tallystick_gateway.store.schema import PROBLEMS
 
-__all__ = ["home", "place", "quick_checks", "receiver"]
+__all__ = ["home", "place", "quick_checks", "quick_tests", "receiver"]
 
 
 def test_every_kind_of_problem_is_cured_by_a_test():
     sources = "".join(x.read_text("utf-8") for x in Path(__file__).parents[2].rglob("*.py"))
-    assert {*re.findall(r"cured\([^,]*,\s+ProblemKind\.(\w+)", sources)} == {
-        *ProblemKind.__members__
-    }
+    named = re.findall(r"cured\([^,]*,\s+ProblemKind\.(\w+)", sources)
+    assert {*(ProblemKind[name] for name in named), *FAILURES} == {*ProblemKind}
 
 
 def test_reports_are_merged_by_urgency_and_those_of_another_release_are_skipped(tmp_path):
@@ -78,6 +78,7 @@ async def test_problems_of_providers(place, monkeypatch):
 
 @pytest.mark.patient
 @pytest.mark.thorough
+@pytest.mark.usefixtures("quick_tests")
 async def test_further_problems_of_a_gateway(place, receiver, monkeypatch):
     monkeypatch.setattr(watchdog, "_PENDING_S", 0)
     monkeypatch.setattr(limits, "CATALOG_REFRESH_S", 0)

@@ -11,11 +11,13 @@ import psycopg
 import pytest
 from sqlalchemy import func, select
 from tests.gateway import postgresql
+from tests.gateway.monitoring.cures import cured
 
 from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.customers.key_cache import KeyCache
 from tallystick_gateway.customers.rate_limits import KeyRateLimits
 from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import STATE
@@ -100,6 +102,14 @@ async def test_a_read_only_connection_is_reported_and_replaced(database, state, 
         await cache.refresh()
         assert state.is_read_only == expected
     assert "The database is read-only" in caplog.text
+
+
+def test_a_read_only_database_is_a_problem(database, url):
+    with psycopg.connect(url, autocommit=True) as session:
+        setting = f'ALTER DATABASE "{session.info.dbname}" SET default_transaction_read_only = '
+        session.execute(setting + "on")
+        with cured(database.directory, ProblemKind.DATABASE_READ_ONLY, url=url):
+            session.execute(setting + "off")
 
 
 def test_the_second_host_is_used_if_the_first_is_down(url, tmp_path):

@@ -1,0 +1,17 @@
+"""Why a model server fails a valid call. Each cause has its own cure."""
+
+from enum import Enum, auto
+
+
+class ServerFault(Enum):
+    UNREACHABLE = auto()
+    TLS = auto()
+    TIMEOUT = auto()
+    KEY = auto()
+    CREDIT = auto()
+    ACCESS = auto()  # any other restriction of the account
+    BUSY = auto()
+    NO_MODEL = auto()
+    REFUSED = auto()
+    FAILED = auto()
+    BAD_RESPONSE = auto()

@@ -1,0 +1,186 @@
+"""A server that fails valid calls is a problem until it is cured. Bad requests are none."""
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+import pytest_asyncio
+from tests.gateway.conftest import HELLO, PRICES
+from tests.gateway.monitoring.cures import cured, words_of
+from tests.gateway.monitoring.server_failures import (
+    FAILURES,
+    HANGS,
+    FailingServer,
+    Failure,
+    error,
+    quick_tests,
+)
+from tests.gateway.monitoring.webhook_receiver import receiver
+from tests.gateway.routing.routed_calls import chat, hub, served_by, settings
+from tests.gateway.waiting import until
+
+from tallystick_gateway import ApiKeys, Gateway, limits
+from tallystick_gateway.monitoring.findings import Findings
+from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.store import status
+
+__all__ = ["hub", "quick_tests", "receiver"]
+pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("quick_tests")]
+POISON = [{"role": "user", "content": "poison"}]
+
+
+@pytest_asyncio.fixture
+async def server():
+    await (server := FailingServer()).start()
+    yield server
+    await server.stop()
+
+
+@pytest.fixture
+def found(monkeypatch):
+    """Collects all findings, however briefly they are listed."""
+    problems, put = [], Findings.put
+
+    def record(findings, key, problem):
+        problems.extend([problem] if problem else [])
+        put(findings, key, problem)
+
+    monkeypatch.setattr(Findings, "put", record)
+    return problems
+
+
+def two_models(place, url, **more):
+    route = {"upstream": url, "max_output": 100, "prices": PRICES}
+    return place.settings(
+        routes={"m-small": route, "other": route | {"sold_as": "m-small"}}, **more
+    )
+
+
+@pytest.mark.parametrize("variants", ["first", "all"])
+async def test_one_failed_call_lists_the_cause_for_its_model(place, server, variants):
+    async with Gateway(two_models(place, server.url)) as gateway:
+        for kind, failures in FAILURES.items():
+            for failure in failures[:1] if variants == "first" else failures:
+                server.failure = failure
+                await place.chat(gateway, stream=variants == "first")
+                async with cured(place.directory, kind, server.url) as problem:
+                    assert problem.values["models"] == "m-small"
+                    assert (await place.chat(gateway, model="other")).status == 200
+                    server.failure = None
+    assert place.held == 0
+
+
+async def test_no_error_that_one_customer_provokes_is_a_problem(place, server, found):
+    tests, server.trigger = server.model.tests, "poison"
+    async with Gateway(two_models(place, server.url)) as gateway:
+        for server.failure, *_ in FAILURES.values():
+            tests.clear()
+            await place.chat(gateway, messages=POISON)
+            await until(lambda: tests)
+        server.trigger, server.failure = "/v1/messages", Failure(403)  # an API that it lacks
+        for _ in range(3):
+            tests.clear()
+            await place.post(gateway, "messages", {"messages": HELLO})
+            await until(lambda: tests)
+    assert found == []
+
+
+@pytest.mark.parametrize(
+    ("trigger", "failure"),
+    [("/chat/", Failure(404)), (f":{limits.TEST_CALL_TOKENS}", error(400, "The cap is too low."))],
+)
+async def test_a_model_that_needs_another_test_call_is_no_problem(
+    place, server, found, trigger, failure
+):
+    server.trigger, server.failure = trigger, failure
+    async with Gateway(two_models(place, server.url)) as gateway:
+        assert (await place.chat(gateway, max_tokens=limits.TEST_CALL_TOKENS)).status != 200
+        await until(lambda: server.model.tests)
+    assert found == []
+
+
+async def test_a_test_call_has_the_failed_calls_stream_and_cap(place, server):
+    async with Gateway(two_models(place, server.url)) as gateway:
+        assert (await place.chat(gateway, stream=True)).status == 200
+        for trigger, failure, kind in (
+            ('"stream":true', Failure(200), ProblemKind.SERVER_BAD_RESPONSES),
+            ('tokens":100', error(402, "Ask for fewer tokens."), ProblemKind.SERVER_OUT_OF_CREDIT),
+        ):
+            server.trigger, server.failure = trigger, failure
+            await place.chat(gateway, stream=True)
+            async with cured(place.directory, kind):
+                server.failure = None
+
+
+async def test_a_hanging_server_is_listed_while_its_call_waits(place, server, monkeypatch):
+    monkeypatch.setattr(limits, "STALLED_CALL_S", 0.1)
+    monkeypatch.setattr(limits, "TEST_TIMEOUT_S", 0.3)
+    server.failure = Failure(HANGS)
+    async with Gateway(two_models(place, server.url)) as gateway:
+        call = asyncio.create_task(place.chat(gateway))
+        async with cured(place.directory, ProblemKind.SERVER_HANGS):
+            assert not call.done()
+            await server.stop()
+            server.failure = None
+            await server.start()
+        await call
+
+
+async def test_failed_connections_are_listed_for_the_whole_server(place, server):
+    async with AsyncExitStack() as stack:
+        wrong = two_models(place, server.url.replace("http:", "https:"))
+        await place.chat(await stack.enter_async_context(Gateway(wrong)))
+        async with cured(place.directory, ProblemKind.SERVER_TLS, "m-small, other"):
+            await stack.aclose()
+            gateway = await stack.enter_async_context(Gateway(two_models(place, server.url)))
+        await server.stop()
+        await place.chat(gateway)
+        async with cured(place.directory, ProblemKind.SERVER_DOWN, "m-small, other"):
+            await server.start()
+
+
+async def test_a_problem_reaches_the_webhook_and_survives_a_restart(place, server, receiver):
+    chosen = two_models(place, server.url, webhook={"url": f"http://{receiver.address}"})
+    server.failure, database = (
+        error(401, "The key hunter2 is wrong."),
+        ApiKeys(place.directory).database,
+    )
+    async with AsyncExitStack() as stack:
+        receiver.is_answering.set()
+        await receiver.listen(stack)
+        async with Gateway(chosen) as gateway:
+            await place.chat(gateway)
+            await until(lambda: receiver.of("problem") and status.read_findings(database))
+        (event,) = receiver.of("problem")
+        assert (event["kind"], "hunter2" in str(event)) == ("server_rejects_key", False)
+        status.write_problems(database, [])
+        async with Gateway(chosen), cured(place.directory, ProblemKind.SERVER_REJECTS_KEY):
+            server.failure = None
+
+
+async def test_a_provider_that_always_answers_400_loses_its_calls(place, hub):
+    model, (bob, _) = hub.labs["lab-a"].model, await hub.customer("bob")
+    model.status = 400
+    async with Gateway(settings(place)) as gateway:
+        assert (await place.chat(gateway)).status == 400
+        async with cured(place.directory, ProblemKind.PROVIDER_FAILS, "refuses even") as problem:
+            assert words_of(problem) == ["gateway", "pause-provider", "lab-a"]
+            assert served_by(await chat(place, gateway, bob)) == "lab-b"
+            model.status = 200
+        assert served_by(await chat(place, gateway, bob)) == "lab-a"
+
+
+@pytest.mark.parametrize("failure", [Failure(HANGS), Failure(503)])
+async def test_a_server_whose_calls_succeed_is_up(place, server, monkeypatch, failure):
+    monkeypatch.setattr(limits, "UPSTREAM_CHECK_S", 0.1)
+    server.trigger, server.failure = "/models", failure
+    async with Gateway(two_models(place, server.url)) as gateway:
+        assert (await place.chat(gateway)).status == 200
+        assert (await place.post(gateway, "/ready", None)).json["upstreams"] == "ok"
+        await server.stop()
+        await place.chat(gateway)
+        async with cured(place.directory, ProblemKind.SERVER_DOWN):
+            assert (await place.post(gateway, "/ready", None)).json["upstreams"] == "down"
+            reply = await place.post(gateway, "/ready/gateway", None)
+            assert (reply.status, [*reply.json]) == (200, ["ledger", "journal", "database"])
+            await server.start()
