@@ -46,7 +46,8 @@ _LAST_EVENT: Final = re.compile(rb'^\[DONE]|"type": ?"(message_stop|response\.(i
 _OUTPUT: Final = ("completion_tokens", "output_tokens", "total_tokens")
 _DISCONNECTED: Final = 499  # as in nginx
 _MAX_PREAMBLE_EVENTS: Final = 8  # more may be output in a form that the proxy does not know
-_UNDELIVERED_S: Final = limits.DRAIN_S + 3  # a hub reads on after a stop; the rest is for delays
+# A hub keeps reading for `DRAIN_S` after its customer disconnects. The margin allows for delays.
+_UNDELIVERED_S: Final = limits.DRAIN_S + 3
 _MAX_PAUSE_S: Final = 1.0  # a longer pause may be a stall, which also delays the hub's disconnect
 _PROMPT_FIELDS: Final = (
     "messages",

@@ -103,7 +103,7 @@ class BoundedTracker(UsageTracker):
             if self._sendable_tokens > limits.MAX_ENCODED_BYTES:
                 self.texts = None
 
-    def add_echo(self, text: str) -> None:
+    def add_echoed_prompt(self, text: str) -> None:
         self._sendable_tokens += utf8_size(text)
 
     def observe(self, part: object, name: str = "", depth: int = 0) -> None:

@@ -46,6 +46,6 @@ class CompletionReader(ChatReader):
             return ""
         # With `echo`, a choice begins with the prompt, which is not output.
         if self._request.fields.get("echo") and index not in self._is_finished:
-            self._tracker.add_echo(text[:-1])
+            self._tracker.add_echoed_prompt(text[:-1])
             return text[-1:]
         return text

@@ -143,7 +143,7 @@ class UsageTracker:
     def observe(self, _: object, /) -> None:
         """Takes a part of a response that may have more than text: see `bounded_usage.py`."""
 
-    def add_echo(self, _: str, /) -> None:
+    def add_echoed_prompt(self, _: str, /) -> None:
         """Takes a text in which output may follow a repetition of the prompt."""
 
     def finish_choice(self, choice: int) -> None:

@@ -261,7 +261,7 @@ def serve_customers(
     owner: Signer | None = None,
     profile: Path | None = None,
 ) -> _T:
-    """Does something with the key of the gateway in a directory, by default with its profile."""
+    """Runs `work` on a gateway's customers, with its key and, by default, its profile."""
     keys = keys_in(directory)
     settings = Settings.load(directory)
 

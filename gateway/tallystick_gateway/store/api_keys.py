@@ -258,7 +258,7 @@ class ApiKeys:
         member = old.with_payer(new)
         if not key.member and (old.identity or family != keys):
             member = replace(member, id=new_id(), identity="", label="")
-        member = _paying_alike(self.database, member) or member
+        member = _member_with_same_payer(self.database, member) or member
         members.save(change, [member])
         for each in keys:
             self.update(change, each, member_id=member.id if each in family else old.id)
@@ -406,7 +406,7 @@ class ApiKeys:
             new = Member(new_id(), key.account, key.principal, joined_at=self.database.now_s())
             new = replace(new, mandate=key.mandate, mandates=key.mandates)
             new = new.with_spend_key(signer.key if signer else None)
-            known = _paying_alike(self.database, new)
+            known = _member_with_same_payer(self.database, new)
             if known is None:
                 members.save(change, [new])
             if key.revoked_at or (known and not known.is_active):
@@ -489,7 +489,7 @@ class ApiKeys:
         old_key_files.keep_only(path, [entry for entry, _ in entries], left)
 
 
-def _paying_alike(database: Database, wanted: Member) -> Member | None:
+def _member_with_same_payer(database: Database, wanted: Member) -> Member | None:
     """Returns the member with the same account, and the same SPEND key or mandates."""
     for member in members.select(database, spend_key=wanted.spend_key, account=wanted.account):
         has_same = member.mandate == wanted.mandate and {*member.mandates} == {*wanted.mandates}

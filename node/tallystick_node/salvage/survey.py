@@ -261,7 +261,7 @@ class _Surveyor:
             else:
                 damage["log"] = str(error)
             return False
-        if self._signed_size > stored.contents.tree.size or not _describes_its_log(stored):
+        if self._signed_size > stored.contents.tree.size or not _manifest_fits_log(stored):
             damage[CONTENTS_FILE] = f"{CONTENTS_FILE} is corrupt or outdated"
         return CONTENTS_FILE not in damage
 
@@ -438,7 +438,7 @@ class _Surveyor:
         return damaged
 
 
-def _describes_its_log(backup: Backup) -> bool:
+def _manifest_fits_log(backup: Backup) -> bool:
     """Returns whether the manifest's unsigned numbers agree with its intact log files."""
     contents, first = backup.contents, backup.epochs.end.next_sequence
     if not contents.parts:
