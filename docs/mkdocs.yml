@@ -85,6 +85,7 @@ nav:
       - operations/upgrade.md
       - operations/backup.md
       - operations/disaster-recovery.md
+      - operations/after-a-restore.md
       - operations/monitoring.md
       - operations/security.md
   - Reference:

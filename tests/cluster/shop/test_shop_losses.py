@@ -221,7 +221,8 @@ def test_without_the_manifest_and_the_newest_copy_a_newer_customer_keeps_its_mon
 
 @pytest.mark.parametrize(("row", "how"), single_cases(IN_THE_BACKUP))
 def test_a_restore_first_says_what_a_damaged_backup_lacks(world, row, how):
-    message, _ = documented_rows()[row]
+    sentence, _ = documented_rows()[row]
+    message = max(re.split(r"[A-Z]{4,}", sentence), key=len).strip()  # without its placeholders
     world.damage(world.location / IN_THE_BACKUP[row], how)
     world.lose_all_but_the_keys()
     before = contents_of(world.location)
