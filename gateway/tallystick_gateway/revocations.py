@@ -13,6 +13,7 @@ from typing import Final
 
 from tallystick import InvalidArgument
 from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
+from tallystick_gateway.customers import removal
 from tallystick_gateway.customers.budgets import WINDOWS
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.hub.acceptance import pause_provider
@@ -163,7 +164,7 @@ def _refund(keys: ApiKeys, entry: Entry) -> None:
 
 # Each raises NotFound if there is nothing to do.
 _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
-    "key.revoked": lambda keys, x: keys.revoke(_key(keys, x).name),
+    "key.revoked": lambda keys, x: removal.revoke(keys, _key(keys, x).name),
     "key.rotated": _rotate,
     "key.unlinked": _unlink,
     "key.changed": _narrow_key,
@@ -236,7 +237,9 @@ def _without_superseded(lost: Sequence[Entry]) -> dict[str, Entry]:
         is_of_key = entry.action == "key.changed"
         fields = entry.details.get("after") if is_of_key else entry.details
         if isinstance(fields, dict):
-            subject = str(entry.details.get("account")), str(entry.details.get("tag"))
+            # A lead's restrictions are stored beside the seller's, and do not replace them.
+            layer = "lead" if is_of_key and entry.actor.startswith("customer:") else "seller"
+            subject = str(entry.details.get("account")), str(entry.details.get("tag")), layer
             own = {x: y for x, y in fields.items() if (*subject, x) not in later or x == "account"}
             later.update((*subject, name) for name in fields)
             details = entry.details | {"after": own} if is_of_key else own

@@ -154,13 +154,14 @@ def member_page(
     console: ConsoleContext, visit: PageRequest, secret: str = "", added: Sequence[Member] = ()
 ) -> Response:
     team, key = _member(console, visit)
-    state = console.run(console.customers.state(team))
+    state = _member_state(console, visit, team, key)
     return visit.render(
         "member",
         team=team,
         key=key,
         of_team=_query(visit, team),
-        budget=next((x.budget for x in state.members if x.member.id == key.member_id), {}),
+        budget=state.budget,
+        is_stopped=state.is_stopped,
         expires=_expiry_day(team, key),
         secret=secret,
         added=added,
@@ -173,7 +174,7 @@ def member_page(
 def change_member(console: ConsoleContext, visit: PageRequest) -> Response:
     team, key = _member(console, visit)
     with rejections(visit):
-        budget = budget_fields(console, visit) if team.is_managed else {}
+        budget = _changed_budget(console, visit, team, key) if team.is_managed else {}
         wanted = _changed_restrictions(visit, team, key)
         console.run(console.customers.change(team, key.member_id, budget, wanted, visit.who.actor))
     return visit.redirect("/team", done="saved", **_query(visit, team))
@@ -234,6 +235,25 @@ def set_acts_for(console: ConsoleContext, visit: PageRequest) -> Response:
 def budget_fields(console: ConsoleContext, visit: PageRequest) -> Budget:
     """Returns the budget in a form. An empty field lifts that limit."""
     return read_budget(console.customers.amounts, {x: visit.field(x) for x in WINDOWS})
+
+
+def _changed_budget(
+    console: ConsoleContext, visit: PageRequest, team: Customer, key: ApiKey
+) -> Budget:
+    """Returns the budget in a form. A stopped member's fields start empty, and lift nothing."""
+    budget = budget_fields(console, visit)
+    if _member_state(console, visit, team, key).is_stopped:
+        return {period: amount for period, amount in budget.items() if amount is not None}
+    return budget
+
+
+def _member_state(
+    console: ConsoleContext, visit: PageRequest, team: Customer, key: ApiKey
+) -> MemberState:
+    for each in console.run(console.customers.state(team)).members:
+        if each.member.id == key.member_id:
+            return each
+    raise visit.not_found()
 
 
 def _team(console: ConsoleContext, visit: PageRequest) -> Customer:

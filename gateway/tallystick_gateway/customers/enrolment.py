@@ -7,14 +7,15 @@ them over. So a crash adds all members or none.
 
 import json
 from asyncio import to_thread
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 
 from tallystick import (
     AccessDenied,
     AccountId,
     AsyncClient,
+    ConfigurationError,
     InvalidArgument,
     MandateId,
     MandateRow,
@@ -25,7 +26,7 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.customers import rules
 from tallystick_gateway.customers.budgets import LIFTED, Budget
 from tallystick_gateway.customers.plan import Request
-from tallystick_gateway.customers.reconcile import open_reconciler
+from tallystick_gateway.customers.reconcile import Outcome, Reconciler, open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import NotFound
 from tallystick_gateway.store import customers, key_changes, key_rows, members, terms
@@ -146,6 +147,36 @@ def issue(
     return [(key.name, secret) for key, secret in zip(keys, secrets, strict=True)]
 
 
+@asynccontextmanager
+async def undoing_budgets(
+    reconciler: Reconciler, outcome: Outcome, applicants: Sequence[Applicant]
+) -> AsyncIterator[None]:
+    """Gives returning members their former budgets back if their API keys are refused.
+
+    A name can be taken, or a lead's key rotated, while the ledger already confirms the budgets.
+    """
+    try:
+        yield
+    except ConfigurationError:
+        former = {
+            each.member.id: _former_budget(each, planned)
+            for each, planned in zip(applicants, outcome.plan.members, strict=True)
+            if each.is_returning and each.request.budget
+        }
+        if former:
+            await to_thread(reconciler.commit, outcome)
+            await reconciler.run(outcome.plan.members, Request(budgets=former))
+        raise
+
+
+def _former_budget(applicant: Applicant, planned: Member) -> Budget:
+    amounts = applicant.member.wanted.amounts
+    if planned.first_key == applicant.member.first_key:  # a new key has replaced no limit
+        replaced = {period: x[-1].replaces for period, x in planned.wanted.periods.items()}
+        amounts |= {period: x for period, x in replaced.items() if x is not None}
+    return {period: amounts.get(period) for period in applicant.request.budget}
+
+
 def load_actor(database: Database, by: Actor | None) -> LoadedKey | None:
     """Returns a login's key, unless it has been revoked or rotated since the request began."""
     if by is None:
@@ -192,7 +223,8 @@ async def add_to_account(
                 reconciler.commit(outcome)
                 return issue(database, reconciler.team, [applicant])[0][1]
 
-        return await to_thread(store)
+        async with undoing_budgets(reconciler, outcome, [applicant]):
+            return await to_thread(store)
 
 
 def _unnamed_applicant(database: Database, team: Customer, request: NewMember) -> Applicant:

@@ -6,7 +6,16 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from tallystick import AccessDenied, AsyncClient, Cursor, MandateRow, Signer, SigningKey, UnitId
+from tallystick import (
+    AccessDenied,
+    AsyncClient,
+    Cursor,
+    KeyStatus,
+    MandateRow,
+    Signer,
+    SigningKey,
+    UnitId,
+)
 from tallystick_gateway.customers import budgets
 from tallystick_gateway.customers.plan import LedgerRows, Restores, key_chains
 from tallystick_gateway.store.customers import Customer
@@ -63,6 +72,15 @@ async def read_ledger(
             spenders[member.id] = member.signer(live)
     chains = await read_chains(client, spenders)
     return replace(ledger, chains=chains, without_mandate=await _without_mandate(client, members))
+
+
+async def read_active_keys(client: AsyncClient, members: Sequence[Member]) -> set[str]:
+    """Returns the active keys of a team, or none if none of these members' keys is active."""
+    for reader in _spend_keys(members):
+        with suppress(AccessDenied):
+            rows = await client.keys(signer=reader)
+            return {row.key.hex() for row in rows if row.status is KeyStatus.ACTIVE}
+    return set()
 
 
 async def read_chains(

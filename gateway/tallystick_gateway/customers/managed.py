@@ -236,6 +236,7 @@ class Customers(Teams):
                     "name": each.key.name,
                     "label": each.member.label,
                     "budget": budget(each.budget),
+                    "is_stopped": each.is_stopped,
                 }
                 for each in state.members
             ],

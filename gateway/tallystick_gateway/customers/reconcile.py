@@ -161,9 +161,12 @@ class Reconciler:
     async def _plan(
         self, scope: Sequence[Member], request: Request, means: Means
     ) -> tuple[Plan, Restores]:
-        team, rows = await self._converted(self.team), [await self._converted(x) for x in scope]
-        restores = await read_restores(self.client, _wanted_of(team, rows), self.restored_at)
-        ledger = await read_ledger(self.client, team, rows, self.owner, self.unit)
+        team = self.team
+        restores = await read_restores(self.client, _wanted_of(team, scope), self.restored_at)
+        ledger = await read_ledger(self.client, team, scope, self.owner, self.unit)
+        team_limits = ledger.limits.get(team.team_key) if ledger.is_active(team.team_key) else None
+        team = await self._converted(team, team_limits, restores)
+        rows = [await self._converted(x, ledger.limits.get(x.first_key), restores) for x in scope]
         new = await to_thread(self._make_plan, team, rows, ledger, restores, means, request)
         for problem in new.problems:
             _require_possible(problem, request)
@@ -171,11 +174,13 @@ class Reconciler:
             await self._read_amounts()
         return new, restores
 
-    async def _converted(self, row: _Row) -> _Row:
+    async def _converted(
+        self, row: _Row, in_force: budgets.Limits | None, restores: Restores
+    ) -> _Row:
         if not (wanted := row.wanted).logged:
             return row
         read = partial(budgets.read_budget, await self._read_amounts())
-        return row.with_wanted(periods.with_logged(wanted, read))
+        return row.with_wanted(periods.with_logged(wanted, read, in_force or {}, restores))
 
     async def _read_amounts(self) -> AmountFormat:
         if self.amounts is None:
@@ -277,7 +282,9 @@ class Reconciler:
     ) -> None:
         members.save_plan(change, old, new)
         if not _has_same_keys(team, self.team):
-            values = {"team_key": team.team_key, "wanted_json": team.wanted_json}
+            stored = customers.find(self.database, team.account) or self.team
+            wanted = team.wanted.with_later_export(self.team.wanted, stored.wanted)
+            values = {"team_key": team.team_key, "wanted_json": wanted.encode()}
             customers.save(self.database, change, team, "", **values)
         self.team = team
 

@@ -61,11 +61,15 @@ from tallystick_gateway.store.wanted import Wanted
 
 @dataclass(frozen=True, slots=True)
 class MemberState:
-    """An active member with its own API key, or with its oldest copy if that key is revoked."""
+    """An active member with its own API key, or with its oldest copy if that key is revoked.
+
+    It `is_stopped` if its SPEND key is lost or revoked, so that it cannot pay.
+    """
 
     member: Member
     key: ApiKey
     budget: Limits
+    is_stopped: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,11 +123,14 @@ class Teams:
         rows = await self._limits_in_force(team)
         active = await to_thread(self._active_keys, team)
         chains = await self._chains(team, active) if rows else {}
+        paying = await ledger_reads.read_active_keys(self.client, _members_of(active))
         found: dict[str, MemberState] = {}
         for each in active:
             member, chain = each.member, chains.get(each.member.id)
             key = chain[0] if chain and member.first_key not in chain else member.first_key
-            found.setdefault(member.id, MemberState(member, each.key, rows.get(key, {})))
+            is_stopped = bool(member.seed) and member.spend_key not in paying
+            state = MemberState(member, each.key, rows.get(key, {}), is_stopped)
+            found.setdefault(member.id, state)
         limit = rows.get(team.team_key, {})
         uncovered = _outside_limit(team, active, chains) if limit else []
         return TeamState(limit, [*found.values()], [each.key.name for each in uncovered])
@@ -151,7 +158,8 @@ class Teams:
             scope = [each.member for each in applicants]
             await make_room(reconciler, scope)
             outcome = await reconciler.apply(scope, enrolment.request_for(team, applicants, {}))
-            return await to_thread(self._issue, reconciler, outcome, applicants, by)
+            async with enrolment.undoing_budgets(reconciler, outcome, applicants):
+                return await to_thread(self._issue, reconciler, outcome, applicants, by)
 
     async def add_authorized(
         self, team: Customer, new: NewMember, spender: Signer, team_key: str

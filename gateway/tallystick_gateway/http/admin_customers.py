@@ -110,6 +110,7 @@ class Member(Reply):
     name: str
     label: str
     budget: dict[str, BudgetUse]
+    is_stopped: bool
 
 
 class Team(Customer):

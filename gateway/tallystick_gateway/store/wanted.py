@@ -89,11 +89,18 @@ class Wanted:
 
     @property
     def cursors(self) -> set[str]:
-        return {self.cursor, *(each.cursor for x in self.periods.values() for each in x)}
+        of_changes = (each.cursor for changes in self.periods.values() for each in changes)
+        return {self.cursor, *of_changes, *(each.cursor for each in self.logged.values())}
 
     @property
     def needs_cursor(self) -> bool:
         return PENDING in self.cursors
+
+    def with_later_export(self, read: "Wanted", stored: "Wanted") -> Self:
+        """Keeps the amounts that `repeat-revocations` has stored since a plan read the row."""
+        if stored.logged == read.logged:
+            return self
+        return replace(self, logged={**self.logged, **stored.logged}, is_pending=True)
 
     def confirmed(self, cursor: str) -> Self:
         periods = {

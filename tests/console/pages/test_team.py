@@ -13,8 +13,9 @@ from tests.console.conftest import eventually
 
 from tallystick import PrincipalId, SigningKey
 from tallystick_gateway.customers.managed import takeover_code
-from tallystick_gateway.store import audit_log, debits
+from tallystick_gateway.store import audit_log, debits, members
 from tallystick_gateway.store.payments import HELD, Payments
+from tallystick_gateway.store.wanted import PENDING, Wanted
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 HOSTILE = "=市场部<img src=x>"
@@ -163,3 +164,18 @@ def test_a_lead_marks_a_front_end_and_sees_the_cost_by_person(shop):
     assert shop.chat(secret, user="ann@x.org").status_code == 200
     eventually(lambda: f"ann@x.org,,{ann.name},1," in lead.get("/team.csv").text)
     assert shop.visit(secret).get("/team").status_code == 404
+
+
+def test_saving_a_stopped_members_page_does_not_start_it_without_a_budget(shop):
+    _, _, key = add_customer(shop, "restored")
+    lead, database = shop.visit(key), shop.keys.database
+    secrets(lead.post("/team/import", table="email,monthly\nlost@x.org,0.5"))
+    (found,) = shop.keys.select(member="lost@x.org")
+    with database.change() as change:  # as after a restore of both ledger and database
+        member = members.find(database, found.member_id).with_spend_key(SigningKey(b"l" * 32))
+        members.save(change, [member.with_wanted(Wanted(cursor=PENDING))])
+    path = f"/team/member?key={found.tag}"
+    assert lead.post(path, expires="2099-01-01").is_redirect
+    assert all("Stopped" in lead.page(each) for each in (path, "/team"))
+    assert lead.post(path, monthly="0.1").is_redirect
+    assert "Stopped" not in lead.page(path)

@@ -7,11 +7,11 @@ import pytest
 
 from tallystick import AccountFlags, KeyStatus, LimitOf, LimitWindow
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, revocations
-from tallystick_gateway.customers import budgets, key_warnings, removal
+from tallystick_gateway.customers import budgets, key_warnings, reconcile, removal
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.repair import Repairs
-from tallystick_gateway.customers.rules import NewMember
-from tallystick_gateway.errors import Rejected
+from tallystick_gateway.customers.rules import Actor, NewMember
+from tallystick_gateway.errors import NotFound, Rejected
 from tallystick_gateway.store import audit_log, key_rows, maintenance, members
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up.debits import Debits
@@ -167,6 +167,81 @@ async def test_an_export_repeats_every_narrowing_and_no_widening(seller, tmp_pat
     assert (await old.describe(await old.customer("acme")))["default_budget"] == {"daily": "0.003"}
     assert "freed" in {each.subject for each in left}
     assert revocations.repeat(old.keys, exported)[0] == []
+
+
+@pytest.mark.parametrize(("in_force", "expected"), [(100, 20), (10, 10)])
+@pytest.mark.parametrize("during_a_plan", [False, True])
+async def test_an_export_is_compared_with_the_ledger(
+    seller, tmp_path, monkeypatch, in_force, expected, during_a_plan
+):
+    async def set_both(amount):
+        await service.set_budget(team, "bot", {"total": amount})
+        await service.set_limit(team, {"total": amount})
+
+    async def read_ledger(*arguments, read=reconcile.read_ledger):
+        revocations.repeat(old.keys, exported)
+        return await read(*arguments)
+
+    service, (team, _) = seller.service, await seller.team(limit={"total": 10})
+    await add(seller, team, "bot", total=10)
+    maintenance.back_up(service.database, tmp_path / "backup")
+    await set_both(20)
+    exported = [*audit_log.entries(service.database)]
+    await set_both(in_force)  # as if a restore of the ledger had gone back to it
+    seller.service = old = restored(seller, tmp_path / "backup", tmp_path / "restored")
+    if during_a_plan:
+        monkeypatch.setattr(reconcile, "read_ledger", read_ledger)
+    else:
+        revocations.repeat(old.keys, exported)
+    await Repairs(old, lambda: asyncio.sleep(0)).catch_up()
+    await finish(old)
+    assert (await seller.members(team))["bot"].budget["total"].amount == expected
+    assert (await old.limit(team))["total"].amount == expected
+    assert len(audit_log.latest(old.database, audit_log.LOST_CHANGE, 9)) == 2
+
+
+async def test_a_leads_change_does_not_cancel_the_sellers_in_an_export(seller, tmp_path):
+    service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
+    await add(seller, team, "bot")
+    maintenance.back_up(service.database, tmp_path / "backup")
+    keys.restrict("bot", Restrictions(expires_at=LATER))
+    lead = Actor(keys.get("acme"), is_lead=True)
+    with audit_log.acting_as("customer:acme"):
+        await service.change(team, "bot", {}, Restrictions(expires_at=0), lead)
+    old = restored(seller, tmp_path / "backup", tmp_path / "restored")
+    revocations.repeat(old.keys, [*audit_log.entries(service.database)])
+    assert old.keys.get("bot").expires_at == keys.get("bot").expires_at == LATER
+
+
+async def test_a_return_that_is_refused_at_the_last_moment_keeps_no_budget(seller, monkeypatch):
+    async def rotate_and_send(*arguments, send=budgets.send):
+        service.keys.rotate("acme")
+        return await send(*arguments)
+
+    service, (team, _) = seller.service, await seller.team()
+    await add(seller, team, "bot", total=5)
+    await service.remove(team, "bot")
+    lead = Actor(service.keys.get("acme"), is_lead=True)
+    monkeypatch.setattr(budgets, "send", rotate_and_send)
+    with pytest.raises(NotFound):
+        await service.add(team, [NewMember("bot", {"total": 90, "daily": 1})], lead)
+    await finish(service)
+    await add(seller, team, "bot")
+    budget = (await seller.members(team))["bot"].budget
+    assert {period: row.amount for period, row in budget.items()} == {"total": 5}
+
+
+async def test_a_killed_change_that_no_key_can_read_is_listed(seller, monkeypatch):
+    files, service = [], seller.service
+    team, _ = await service.create(CustomerDetails("own", limit={"total": 50}), None, files.append)
+    await service.revoke("own")
+    command = Customers(service.client, service.keys, service.settings, files[0].signer())
+    monkeypatch.setattr(budgets, "send", crash)
+    with pytest.raises(ZeroDivisionError):
+        await command.set_limit(team, {"total": 2})
+    await finish(service)
+    (alert,) = audit_log.latest(service.database, audit_log.LOST_CHANGE, 9)
+    assert alert.text("problem") == "Its owner must set its limit again: total 0.002."
 
 
 async def test_an_expired_key_can_be_created_again_unless_that_would_revive_its_copy(seller):

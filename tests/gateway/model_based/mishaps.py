@@ -311,13 +311,14 @@ class World:
     async def _follow(self, team: str, text: str) -> None:
         found = re.search(r"(?:budget|key|mandate) of ([\w.]+?)\.? ", text)
         name = found[1] if found else ""
-        if "replace-key" in text and name == team:
+        if "is revoked too" in text and name == team:
             await self._new_main_key(team)
-        if any(x in text for x in ("custody recover", "replace-key", "with nothing spent")):
+        if any(x in text for x in ("custody recover", "is revoked too", "with nothing spent")):
             return
         if name and self.keys.get(name).revoked_at:
             return
         if "Revoke that API key, and add it again" in text:
+            assert f"replace-key {team}" in text
             await self.revoke(name)
             try:
                 await self._add(name, {}) if name != team else await self._new_main_key(team)

@@ -8,9 +8,11 @@ from tests.gateway.model_based import fake_restores
 from tests.gateway.model_based.mishaps import UNMANAGED, World
 
 from tallystick import AsyncClient
-from tallystick_gateway import limits
-from tallystick_gateway.customers import custody
+from tallystick_gateway import limits, revocations
+from tallystick_gateway.customers import custody, enrolment
+from tallystick_gateway.customers.rules import NewMember
 from tallystick_gateway.errors import Rejected
+from tallystick_gateway.store import audit_log
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.thorough]
 MANAGED = "acme"
@@ -194,3 +196,40 @@ async def test_a_killed_repair_still_lists_a_raise_that_it_cannot_sign(world, st
     await run(world, "restore_ledger")
     await world.attempt("start", kill_after=step)
     await repair(world)
+
+
+async def test_a_member_whose_key_and_budget_are_lost_is_shown_as_stopped(world):
+    async def stopped():
+        service = world.replicas[0]
+        shown = await service.describe(await service.customer(MANAGED))
+        return [each["name"] for each in shown["members"] if each["is_stopped"]]
+
+    await run(world, ("add_member", MANAGED, 50, "acme.ann"), "back_up_database")
+    await run(world, "restore_ledger", "restore_database", "start")
+    assert await stopped() == ["acme.ann"]
+    await repair(world)
+    assert await stopped() == []
+
+
+async def test_a_repeated_revocation_outlasts_another_restore_of_the_database(world):
+    await world.revoke("acme.bot")
+    exported = [*audit_log.entries(world.keys.database)]
+    await run(world, "restore_ledger", "restore_database")
+    revocations.repeat(world.keys, exported)
+    await run(world, "start", "restore_database", "start")
+    assert "acme.bot" not in world.names()
+
+
+async def test_a_revived_key_gets_the_lower_budget_of_its_lost_successor(world):
+    async def add(total):
+        new, team = NewMember("", {"total": total}, "plain"), await service.customer(UNMANAGED)
+        await enrolment.add_to_account(
+            service.client, world.keys, team.id, world._owner, new, "UTC"
+        )
+
+    service = world.replicas[0]
+    await add(50)
+    await run(world, "back_up_ledger", ("revoke", "plain"))
+    await add(2)
+    await run(world, "restore_ledger", "start")
+    assert world._limits("plain")[0].amount == 2

@@ -14,10 +14,14 @@ from tallystick_gateway.store.wanted import LATEST, NEVER_KNOWN, PENDING, Change
 
 @dataclass(frozen=True, slots=True)
 class Powers:
-    """What the available keys can sign. A SPEND key can only lower its own limits."""
+    """What the available keys can sign. A SPEND key can only lower its own limits.
+
+    `is_revived` if the plan itself lets the member pay under these limits again.
+    """
 
     can_set: bool
     can_lower: bool = False
+    is_revived: bool = False
 
 
 @dataclass(slots=True)
@@ -94,7 +98,8 @@ def _may_send(
     is_wider = is_wider_than(last.amount, in_force)
     is_expected = in_force == last.amount or any(each.replaces == in_force for each in lost)
     # An amount from an audit log may be older than a change that the team's owner has signed.
-    can_lower = powers.can_lower and is_expected and not _is_approximate(last)
+    is_latest = is_expected and not _is_approximate(last)
+    can_lower = powers.can_lower and (is_latest or powers.is_revived)
     if not (powers.can_set or (can_lower and not is_wider)):
         result.unsigned[period] = last.amount
         return False
@@ -135,8 +140,14 @@ def for_new_key(periods: Periods, restores: Restores) -> Settlement:
     return Settlement({**new}, sent=[*new])
 
 
-def with_logged(wanted: Wanted, read: Callable[[Mapping[str, str]], Budget]) -> Wanted:
-    """Converts the changes from an audit log. `read` parses a budget's decimals."""
+def with_logged(
+    wanted: Wanted, read: Callable[[Mapping[str, str]], Budget], rows: Limits, restores: Restores
+) -> Wanted:
+    """Converts the changes from an audit log. `read` parses a budget's decimals.
+
+    An export must not widen anything. It is compared with the stored amount if that would be sent,
+    and otherwise, by `settle`, with the ledger's limit in `rows`.
+    """
     periods = dict(wanted.periods)
     for period, logged in wanted.logged.items():
         try:
@@ -144,8 +155,11 @@ def with_logged(wanted: Wanted, read: Callable[[Mapping[str, str]], Budget]) -> 
         except Rejected:  # the log is altered, or is of another unit
             wanted = replace(wanted, restored_at=NEVER_KNOWN)
             continue
-        if period in periods and is_wider_than(amounts[-1], periods[period][-1].amount):
-            continue  # an export must not widen anything
+        if period in periods:
+            stored = periods[period][-1]
+            ledger_wins = period in rows and restores.has_kept(stored.cursor)
+            if not ledger_wins and is_wider_than(amounts[-1], stored.amount):
+                continue
         periods[period] = tuple(
             Change(amount, replaces, "", logged.restored_at, logged.cursor)
             for replaces, amount in zip([None, *amounts], amounts, strict=False)

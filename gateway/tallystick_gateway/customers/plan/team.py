@@ -79,6 +79,8 @@ class _Planner:
             wanted = self._with_budget(TEAM, wanted, key, settled, request.limit)
         elif ledger.keys and key not in ledger.keys and (limit := _limits_of(wanted)):
             self._report(ProblemKind.TEAM_KEY_LOST, TEAM, limit)
+        elif unsent := {x: y[-1].amount for x, y in wanted.periods.items() if not y[-1].cursor}:
+            self._report(ProblemKind.UNSIGNED, TEAM, unsent)
         self.result.team = replace(team, team_key=key).with_wanted(wanted)
 
     def _with_account(self, wanted: Wanted) -> Wanted:
@@ -170,8 +172,7 @@ class _Planner:
         member = self._with_next_key(key_chains.on_chain(member, chain, ledger), live)
         can_sign = member.is_active and member.id not in self._means.refused
         spender = member.signer() if can_sign and not member.anchor_key else None
-        is_moved = is_managed and member.first_key != stored_key
-        wanted = self._plan_budget(member, spender, is_moved=is_moved)
+        wanted = self._plan_budget(member, spender, is_moved=member.first_key != stored_key)
         self._cover(member, chain)
         if live.seed != member.seed or not self._is_confirmed(wanted):
             wanted = replace(wanted, cursor=PENDING)
@@ -184,8 +185,8 @@ class _Planner:
         wanted, key = member.wanted, member.first_key
         if not (self._owner or member.is_active or wanted.needs_cursor):
             return wanted  # the member's return sends any lost change
-        powers = Powers(bool(self._owner), bool(spender))
-        settled = self._settle(wanted, key, powers, is_moved=is_moved)
+        powers = Powers(bool(self._owner), bool(spender), is_revived=is_moved)
+        settled = self._settle(wanted, key, powers, is_moved=is_moved and self._team.is_managed)
         asked = self._request.budgets.get(member.id, {})
         return self._with_budget(member.id, wanted, key, settled, asked, spender)
 

@@ -145,7 +145,7 @@ def _member(row: _Row, log: _Log, revocations: list[int], *, is_managed: bool) -
         numbers = numbers or [history.created]
     wanted = {
         "cursor": log.cursor(),
-        "restored_at": log.restored_at(min(numbers)) if numbers else _NEVER_KNOWN,
+        "restored_at": log.restored_at(min(numbers)) if numbers and is_managed else _NEVER_KNOWN,
         "is_pending": True,
         "is_retired": bool(removed_at and row["anchor_key"] and not is_managed),
         "logged": _logged(history, log),
