@@ -55,8 +55,9 @@ MAX_UNPROVEN_PEER_CONNECTIONS: Final = 64
 MAX_PEER_DIALS: Final = 32
 # Proofs remembered per peer, to prevent replay.
 MAX_SEEN_PROOFS: Final = 4_096
-# Close a direct connection after this long without a response from the peer.
-SILENT_LINK_S: Final = 15.0
+# Redial a peer that owes this many probe responses, which takes six seconds. Unlike a duration, a
+# count excludes this node's own pauses.
+MAX_UNANSWERED_PROBES: Final = 3
 
 # How long before expiry to warn about the certificate, and how often to check.
 CERTIFICATE_WARNING_DAYS: Final = 60
@@ -301,6 +302,9 @@ OLD_HASH_RANGES_KEPT: Final = 1_024
 BULK_ENTRIES_IN_FLIGHT: Final = 3
 # The largest window of uncommitted blocks: three full blocks, and small blocks beside them.
 MAX_UNCOMMITTED_BLOCK_BYTES: Final = BULK_ENTRIES_IN_FLIGHT * _MIB + 256 * _KIB
+# The leader's window relative to a client's, so that the rest waits in the fair queue. This leaves
+# room for TCP to halve its rate after packet loss.
+LEADER_WINDOW_SHARE: Final = 0.6
 # After a group with more messages than this, the next group waits for more messages
 # (writing/group_commit.py), for a multiple of the commit latency within these bounds.
 GROUP_WAIT_ABOVE: Final = 3
@@ -444,8 +448,9 @@ MAX_UNCONFIRMED_BYTES: Final = 64 * _KIB
 MIN_RESPONSE_CHARGE_BYTES: Final = 256
 # Close a direct connection whose client leaves this many bytes of responses unread.
 MAX_UNTAKEN_BYTES: Final = 256 * _KIB
-# Timeout for a request to arrive. Even a slow network delivers 1 MiB in this time.
-REQUEST_TIMEOUT_S: Final = 20.0
+# Timeout for a request to arrive. A client's three concurrent messages of 1 MiB take 25 s at the
+# least supported bandwidth.
+REQUEST_TIMEOUT_S: Final = 30.0
 # End a stream that is idle for this long. The client reopens it on demand.
 STREAM_IDLE_S: Final = 300.0
 # The delay before rejecting a blocked connection's call, which throttles its retries.

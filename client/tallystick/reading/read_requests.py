@@ -422,15 +422,20 @@ class Reader:
         request: Message,
         deadline_s: float,
         key: SigningKey | None = None,
+        transfer_s: float = 0.0,
     ) -> Answer:
         """Sends a read request to one node, retrying until the deadline.
+
+        A response that is still arriving then gets up to `transfer_s` more.
 
         Raises:
             ConnectionFailed: The node did not respond before the deadline.
             AccessDenied, ProtocolError: The node rejected the request itself.
         """
         sent = request.SerializeToString()
-        answer, _ = await self._request_with_retries(method, sent, key, deadline_s, address)
+        answer, _ = await self._request_with_retries(
+            method, sent, key, deadline_s, address, transfer_s
+        )
         return answer
 
     async def _request_with_retries(
@@ -440,6 +445,7 @@ class Reader:
         key: SigningKey | None,
         deadline_s: float,
         address: str | None = None,
+        transfer_s: float = 0.0,
     ) -> tuple[Answer, Node]:
         """Sends a request with retries, and returns the response and the responding node.
 
@@ -469,8 +475,8 @@ class Reader:
                     await node.connect(connect_s, patient=True)
                 timeout_s = min(max(left_s, 0.001), attempt_s + limits.LATE_RESPONSE_S)
                 token = self._read_token(method.path, request, key)
-                call = node.start_read(method, request, token, timeout_s, left_s)
-                return await attempts.add(node, call, attempt_s, left_s - attempt_s)
+                call = node.start_read(method, request, token, timeout_s, left_s + transfer_s)
+                return await attempts.add(node, call, attempt_s, left_s + transfer_s - attempt_s)
             except NotConnected as error:
                 failure: TallystickError = connection_error(str(error), error.advice)
             except grpc.aio.AioRpcError as error:

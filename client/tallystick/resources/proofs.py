@@ -14,6 +14,7 @@ from typing import Final, NoReturn
 
 import grpc
 
+from tallystick import limits
 from tallystick.errors import (
     ConfigurationError,
     ConnectionFailed,
@@ -401,7 +402,9 @@ class Proofs(Resource):
         if endpoint is None:
             answer = await reader.ask(GET_BLOCKS, request, key, within_s)
         else:
-            answer = await reader.ask_node(endpoint, GET_BLOCKS, request, within_s, key)
+            # A page can have two full blocks, which outlast the default timeout on a thin link.
+            transfer_s = limits.MAX_TRANSFER_S if deadline_s is None else 0.0
+            answer = await reader.ask_node(endpoint, GET_BLOCKS, request, within_s, key, transfer_s)
         return [(each.block, each.applied) for each in answer.blocks]
 
     async def epoch_signature(

@@ -23,7 +23,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import DamagedLogError
-from tallystick_node.limits import MAX_FRAME_BYTES, SEGMENT_BYTES
+from tallystick_node.limits import MAX_FRAME_BYTES, SEGMENT_BYTES, SUPPORTED_BYTES_PER_S
 from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.wire import ENTRY, SERVICE, Hello
@@ -31,6 +31,8 @@ from tallystick_node.storage import Store
 from tallystick_node.storage.row_encoding import index_key
 
 ANSWER_TIMEOUT_S: Final = 10.0
+# The extra time for a response that has begun to arrive.
+_TRANSFER_S: Final = MAX_FRAME_BYTES / SUPPORTED_BYTES_PER_S
 
 Ask = Callable[[int, int], Awaitable[bytes]]
 """Fetches a payload, given a peer's Raft id and a log index. Raises NoAnswerError."""
@@ -199,13 +201,23 @@ class PeerChannels:
     async def _fetch_from_address(self, peer: int, address: str, index: int) -> bytes:
         if (peer, address) not in self._channels:
             self._channels[peer, address] = open_peer_channel(self._identity, peer, address)
-        call: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[peer, address].unary_unary(
-            f"/{SERVICE}/{ENTRY}"
-        )
-        metadata = self._hello.metadata()
+        # Only a streaming call reports the response's headers before its body.
+        method: aio.UnaryStreamMultiCallable[bytes, bytes]
+        method = self._channels[peer, address].unary_stream(f"/{SERVICE}/{ENTRY}")
+        max_s = ANSWER_TIMEOUT_S + _TRANSFER_S
+        call = method(index_key(index), metadata=self._hello.metadata(), timeout=max_s)
         try:
-            return await call(index_key(index), metadata=metadata, timeout=ANSWER_TIMEOUT_S)
+            async with asyncio.timeout(ANSWER_TIMEOUT_S):
+                await call.initial_metadata()
+            payload = await call.read()
+        except TimeoutError as error:
+            raise NoAnswerError(f"no response within {ANSWER_TIMEOUT_S:g} s") from error
         except aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNAVAILABLE:
                 raise NoAnswerError("unreachable") from error
             raise NoAnswerError(error.details() or error.code().name) from error
+        finally:
+            call.cancel()
+        if not isinstance(payload, bytes):
+            raise NoAnswerError("its response has no entry")
+        return payload

@@ -17,8 +17,8 @@ from tallystick_node.limits import (
     KEEPALIVE_TIMEOUT_MS,
     LINK_ANSWER_S,
     MAX_FRAME_BYTES,
+    MAX_UNANSWERED_PROBES,
     NEXT_ADDRESS_S,
-    SILENT_LINK_S,
 )
 from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import node_name, transport_identity
@@ -137,7 +137,7 @@ class OutboundConnection:
         self._announcement = b""
         self._preference = b""
         self._refusal: PeerRefusalError | None = None
-        self._asked: deque[tuple[asyncio.Future[bytes | None], float]] = deque()
+        self._asked: deque[asyncio.Future[bytes | None]] = deque()
         self._notes: dict[bytes, asyncio.Future[bytes | None]] = {}
 
     async def open(self, connection: socket.socket, certificates: TlsContexts, peer: int) -> None:
@@ -180,17 +180,15 @@ class OutboundConnection:
     def waiting_bytes(self) -> int:
         return self._link.waiting_bytes
 
-    async def probe_health(self) -> bytes | None:
-        """Sends a health probe and returns the response, or None if the connection closes.
+    @property
+    def is_silent(self) -> bool:
+        """Whether the peer has stopped responding to health probes."""
+        return len(self._asked) >= MAX_UNANSWERED_PROBES
 
-        Closes the connection if an earlier probe is long overdue, because a suspended process keeps
-        its TCP connections open.
-        """
-        loop = asyncio.get_running_loop()
-        answer: asyncio.Future[bytes | None] = loop.create_future()
-        self._asked.append((answer, loop.time()))
-        if loop.time() - self._asked[0][1] > SILENT_LINK_S:
-            self._link.close()
+    async def probe_health(self) -> bytes | None:
+        """Sends a health probe and returns the response, or None if the connection closes."""
+        answer: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
+        self._asked.append(answer)
         self._link.send(b"")
         return await answer
 
@@ -221,7 +219,7 @@ class OutboundConnection:
         elif kind == PREFERENCE:
             self._preference = body
         elif kind == VITALS_ANSWER and self._asked:
-            asked, _ = self._asked.popleft()
+            asked = self._asked.popleft()
             if not asked.done():
                 asked.set_result(body + self._preference)
         elif kind == NOTE_ANSWER:
@@ -237,7 +235,7 @@ class OutboundConnection:
             self._link.close()
 
     def _on_closed(self, _: "asyncio.Future[Exception | None]") -> None:
-        for future in (self._hello, *(asked for asked, _ in self._asked), *self._notes.values()):
+        for future in (self._hello, *self._asked, *self._notes.values()):
             if not future.done():
                 future.set_result(None)
 

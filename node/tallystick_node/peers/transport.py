@@ -162,8 +162,16 @@ class Transport:
             lane.send(frame)
 
     async def probe_health(self, peer: int) -> bytes | None:
-        """Sends a health probe and returns the response, or None if unreachable."""
+        """Sends a health probe and returns the response, or None if unreachable.
+
+        Redials both streams to a silent peer. A suspended process, or a NAT that has lost its
+        state, leaves TCP connections open.
+        """
         lane = self._lanes.get((peer, False))
+        if lane is not None and lane.is_silent:
+            for stream in self._lanes.values():
+                if stream.peer == peer:
+                    stream.redial()
         answer = None if lane is None else await lane.probe_health()
         # The peer's keys may have been replaced in the meantime.
         return answer if self._lanes.get((peer, False)) is lane else None
@@ -246,6 +254,15 @@ class PeerStream:
     def is_outdated(self) -> bool:
         """Whether the open connection uses a key that the peer no longer has."""
         return self._way is not None and not self._has_expected_key(self._way)
+
+    @property
+    def is_silent(self) -> bool:
+        return isinstance(self._way, OutboundConnection) and self._way.is_silent
+
+    def redial(self) -> None:
+        """Closes a direct connection, so that `run` opens another. gRPC has its own keepalive."""
+        if isinstance(self._way, OutboundConnection):
+            self._way.close()
 
     def set_expected_keys(self, peer: Member) -> None:
         """Sets the TLS keys that the peer must present from the next connection on."""

@@ -24,6 +24,7 @@ from tallystick_node.limits import (
     GROUP_WAIT_COMMITS,
     GROUP_WAIT_LONGEST_S,
     GROUP_WAIT_S,
+    LEADER_WINDOW_SHARE,
     MAX_UNCOMMITTED_BLOCK_BYTES,
     UNCOMMITTED_WAIT_S,
 )
@@ -57,7 +58,7 @@ class GroupCommit:
         self._last_group = 0
         self._may_leave = False
         self._commit_s = 0.0
-        self.pacer = Pacer(MAX_UNCOMMITTED_BLOCK_BYTES)
+        self.pacer = Pacer(MAX_UNCOMMITTED_BLOCK_BYTES, LEADER_WINDOW_SHARE)
 
     @property
     def is_collecting(self) -> bool:

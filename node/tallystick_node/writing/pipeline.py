@@ -15,7 +15,7 @@ Group commit keeps each small message from costing its own fsync:
   waits. On a direct connection it takes the fast path, and is verified and proposed as it is read.
 - Bulk load: half a block is proposed without waiting.
 
-The uncommitted blocks are limited to a *window* of about a second of the measured throughput.
+The uncommitted blocks are limited to a *window* of under a second of the measured throughput.
 Nothing can overtake a block in the log, so other messages wait in the fair queue.
 
 Invariants:

@@ -39,7 +39,9 @@ class Pacer:
         window_bytes: The bytes in flight at which the sender waits. One batch may exceed them.
     """
 
-    def __init__(self, max_window_bytes: int = INITIAL_WINDOW_BYTES) -> None:
+    def __init__(self, max_window_bytes: int = INITIAL_WINDOW_BYTES, share: float = 1.0) -> None:
+        """Creates a pacer. A sender on only a part of the path gets a `share` of the second."""
+        self._share = share
         self._max_window_bytes = max_window_bytes
         self.window_bytes = min(INITIAL_WINDOW_BYTES, max_window_bytes)
         self._window_s = WINDOW_S
@@ -68,7 +70,7 @@ class Pacer:
         Each batch scales its own share of the window, so that one round of batches scales all of
         it. As in RFC 7661, a sender that leaves the window unused does not enlarge it.
         """
-        gain = self._window_s / max(took_s, BATCH_S)
+        gain = self._share * self._window_s / max(took_s, BATCH_S)
         scaled_bytes = self.window_bytes + size_bytes * (gain - 1)
         used_bytes = max(self.window_bytes, in_flight_bytes * gain)
         window_bytes = max(min(scaled_bytes, used_bytes), size_bytes * gain, MIN_WINDOW_BYTES)

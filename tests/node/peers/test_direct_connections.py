@@ -350,10 +350,12 @@ async def test_connection_to_unresponsive_peer_is_replaced(cluster, monkeypatch)
         await cluster.nodes[raft_id].start()
     await cluster.commit(1)
     transport = cluster.nodes[1].running.links
-    before = transport._lanes[2, False]._way
-    monkeypatch.setattr(peer_links, "SILENT_LINK_S", 0.0)
+    await cluster.until(lambda: transport.is_connected(2))
+    before, bulk = transport._lanes[2, False]._way, transport._lanes[2, True]._way
+    monkeypatch.setattr(peer_links, "MAX_UNANSWERED_PROBES", 1)
     monkeypatch.setattr(before._link, "_on_message", lambda _: None)  # drop all responses
     await cluster.until(lambda: transport._lanes[2, False]._way is not before, "another link")
+    await cluster.until(lambda: transport._lanes[2, True]._way is not bulk, "another bulk stream")
     monkeypatch.undo()
     await cluster.commit(1)
 

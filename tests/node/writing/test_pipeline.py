@@ -129,7 +129,7 @@ async def test_cancelled_caller_does_not_block_others(rig: Rig) -> None:
 
 
 async def test_bulk_blocks_are_pipelined_up_to_in_flight_limit(rig: Rig) -> None:
-    rig.pipeline._group_commit.pacer.record_throughput(MAX_BLOCK_BODY_BYTES, 0.3, 0)
+    rig.pipeline._group_commit.pacer.record_throughput(MAX_BLOCK_BODY_BYTES, 0.1, 0)
     tasks = [rig.submit(message_of(rig), f"c{n}") for n in range(BULK_ENTRIES_IN_FLIGHT + 2)]
     await rig.proposed(BULK_ENTRIES_IN_FLIGHT)
     await asyncio.sleep(0.05)
