@@ -198,7 +198,7 @@ class Node:
             clock_ns=self._ledger_now_ns,
             entropy=machine.random,
             undecided_until_ns=lambda: max(
-                self.originals.undecided_until_ns, self.replica.links.excluded_by_restore_ns
+                self.originals.undecided_until_ns, self.replica.connections.excluded_by_restore_ns
             ),
         )
         self.applier = self._make_applier(applied)
@@ -360,7 +360,7 @@ class Node:
             reads=self.reads,
             proofs=self.proofs,
             membership=lambda: self.membership,
-            ask=self.replica.links.request_checkpoint,
+            ask=self.replica.connections.request_checkpoint,
         )
         self.offers = CertificateUpdates(self.identity)
         self.lookups = FairThreadPool(ENVELOPE_READERS, "envelopes")
@@ -380,7 +380,7 @@ class Node:
     async def _serve(self) -> None:
         """Starts the client gRPC server, the direct TLS listener and the metrics server."""
         self.server = ClientServer(self.connections, self.metrics.count_refusal)
-        self.links = DirectConnections(self.identity, self.pipeline)
+        self.direct_connections = DirectConnections(self.identity, self.pipeline)
         self.authenticator = Authenticator(
             ledger_id=LedgerId(self.identity.ledger_id),
             kernel=self.kernel,
@@ -395,7 +395,7 @@ class Node:
             LedgerService(
                 *common,
                 pipeline=self.pipeline,
-                links=self.links,
+                direct_connections=self.direct_connections,
                 status=self.status,
                 max_lifetime_ns=self.genesis.max_lifetime_ns,
                 digests=StateDigests(self.kernel, self.status),
@@ -449,7 +449,7 @@ class Node:
             raise AddressTakenError("listen_client", self.config.listen_client) from error
         if self.config.direct_address:
             try:
-                self.links.open(self.config.direct_address)
+                self.direct_connections.open(self.config.direct_address)
             except OSError as error:
                 raise AddressTakenError("listen_links", self.config.direct_address) from error
         if self.config.listen_metrics is not None:
@@ -465,7 +465,7 @@ class Node:
         # Transfer leadership first: draining open calls is slow, and would stall all writes.
         await self.replica.transfer_leadership()
         await announce_stop(self.health)
-        await asyncio.gather(self.server.stop(STOP_GRACE_S), self.links.close())
+        await asyncio.gather(self.server.stop(STOP_GRACE_S), self.direct_connections.close())
         for task in self._tasks:
             task.cancel()
         for task in self._tasks:
@@ -550,7 +550,7 @@ class Node:
             leader = next(iter(members.values()), None)
         if leader is None:
             return None
-        return wire.LeaderHint(leader.raft_id, self.replica.links.client_address(leader))
+        return wire.LeaderHint(leader.raft_id, self.replica.connections.client_address(leader))
 
     def status(self) -> pb.GetStatusResponse:
         kernel, raft = self.kernel.status(), self.replica.status()

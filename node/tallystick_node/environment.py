@@ -43,9 +43,9 @@ class Worker:
         self._idle = idle
         self._queue: Queue[Any] | SimpleQueue[Any] = Queue(limit) if limit else SimpleQueue()
         self._put_count = self._done_count = 0
-        self._told: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
-        self._is_on_loop = self._is_heard = False
-        with suppress(RuntimeError):  # without an event loop, `tell` is unavailable
+        self._callbacks: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
+        self._is_on_loop = self._is_running_callbacks = False
+        with suppress(RuntimeError):  # without an event loop, `post_callback` is unavailable
             self._loop = asyncio.get_running_loop()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
@@ -62,12 +62,12 @@ class Worker:
         self._put_count += 1
         self._queue.put((work, what))
 
-    def post_callback(self, hear: Callable[[*What], object], *what: *What) -> None:
+    def post_callback(self, callback: Callable[[*What], object], *what: *What) -> None:
         """Schedules a callback on the event loop from within a job.
 
         Callbacks run in order. If the job itself runs on the loop, they run right after it.
         """
-        self._told.append((hear, what))
+        self._callbacks.append((callback, what))
         if not self._is_on_loop:
             self._loop.call_soon_threadsafe(self._run_callbacks)
 
@@ -90,16 +90,16 @@ class Worker:
 
         A callback may queue more jobs, whose callbacks run afterwards.
         """
-        if self._is_heard:
+        if self._is_running_callbacks:
             return
-        self._is_heard = True
+        self._is_running_callbacks = True
         try:
-            while self._told:
-                hear, what = self._told.popleft()
-                hear(*what)
+            while self._callbacks:
+                callback, what = self._callbacks.popleft()
+                callback(*what)
         except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
-        self._is_heard = False
+        self._is_running_callbacks = False
 
     def _run(self) -> None:
         idle = self._idle

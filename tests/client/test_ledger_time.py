@@ -109,7 +109,9 @@ async def test_daily_quota_error_reports_the_reset_time_immediately(market: Mark
     loop = asyncio.get_running_loop()
     stored = market.client.draft()
     stored.add_encoded(bytes(128))
-    waiting = PendingEnvelope(stored.seal(), loop.create_future(), loop.time() + 60, is_lone=True)
+    waiting = PendingEnvelope(
+        stored.seal(), loop.create_future(), loop.time() + 60, is_single_node=True
+    )
     refused = OUTCOME.pack(Code.OVERLOADED, 0, 0, 0, 0)
     apply_response([waiting], SubmitResponse(refused, retry_after_ms=50))
     assert not waiting.future.done()

@@ -108,7 +108,7 @@ class KeyFinder:
                     if len(rejections) >= len(calls) - 1:
                         break
                 elif isinstance(response, FindRecordsResponse) and response.records:
-                    for other in [response] if self.pool.is_lone else responses:
+                    for other in [response] if self.pool.is_single_node else responses:
                         shared = _shared(response, other)
                         if shared and response.records == other.records:
                             return shared

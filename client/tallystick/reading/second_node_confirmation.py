@@ -169,14 +169,14 @@ class Confirmer:
             return said
 
         asked = [asyncio.create_task(ask(address)) for address in self._pool.witnesses]
-        heard: set[_Fact] = set()
+        reported: set[_Fact] = set()
         try:
             for answered in asyncio.as_completed(asked):
                 fact = await answered
                 if fact is not None:
-                    if self._pool.is_lone or fact in heard:
+                    if self._pool.is_single_node or fact in reported:
                         return fact
-                    heard.add(fact)
+                    reported.add(fact)
         finally:
             for task in asked:
                 task.cancel()
@@ -204,14 +204,14 @@ class Confirmer:
         if own is not None and whose is not None:
             self._signers.recall(own, self._signers.principal_of(signer) or whose)
         if isinstance(verdict, Receipt) and not verdict.sequence:
-            if not self._pool.is_lone and _is_old_correction(verdict, stored):
+            if not self._pool.is_single_node and _is_old_correction(verdict, stored):
                 return _as_unconfirmed(verdict, stored)
             # Rejected because the key is revoked or expired, so nodes that agree deny this key's
             # lookup.
             keys = [] if own is None else [own]
         else:
             keys = self._read_keys(whose, own)
-        if not keys or (verdict is not None and self._pool.is_lone):
+        if not keys or (verdict is not None and self._pool.is_single_node):
             return verdict
         request = envelope_request(stored.envelope_id, whose)
         denials = []
@@ -230,7 +230,7 @@ class Confirmer:
     ) -> Verdict | None:
         """Returns the outcome that two nodes report, or None. Raises `AccessDenied`."""
         # An address from a hint may lead to one of the witnesses, which must not count twice.
-        heard = (
+        reported = (
             [comparison_key(verdict)]
             if verdict is not None and source in self._pool.witnesses
             else []
@@ -239,10 +239,10 @@ class Confirmer:
         async with aclosing(self._lookup_responses(others, question)) as responses:
             async for info in responses:
                 said = lookup_outcome(info, stored)
-                is_undisputed = verdict is None and not heard and is_done(said)
-                if self._pool.is_lone or is_undisputed or comparison_key(said) in heard:
+                is_undisputed = verdict is None and not reported and is_done(said)
+                if self._pool.is_single_node or is_undisputed or comparison_key(said) in reported:
                     return said
-                heard.append(comparison_key(said))
+                reported.append(comparison_key(said))
         return None
 
     async def find(
@@ -274,15 +274,15 @@ class Confirmer:
         is_good = is_ours and first.receipt is not None and is_done(first.receipt)
         if is_open or is_good or request.options.stale or request.WhichOneof("by") != "key":
             return first
-        heard: list[Hashable] = []
+        reported: list[Hashable] = []
         question = _OutcomeQuery(request, key, valid_until_ns)
         async with aclosing(self._lookup_responses(self._pool.witnesses, question)) as responses:
             async for info in responses:
                 header = info.envelope[:ENVELOPE_HEADER_BYTES]
                 said = info.presence, header, comparison_key(info.receipt or info.refusal)
-                if self._pool.is_lone or said in heard:
+                if self._pool.is_single_node or said in reported:
                     return info
-                heard.append(said)
+                reported.append(said)
         if first.presence is Presence.FOUND:
             raise ConnectionFailed("No second node confirmed the envelope's outcome.")
         return EnvelopeInfo(Presence.NOT_YET)
@@ -294,7 +294,7 @@ class Confirmer:
         try:
             return await self._reader.envelope(request, key, deadline_s)
         except (AccessDenied, ProtocolError):
-            for address in () if self._pool.is_lone else self._pool.witnesses:
+            for address in () if self._pool.is_single_node else self._pool.witnesses:
                 with suppress(TallystickError):
                     return await self._look_up(address, _OutcomeQuery(request, key, 0))
             raise

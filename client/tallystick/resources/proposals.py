@@ -208,7 +208,7 @@ class Orders(Resource):
         answers = await self._query_nodes(signer, deadline_s)
         shown = Counter(_comparison_key(each) for answer in answers for each in answer.orders)
         needed = min(2, len(answers))
-        is_confirmed = needed == 2 or self._connection.pool.is_lone
+        is_confirmed = needed == 2 or self._connection.pool.is_single_node
         quorum = max(answer.operator_quorum for answer in answers) or genesis.operator_quorum
         found: dict[SequenceNumber, Order] = {}
         for each in (each for answer in answers for each in answer.orders):

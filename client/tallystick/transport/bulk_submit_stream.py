@@ -169,7 +169,9 @@ class SubmitStream(Delivery[MessageOutcome]):
         future.add_done_callback(self._on_finished)
         self._window.add(future, len(message))
         stored = replace(first, envelope=message)
-        sent = PendingEnvelope(stored, future, self.give_up_at(first), is_lone=self._pool.is_lone)
+        sent = PendingEnvelope(
+            stored, future, self.give_up_at(first), is_single_node=self._pool.is_single_node
+        )
         self._unanswered.append(sent)
         self._alarm.schedule(sent.give_up_at)
         self._changed.set()
@@ -258,7 +260,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             if departure := self._departures.get(sent.future):
                 self._window.on_response(response, departure)
             outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)
-            if outcome.ok or sent.is_lone or self._lookup is None:
+            if outcome.ok or sent.is_single_node or self._lookup is None:
                 sent.succeed(outcome)
             else:
                 self._window.park(sent.future, len(outcome.message))

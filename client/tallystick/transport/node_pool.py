@@ -40,7 +40,7 @@ class NodePool:
         configured: The endpoints that the client was given.
         witnesses: The addresses that were configured or passed to `update_members`. Only these can
             confirm a response, because a malicious node could invent others.
-        is_lone: Whether there is only one such node, so that nothing can be confirmed.
+        is_single_node: Whether there is only one such node, so that nothing can be confirmed.
         has_news: Whether a leader hint named an unknown node, which may have just joined.
         on_unknown_ca: See `Node`. Set it before the first connection.
         on_node_failure: Called on the event loop whenever a node has failed a request.
@@ -70,7 +70,7 @@ class NodePool:
         self._unreachable: set[str] = set()  # from hints, and never connected
         self._referrer = ""  # the address whose hint led to the target
         self.witnesses = tuple(self._addresses)
-        self.is_lone = len(self.witnesses) == 1
+        self.is_single_node = len(self.witnesses) == 1
         self._target = 0
         self.has_news = False
         self.on_unknown_ca: Callable[[], None] = lambda: None
@@ -211,7 +211,7 @@ class NodePool:
         is_there = target in self._nodes and target in self._addresses
         self._target = self._addresses.index(target) if is_there else 0
         self.witnesses = tuple(places)
-        self.is_lone = len(places) == 1
+        self.is_single_node = len(places) == 1
 
     def add_endpoints(self, addresses: Iterable[str]) -> None:
         """Adds configured addresses to the round robin."""
@@ -264,7 +264,7 @@ class NodePool:
         others = (each for each in addresses[after:] + addresses[:after] if each != address)
         chosen = next((each for each in others if each not in self._unreachable), address)
         self._target, self._referrer = addresses.index(chosen), ""
-        if chosen in self._nodes and (self.is_lone or chosen not in self.witnesses):
+        if chosen in self._nodes and (self.is_single_node or chosen not in self.witnesses):
             self._nodes[chosen].try_another()
 
     def switch(self, former: Node, node: Node) -> None:

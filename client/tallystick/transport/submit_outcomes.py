@@ -125,7 +125,7 @@ class PendingEnvelope(Generic[Outcome]):
         full_answers: The number of consecutive disk-full responses.
         is_at_id_limit: Whether the last rejection was for the limit on recent envelopes.
         suspected: An unconfirmed rejection code, pending an attempt on another node.
-        is_lone: Whether there is only one node, which is then trusted.
+        is_single_node: Whether there is only one node, which is then trusted.
     """
 
     stored: Sendable
@@ -138,7 +138,7 @@ class PendingEnvelope(Generic[Outcome]):
     advice: str = ""
     full_answers: int = 0
     suspected: Code = Code.OK
-    is_lone: bool = False
+    is_single_node: bool = False
     is_at_id_limit: bool = False
 
     def succeed(self, receipt: Outcome) -> None:
@@ -153,7 +153,7 @@ class PendingEnvelope(Generic[Outcome]):
         """Fails the envelope with a rejection that no second node has confirmed. The error is also
         an `OutcomeUnknown`.
         """
-        is_final = self.is_lone and not self.doubt
+        is_final = self.is_single_node and not self.doubt
         self.fail(error if is_final else as_outcome_unknown(error, self.stored))
 
     def add_overload_cause(self, error: TallystickError) -> TallystickError:
@@ -168,7 +168,7 @@ class PendingEnvelope(Generic[Outcome]):
         """Records a node's rejection so that another node is tried, or fails the envelope if the
         same rejection was already seen.
         """
-        if self.is_lone or self.suspected == error.refusal:
+        if self.is_single_node or self.suspected == error.refusal:
             self.refuse(error)
         else:
             self.suspected = self.refusal = error.refusal

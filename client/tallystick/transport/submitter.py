@@ -105,7 +105,9 @@ class Submitter(Delivery[Receipt]):
         time.
         """
         future: asyncio.Future[Receipt] = asyncio.Future()
-        waiting = PendingEnvelope(stored, future, give_up_at, is_lone=self._pool.is_lone)
+        waiting = PendingEnvelope(
+            stored, future, give_up_at, is_single_node=self._pool.is_single_node
+        )
         if self._closed:
             waiting.fail(connection_error("the client is closed"))
             return waiting.future

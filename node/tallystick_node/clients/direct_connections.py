@@ -72,7 +72,7 @@ class DirectConnections:
         self._room = SharedCapacity(max_direct_connections(), max_direct_connections())
         self._tasks: set[asyncio.Task[None]] = set()
         self._clients: set[_ClientConnection] = set()
-        self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client links")
+        self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client TLS")
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
@@ -153,19 +153,19 @@ class _ClientConnection:
     async def wait_closed(self) -> None:
         """Waits until the connection closes, stalls or has been idle for too long."""
         loop = asyncio.get_running_loop()
-        opened_s = heard_s = loop.time()
+        opened_s = active_s = loop.time()
         before: tuple[int, int] | None = None
         while not self.link.ended.done():
             await asyncio.wait((self.link.ended,), timeout=REQUEST_TIMEOUT_S)
             now, now_s = (self._taken, self.link.waiting_bytes), loop.time()
             if now != before or self._unanswered:
-                heard_s = now_s
+                active_s = now_s
             elif self.link.is_receiving or self.link.waiting_bytes:
                 return
             before = now
             if now_s - opened_s > MAX_CONNECTION_AGE_MS / _MS:
                 self.close_gracefully()
-            if now_s - heard_s > STREAM_IDLE_S:
+            if now_s - active_s > STREAM_IDLE_S:
                 return
 
     def close_gracefully(self) -> None:

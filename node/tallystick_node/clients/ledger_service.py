@@ -35,12 +35,12 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 class LedgerService(ReadService):
     """Implements the RPCs for submitting and looking up envelopes and node status.
 
-    SubmitStream advertises `links` to the SDK. `status` omits the state digest, and `digests`
-    includes it. `nodes` returns the node table, with all addresses.
+    SubmitStream advertises `direct_connections` to the SDK. `status` omits the state digest,
+    and `digests` includes it. `nodes` returns the node table, with all addresses.
     """
 
     pipeline: Pipeline
-    links: DirectConnections
+    direct_connections: DirectConnections
     status: StatusSource
     max_lifetime_ns: int
     digests: StateDigests
@@ -57,8 +57,8 @@ class LedgerService(ReadService):
 
     async def submit_stream(self, messages: AsyncIterator[bytes], context: SubmitContext) -> None:
         del messages
-        if self.links.port:
-            await context.send_initial_metadata(self.links.metadata)
+        if self.direct_connections.port:
+            await context.send_initial_metadata(self.direct_connections.metadata)
         await SubmitStream(self.pipeline, context).serve()
 
     # -- reads -----------------------------------------------------------------------------------

@@ -487,8 +487,10 @@ class LeaderEligibility:
 
     def _check_isolation(self) -> None:
         """Raises an alarm if no peer has responded for a long time."""
-        heard_ns = max([self._began_ns, *map(self._clocks.last_response_ns, self._peers)])
-        is_alone = self.now().monotonic_ns - heard_ns > ALONE_NS and not self._candidate.leader_id
+        response_ns = max([self._began_ns, *map(self._clocks.last_response_ns, self._peers)])
+        is_alone = (
+            self.now().monotonic_ns - response_ns > ALONE_NS and not self._candidate.leader_id
+        )
         if self._peers and is_alone and not self._is_founding():
             detail = (
                 "no other node is responding: start the other nodes, or check the network. If "

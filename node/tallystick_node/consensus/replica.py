@@ -170,7 +170,7 @@ class Replica:
         self.request_failed = self._alarms.request_failed
         self.fitness = self._make_eligibility()
         self.fitness.change_members(membership)
-        self.links = connections(
+        self.connections = connections(
             config,
             identity,
             membership,
@@ -230,12 +230,12 @@ class Replica:
         Raises:
             AddressTakenError: The peer port is in use.
         """
-        await self.links.open()
+        await self.connections.open()
         self.fitness.evaluate()
         self._tasks = [
             asyncio.create_task(self._tick_forever(), name="ticks"),
             asyncio.create_task(export_forever(self.status, self._metrics.replica), name="metrics"),
-            asyncio.create_task(self.fitness.run(self.links.probe_health), name="fitness"),
+            asyncio.create_task(self.fitness.run(self.connections.probe_health), name="fitness"),
             asyncio.create_task(
                 refresh_marker_forever(
                     self._config.directory,
@@ -283,7 +283,7 @@ class Replica:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._reads.close()
-        await self.links.close()
+        await self.connections.close()
         await self._checker.stop()
         await self._persist.stop()
         await self._reader.stop()
@@ -327,7 +327,7 @@ class Replica:
         """Switches to a new membership. Call this before passing the change's log entry to
         `on_applied`.
         """
-        self.links.change_members(membership)
+        self.connections.change_members(membership)
         if membership.number == self._membership.number:
             return
         self._membership = membership
@@ -402,7 +402,7 @@ class Replica:
         return self._alarms.recent()
 
     def status(self) -> ReplicaStatus:
-        return get_status(self._consensus, self._peers, self.links.is_connected)
+        return get_status(self._consensus, self._peers, self.connections.is_connected)
 
     # -- inputs ------------------------------------------------------------------------------------
 
@@ -498,7 +498,7 @@ class Replica:
             for peer in self._peers:
                 if self._consensus.match_index(peer) < wanted.low:
                     probe = position_probe(self._config.raft_id, peer, self.term)
-                    self.links.send(peer, probe, bulk=True)
+                    self.connections.send(peer, probe, bulk=True)
 
     def _request_read_index(self, context: bytes) -> None:
         self._consensus.read_index(context)
@@ -548,12 +548,12 @@ class Replica:
     def _run_action(self, action: Action) -> None:
         match action:
             case Send():  # class patterns with arguments are several times slower
-                self.links.send(action.to, action.frame, bulk=action.bulk)
+                self.connections.send(action.to, action.frame, bulk=action.bulk)
             case Persist():
                 self._persist.put(action, has_sent=self._consensus.role is Role.LEADER)
             case Commit():
-                for tell in self._on_committed:
-                    tell(action.entries)
+                for callback in self._on_committed:
+                    callback(action.entries)
             case CheckBlocks():
                 self._checker.put(action)
             case FetchEntries(peer=peer):
@@ -588,5 +588,5 @@ class Replica:
         self._role_changed.set()
 
     def _notify_leadership(self, *, leading: bool) -> None:
-        for tell in self._on_leading:
-            tell(leading=leading)
+        for callback in self._on_leading:
+            callback(leading=leading)

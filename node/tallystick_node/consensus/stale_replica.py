@@ -206,7 +206,7 @@ class StaleReplicaGuard:
 
     def __init__(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
-        self._heard: dict[int, frozenset[int]] = {}  # the nodes that each reports as removed
+        self._reports: dict[int, frozenset[int]] = {}  # the nodes that each reports as removed
         self._members: set[int] = set()  # the members that any peer has reported
         self._term = 0
         self._furthest: LogEnd = (0, 0)
@@ -219,11 +219,11 @@ class StaleReplicaGuard:
     @property
     def unreported_peers(self) -> tuple[int, ...]:
         """The peers that have not reported their term and log position yet."""
-        return tuple(sorted(self.peers - self._heard.keys() - self._removed_peers))
+        return tuple(sorted(self.peers - self._reports.keys() - self._removed_peers))
 
     @property
     def _removed_peers(self) -> frozenset[int]:
-        return frozenset.intersection(*self._heard.values()) if self._heard else frozenset()
+        return frozenset.intersection(*self._reports.values()) if self._reports else frozenset()
 
     def set_peers(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
@@ -241,10 +241,10 @@ class StaleReplicaGuard:
         The first report suffices, because it is newer than anything that this node lost. A later
         one counts only if it adds the removal of a peer that is still awaited.
         """
-        known = self._heard.get(peer)
+        known = self._reports.get(peer)
         awaited = frozenset(removed).intersection(self.unreported_peers)
         if peer in self.peers and (known is None or not awaited <= known):
-            self._heard[peer] = frozenset(removed) | (known or frozenset())
+            self._reports[peer] = frozenset(removed) | (known or frozenset())
             self._members.update(members)
             self._term = max(self._term, term)
             self._furthest = max(self._furthest, log_end)

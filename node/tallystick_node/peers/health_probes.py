@@ -139,11 +139,11 @@ class _ProbeSample:
     """A peer's latest probe response. `doubt_ns` is the uncertainty of the peer's clock reading."""
 
     vitals: HealthProbe
-    heard_ns: int
+    response_ns: int
     doubt_ns: int
 
     def clock_ns(self, monotonic_ns: int) -> int:
-        return self.vitals.clock_ns + monotonic_ns - self.heard_ns
+        return self.vitals.clock_ns + monotonic_ns - self.response_ns
 
 
 class PeerHealth:
@@ -155,7 +155,7 @@ class PeerHealth:
         self._max_ahead_ns = max_clock_ahead_ns
         self._readings: dict[int, _ProbeSample] = {}
         self._round_trips_ns: dict[int, deque[int]] = {}
-        self._first_heard_ns = 0  # the first response from any peer
+        self._first_response_ns = 0  # the first response from any peer
 
     def change_voters(self, voters: Collection[int], majority: int) -> None:
         self._voters, self._majority = voters, majority
@@ -164,7 +164,7 @@ class PeerHealth:
         self, peer: int, vitals: HealthProbe, asked_ns: int, answered_ns: int
     ) -> None:
         """Records a probe response, given the monotonic times of request and response."""
-        self._first_heard_ns = self._first_heard_ns or asked_ns
+        self._first_response_ns = self._first_response_ns or asked_ns
         half_ns = (answered_ns - asked_ns) // 2
         self._readings[peer] = _ProbeSample(vitals, asked_ns + half_ns, half_ns)
         recent_ns = self._round_trips_ns.setdefault(peer, deque(maxlen=ROUND_TRIPS_REMEMBERED))
@@ -178,7 +178,7 @@ class PeerHealth:
     def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last response from `peer`, or 0."""
         reading = self._readings.get(peer)
-        return reading.heard_ns if reading else 0
+        return reading.response_ns if reading else 0
 
     def max_accepted_time_ns(self, now: ClockReading) -> int:
         """Returns the latest block timestamp that most other nodes would accept, or 0.
@@ -284,7 +284,7 @@ class PeerHealth:
             each
             for each in self._recent_samples(now)
             if 0 < each.vitals.sync_ns * SLOW_SYNC_FACTOR <= sync_ns
-            and now.monotonic_ns - each.heard_ns <= max_age_ns
+            and now.monotonic_ns - each.response_ns <= max_age_ns
         ]
         return len(faster) >= self._majority
 
@@ -298,7 +298,7 @@ class PeerHealth:
         """
         fresh = self._recent_samples(now, peers)
         knowing = [each for each in fresh if each.vitals.supports_rules(version)]
-        has_listened = now.monotonic_ns - self._first_heard_ns >= LISTEN_NS
+        has_listened = now.monotonic_ns - self._first_response_ns >= LISTEN_NS
         silent = {peer for peer in lost if has_listened and self._readings.get(peer) not in fresh}
         return all(self._readings.get(peer) in knowing for peer in peers if peer not in silent)
 
@@ -310,6 +310,6 @@ class PeerHealth:
         return [
             each
             for peer, each in self._readings.items()
-            if now.monotonic_ns - each.heard_ns <= VITALS_VALID_NS
+            if now.monotonic_ns - each.response_ns <= VITALS_VALID_NS
             and (wanted is None or peer in wanted)
         ]

@@ -213,11 +213,11 @@ class RecoveryHandler:
 
         First waits out `LISTEN_NS`, unless the node has already been silent that long.
         """
-        heard_ns = self._witness.last_response_ns(raft_id)
-        rest_ns = max(heard_ns, self._began_ns) + LISTEN_NS - self._witness.now().monotonic_ns
+        response_ns = self._witness.last_response_ns(raft_id)
+        rest_ns = max(response_ns, self._began_ns) + LISTEN_NS - self._witness.now().monotonic_ns
         if rest_ns > 0:
             await asyncio.sleep(rest_ns / _NS_PER_S)
-        if self._witness.last_response_ns(raft_id) != heard_ns:
+        if self._witness.last_response_ns(raft_id) != response_ns:
             raise RecoveryRefusedError(f"node {raft_id} is still running, so it cannot be replaced")
 
     def _rejection_reasons(self, peer: int, signed: SignedRecovery) -> Iterator[str]:

@@ -264,10 +264,10 @@ def reject_untrusted(codes: bytes, sampled: Sequence[int]) -> SubmitResponse:
     `codes` are the envelopes' u16 codes from the cheap checks. `sampled` lists the envelopes whose
     signatures failed; the others were not verified.
     """
-    told = [
+    outcome_codes = [
         code if 0 < code < Code.DUPLICATE and code != Code.TOO_LATE else Code.OVERLOADED
         for code in memoryview(codes).cast("H")
     ]
     for number in sampled:
-        told[number] = Code.BAD_SIGNATURE
-    return SubmitResponse(b"".join(map(refusal_outcome, told)), b"", RETRY_AFTER_MS)
+        outcome_codes[number] = Code.BAD_SIGNATURE
+    return SubmitResponse(b"".join(map(refusal_outcome, outcome_codes)), b"", RETRY_AFTER_MS)

@@ -32,7 +32,7 @@ async def make_principals(client: AsyncClient, count: int = 1) -> set[bytes]:
 
 
 async def connect(node: Node, layout: ClusterLayout) -> DirectConnection:
-    return await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "")
+    return await open_link(layout.endpoints[0], node.direct_connections.port, layout.ca_pem, "")
 
 
 async def until_ended(link: DirectConnection) -> None:

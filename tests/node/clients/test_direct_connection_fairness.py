@@ -58,7 +58,7 @@ async def test_in_flight_messages_per_connection_are_bounded_by_window(tmp_path:
             return taken
 
         node.pipeline.enqueue = note
-        await asyncio.to_thread(pour, node.links.port, layout.ca_pem, JUNK * 500)
+        await asyncio.to_thread(pour, node.direct_connections.port, layout.ca_pem, JUNK * 500)
         assert 0 < most <= STREAM_WINDOW
 
 
@@ -79,7 +79,9 @@ async def test_small_message_flood_does_not_starve_event_loop(
 
         node.pipeline.enqueue = note
         data = message * 2_000
-        pouring = asyncio.create_task(asyncio.to_thread(pour, node.links.port, layout.ca_pem, data))
+        pouring = asyncio.create_task(
+            asyncio.to_thread(pour, node.direct_connections.port, layout.ca_pem, data)
+        )
         while not pouring.done():
             before = taken
             await asyncio.sleep(0)

@@ -32,7 +32,7 @@ async def test_impostor_on_direct_port_delays_at_most_one_payment(
     async with running_node(tmp_path / "cluster") as (node, layout):
         context = TlsContexts(node.identity).for_clients()
         async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as other:
-            node.links.port = other.sockets[0].getsockname()[1]
+            node.direct_connections.port = other.sockets[0].getsockname()[1]
             client = AsyncClient(
                 layout.endpoints,
                 layout.genesis,

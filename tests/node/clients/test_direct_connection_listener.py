@@ -34,4 +34,4 @@ async def test_direct_connection_port_is_logged(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with running_node(tmp_path / "cluster") as (node, _):
-        assert f"port={node.links.port}" in capsys.readouterr().out
+        assert f"port={node.direct_connections.port}" in capsys.readouterr().out

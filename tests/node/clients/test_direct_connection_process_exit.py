@@ -124,7 +124,7 @@ async def test_program_with_direct_connection_exits_cleanly(
 
 async def test_client_ignores_invalid_advertised_port(tmp_path: Path) -> None:
     async with running_node(tmp_path / "cluster") as (node, _):
-        node.links.port = 99_999
+        node.direct_connections.port = 99_999
         code, out, err = await run(NOBODY_CLOSES, tmp_path / "cluster")
         assert (code, out) == (0, "[False]\n"), err
         assert not [each for each in COMPLAINTS if each in err], err

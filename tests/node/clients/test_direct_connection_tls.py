@@ -103,7 +103,7 @@ async def test_tls_write_failure_closes_connection_and_node_keeps_serving(
         draft.add(Transfer(b"a" * 16, b"b" * 16, 1))
         records = [framed(draft.seal().envelope) + DATA, HALF_A_KEY_UPDATE]
         await asyncio.to_thread(
-            send_records, node.links.port, layout.ca_pem, tmp_path / "keys", records
+            send_records, node.direct_connections.port, layout.ca_pem, tmp_path / "keys", records
         )
         assert node.reads.next_sequence > before
         assert len(await make_principals(client)) == 1
@@ -118,7 +118,7 @@ async def test_too_many_empty_tls_records_close_connection(tmp_path: Path) -> No
                 keys = tmp_path / f"keys-{number}-{count}"
                 records = [*[record] * count, framed(b"junk") + DATA]
                 answer = await asyncio.to_thread(
-                    send_records, node.links.port, layout.ca_pem, keys, records
+                    send_records, node.direct_connections.port, layout.ca_pem, keys, records
                 )
                 assert bool(answer) == (count == MAX_RECORDS_WITHOUT_DATA)
 
@@ -144,7 +144,7 @@ async def test_tiny_tls_records_are_processed_in_bounded_batches(
         monkeypatch.setattr(ssl.SSLObject, "read", count)
         monkeypatch.setattr(SecureTransport, "data_received", weigh)
         records = [bytes([byte]) + DATA for byte in framed(bytes(20_000))]
-        arguments = (node.links.port, layout.ca_pem, tmp_path / "keys", records)
+        arguments = (node.direct_connections.port, layout.ca_pem, tmp_path / "keys", records)
         sending = asyncio.create_task(asyncio.to_thread(send_records, *arguments))
         while not sending.done():
             before = read
@@ -160,7 +160,7 @@ async def test_tiny_tls_records_are_processed_in_bounded_batches(
 async def test_sdk_limits_empty_tls_records_from_node(tmp_path: Path, tickets: int) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)
-        node.links._certificates.for_clients().num_tickets = tickets
+        node.direct_connections._certificates.for_clients().num_tickets = tickets
         link = await connect(node, layout)
         if tickets > MAX_RECORDS_WITHOUT_DATA:
             await until_ended(link)
@@ -194,7 +194,9 @@ def test_all_in_flight_responses_fit_in_one_read_batch() -> None:
 async def test_sdk_rejects_certificate_hostname_mismatch(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
-            await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "other.example")
+            await open_link(
+                layout.endpoints[0], node.direct_connections.port, layout.ca_pem, "other.example"
+            )
 
 
 @pytest.mark.thorough

@@ -275,9 +275,9 @@ class Gone:
 async def test_node_stops_cleanly_right_after_client_disconnects(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         await connect(node, layout)
-        while not node.links._clients:  # noqa: ASYNC110
+        while not node.direct_connections._clients:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-        (client,) = node.links._clients
+        (client,) = node.direct_connections._clients
         client.link._transport._connection = Gone(client.link._transport._connection)
 
 
@@ -286,7 +286,7 @@ async def test_client_falls_back_to_grpc_without_direct_connection(
 ) -> None:
     monkeypatch.setenv("TALLYSTICK_LISTEN_LINKS", "")
     async with ledger(tmp_path) as (node, _, client):
-        assert not node.links.port
+        assert not node.direct_connections.port
         for _ in range(4):
             await make_principals(client)
         assert client._connection.pool.target._link is None
@@ -298,7 +298,7 @@ async def test_direct_connection_verifies_node_certificate(tmp_path: Path) -> No
         other = make_ca(now_ns=time.time_ns()).certificate_pem
         for authority, name in ((other, ""), (layout.ca_pem, "another.example")):
             with pytest.raises(ssl.SSLCertVerificationError):
-                await open_link(layout.endpoints[0], node.links.port, authority, name)
+                await open_link(layout.endpoints[0], node.direct_connections.port, authority, name)
 
 
 def too_long() -> Iterator[bytes]:

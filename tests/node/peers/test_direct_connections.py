@@ -132,7 +132,7 @@ async def test_older_peer_falls_back_to_grpc_streams(cluster, monkeypatch):
     )
     leader = await cluster.leader()
     other = cluster.followers()[0].raft_id
-    probe = HealthProbe.decode(await leader.running.links.probe_health(other))
+    probe = HealthProbe.decode(await leader.running.connections.probe_health(other))
     assert probe.preference.applied_index, "the report for the choice of a leader is missing"
     # The nodes are upgraded one at a time, and each reconnects.
     monkeypatch.undo()
@@ -146,8 +146,8 @@ async def test_older_peer_falls_back_to_grpc_streams(cluster, monkeypatch):
 async def test_peer_signs_checkpoint_on_request(cluster):
     await cluster.start()
     asking, asked = cluster.up[:2]
-    await cluster.until(lambda: asking.running.links.is_connected(asked.raft_id))
-    ask = asking.running.links.request_checkpoint
+    await cluster.until(lambda: asking.running.connections.is_connected(asked.raft_id))
+    ask = asking.running.connections.request_checkpoint
     answers = await asyncio.gather(*(ask(asked.raft_id, size) for size in (7, 7)))
     assert answers == [b"of 7", b"of 7"]
     assert await ask(asked.raft_id, 2**64 - 1) == b"of %d" % (2**64 - 1)
@@ -167,7 +167,10 @@ async def test_peer_announcement_cannot_override_known_node(cluster, monkeypatch
     """Nodes that a peer reported are also dropped when operators remove that peer."""
     await cluster.start()
     node, liar, other = cluster.up
-    links, folder = node.running.links, cluster.directory / f"node-{other.raft_id}" / "identity"
+    links, folder = (
+        node.running.connections,
+        cluster.directory / f"node-{other.raft_id}" / "identity",
+    )
     stranger = pki.issue_node_certificate(cluster.ca, 99, now_ns=time.time_ns())
     membership = Membership.from_genesis(cluster.genesis)
     own = membership.members[other.raft_id]
@@ -267,7 +270,7 @@ async def test_connection_flood_does_not_lock_out_peers(cluster, monkeypatch, is
         crowd.append((reader, writer))
     await cluster.nodes[3].start()
     await cluster.until_all_have(blocks)
-    lanes = cluster.nodes[3].running.links._lanes
+    lanes = cluster.nodes[3].running.connections._lanes
     await cluster.until(
         lambda: all(isinstance(each._way, OutboundConnection) for each in lanes.values())
     )
@@ -294,7 +297,7 @@ async def test_dial_flood_from_one_peer_does_not_block_others(cluster):
     assert answers == MAX_PEER_DIALS * [PREFACE] + 5 * [b""]
     await cluster.nodes[2].start()
     await cluster.commit(1)
-    lanes = cluster.nodes[2].running.links._lanes
+    lanes = cluster.nodes[2].running.connections._lanes
     assert all(isinstance(lanes[1, bulk]._way, OutboundConnection) for bulk in (True, False))
     for writer in crowd:
         writer.close()
@@ -349,7 +352,7 @@ async def test_connection_to_unresponsive_peer_is_replaced(cluster, monkeypatch)
     for raft_id in (1, 2):
         await cluster.nodes[raft_id].start()
     await cluster.commit(1)
-    transport = cluster.nodes[1].running.links
+    transport = cluster.nodes[1].running.connections
     await cluster.until(lambda: transport.is_connected(2))
     before, bulk = transport._lanes[2, False]._way, transport._lanes[2, True]._way
     monkeypatch.setattr(peer_links, "MAX_UNANSWERED_PROBES", 1)
@@ -456,7 +459,7 @@ async def test_inbound_connection_triggers_immediate_redial(cluster, monkeypatch
     await first.start()
     await asyncio.sleep(0.5)  # its first dial has failed
     await second.start()
-    await cluster.until(lambda: first.running.links.is_connected(2), "the first calls back")
+    await cluster.until(lambda: first.running.connections.is_connected(2), "the first calls back")
 
 
 async def test_unreachable_peer_is_reported_with_cause(cluster, monkeypatch):

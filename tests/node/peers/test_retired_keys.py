@@ -57,7 +57,7 @@ def change_keys(cluster, thief, **keys):
                 **membership.members,
                 thief.raft_id: replace(membership.members[thief.raft_id], **keys),
             }
-            node.running.links.change_members(replace(membership, members=members, number=1))
+            node.running.connections.change_members(replace(membership, members=members, number=1))
 
 
 @pytest.mark.usefixtures("_either_way")
@@ -66,7 +66,9 @@ async def test_peer_streams_close_when_keys_are_retired(cluster):
     thief = await start(cluster)
     others = [node for node in cluster.up if node is not thief]
     change_keys(cluster, thief, transport_identity=b"n" * 32)
-    assert all(node.running.links.is_connected(thief.raft_id) for node in others), "it has to sign"
+    assert all(node.running.connections.is_connected(thief.raft_id) for node in others), (
+        "it has to sign"
+    )
     with capture_logs() as said:
         await cluster.until(lambda: thief.running.fitness.is_unknown_to_majority, "both refuse it")
         await cluster.until(
@@ -80,8 +82,8 @@ async def test_peer_streams_close_when_keys_are_retired(cluster):
     await cluster.commit(2)
     assert thief.running.status().last_index == had
     for node in others:
-        assert await node.running.links.probe_health(thief.raft_id) is None
-        assert await thief.running.links.probe_health(node.raft_id) is None
+        assert await node.running.connections.probe_health(thief.raft_id) is None
+        assert await thief.running.connections.probe_health(node.raft_id) is None
 
 
 async def test_peer_streams_stay_open_while_new_keys_are_pending(cluster):
@@ -121,15 +123,19 @@ async def test_lagging_node_connects_to_peer_with_rotated_keys(cluster, heard):
         (node.directory / NODES_FILE).write_bytes(tables[0])
         await node.start()
         for rows in tables:
-            node.running.links.change_members(node.config.membership(cluster.genesis, rows))
-    await cluster.until(lambda: lagging.running.links.is_connected(changed.raft_id), "one way")
-    await cluster.until(lambda: changed.running.links.is_connected(lagging.raft_id), "and back")
+            node.running.connections.change_members(node.config.membership(cluster.genesis, rows))
+    await cluster.until(
+        lambda: lagging.running.connections.is_connected(changed.raft_id), "one way"
+    )
+    await cluster.until(
+        lambda: changed.running.connections.is_connected(lagging.raft_id), "and back"
+    )
 
 
 async def test_late_response_from_retired_key_is_ignored(cluster, monkeypatch):
     """A late response could add accomplice nodes after the earlier ones were dropped."""
     thief = await start(cluster)
-    links = (await cluster.leader()).running.links
+    links = (await cluster.leader()).running.connections
 
     async def ends_meanwhile():
         links.change_peers(())
@@ -148,7 +154,7 @@ async def test_rejection_from_retired_key_does_not_stop_node(cluster, monkeypatc
         return False
 
     change_keys(cluster, thief, transport_identity=b"n" * 32)
-    monkeypatch.setattr(thief.running.links._open_lanes._pins, "accepts", accepts)
+    monkeypatch.setattr(thief.running.connections._open_lanes._pins, "accepts", accepts)
     with capture_logs() as said:
         await cluster.until(
             lambda: (
@@ -167,8 +173,8 @@ async def test_peers_announced_by_retired_key_are_dropped(cluster, monkeypatch):
     keys = NodeKeys(accomplice.transport_identity, key, key)
     row = replace(NodeRow.new(99, NodeRole.VOTER, keys, "127.0.0.1:1 127.0.0.1:1"), number=1000)
     lie = HealthProbe(0, 0, 0, nodes=Membership.from_genesis(cluster.genesis).table + row.encode())
-    monkeypatch.setattr(thief.running.links._server, "_vitals_of", lambda: lie)
-    await node.running.links.probe_health(thief.raft_id)
+    monkeypatch.setattr(thief.running.connections._server, "_vitals_of", lambda: lie)
+    await node.running.connections.probe_health(thief.raft_id)
     hello = Hello(node.identity.ledger_id, 99, b"i" * 16)
     caller, address = a_caller(cluster, accomplice, thief.raft_id), node.config.listen_peer
     link = await caller.open(node.raft_id, address)

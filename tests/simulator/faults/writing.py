@@ -68,7 +68,9 @@ def the_sdk_takes_silence_for_a_refusal(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="has got ., and . was acknowledged", scene=liars.a_leader_lies)
 def the_sdk_believes_one_node(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(NodePool, "is_lone", property(lambda _: True, lambda *_: None), raising=False)
+    patch.setattr(
+        NodePool, "is_single_node", property(lambda _: True, lambda *_: None), raising=False
+    )
 
 
 @planted(says="have one place in the ledger", scene=answers.answers_are_lost)
