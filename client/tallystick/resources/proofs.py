@@ -15,6 +15,7 @@ from typing import Final, NoReturn
 import grpc
 
 from tallystick import limits
+from tallystick.base.checkpoint_signatures import collect_signatures, read_checkpoint
 from tallystick.errors import (
     ConfigurationError,
     ConnectionFailed,
@@ -36,7 +37,6 @@ from tallystick.transport.nodes import (
     GET_RECEIPT,
     REPORT_BACKUP,
 )
-from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore
@@ -116,8 +116,8 @@ class Proofs(Resource):
                 f"A node returned the receipt of a different record, {receipt.sequence}."
             )
         within_s = self._connection.within_s(deadline_s)
-        note = await self._collect_signatures(
-            receipt.checkpoint, history, quorum, within_s, majority_after_s
+        note = await collect_signatures(
+            self._connection, receipt.checkpoint, history, quorum, within_s, majority_after_s
         )
         return receipt.with_checkpoint(note)
 
@@ -213,12 +213,12 @@ class Proofs(Resource):
         old = None if since is None else _verify_note(since, history)
         request = ledger_pb2.GetCheckpointRequest(old_size=0 if old is None else old.size)
         answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
-        note, new = _read(answer, history)
+        note, new = read_checkpoint(answer, history)
         if since is not None and old is not None and not _extends(new, old, answer.consistency):
             if answer.restorations:
                 await self._raise_if_restored(since, old, answer, within_s)
             await self._raise_fork(since, old, within_s)
-        return await self._collect_signatures(note, history, quorum, within_s)
+        return await collect_signatures(self._connection, note, history, quorum, within_s)
 
     async def consistency(
         self,
@@ -259,7 +259,9 @@ class Proofs(Resource):
             if grpc.StatusCode.INVALID_ARGUMENT.name not in error.details:
                 raise
             raise InvalidArgument(f"Invalid log size: no block ends at {size}.") from error
-        note = await self._collect_signatures(_read(answer, history)[0], history, quorum, within_s)
+        note = await collect_signatures(
+            self._connection, read_checkpoint(answer, history)[0], history, quorum, within_s
+        )
         return ConsistencyProof(old_size, _hashes(answer.consistency), note)
 
     async def restorations(
@@ -474,7 +476,7 @@ class Proofs(Resource):
         The current log must extend the point that the operators restored to.
         """
         genesis, history = self._known_genesis(), self._connection.members.history
-        note, new = _read(answer, history)
+        note, new = read_checkpoint(answer, history)
         notes = await self._connection.decisions.verify(answer.restorations)
         restorations = [Restoration.parse(each.text) for each in notes]
         at_s = checkpoints.signed_at_s(since, genesis, history.at(old.size))
@@ -499,7 +501,7 @@ class Proofs(Resource):
         """
         request = ledger_pb2.GetCheckpointRequest(size=old.size)
         answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
-        note, tree = _read(answer, self._connection.members.history)
+        note, tree = read_checkpoint(answer, self._connection.members.history)
         if tree.size == old.size and tree.root != old.root:
             raise LedgerForked(since.encode(), note.encode())
         raise ProtocolError(
@@ -514,79 +516,6 @@ class Proofs(Resource):
                 advice="Pass the genesis to the client, or set its path in the profile.",
             )
         return self._connection.genesis
-
-    async def _collect_signatures(
-        self,
-        note: Note,
-        history: History,
-        quorum: int | None,
-        within_s: float,
-        majority_after_s: float | None = None,
-    ) -> Note:
-        """Collects nodes' signatures on a checkpoint until it has `quorum` signatures."""
-        note = history.without_strangers(note)
-        endorsement = history.check(note)
-        wanted = endorsement.node_count if quorum is None else quorum
-        size = endorsement.checkpoint.size
-        needed = wanted if majority_after_s is None else min(wanted, history.at(size).majority)
-        request = ledger_pb2.GetCheckpointRequest(size=size)
-        waiting = {
-            asyncio.create_task(
-                self._connection.reader.ask_node(address, GET_CHECKPOINT, request, within_s)
-            )
-            for address in self._connection.pool.addresses
-        }
-        cosigners, cause = endorsement.cosigners, ""
-        grace: TimeLeft | None = None
-        try:
-            while waiting and len(cosigners) < wanted:
-                if grace is None and len(cosigners) >= needed:
-                    grace = TimeLeft(majority_after_s)
-                done, waiting = await asyncio.wait(
-                    waiting,
-                    timeout=None if grace is None else grace.left_s,
-                    return_when=asyncio.FIRST_COMPLETED,
-                )
-                if not done:
-                    break
-                for answered in done:
-                    try:
-                        other, tree = _read(answered.result(), history)
-                    except TallystickError as error:
-                        cause = f" {error.details}"
-                        continue
-                    if tree.size != size:
-                        cause = " A node signed a different tree size than requested."
-                    elif other.text != note.text:
-                        raise LedgerForked(note.encode(), other.encode())
-                    else:
-                        note = checkpoints.merged([note, other])
-                cosigners = history.check(note).cosigners
-        finally:
-            for task in waiting:
-                task.cancel()
-            await asyncio.gather(*waiting, return_exceptions=True)
-        if len(cosigners) < needed:
-            raise ConnectionFailed(
-                f"{len(cosigners)} of {endorsement.node_count} nodes signed the log, but {needed} "
-                f"are required.{cause}",
-                advice="Try again when more nodes are reachable, or require fewer signatures.",
-            )
-        return note
-
-
-def _read(answer: ledger_pb2.GetCheckpointResponse, history: History) -> tuple[Note, Checkpoint]:
-    """Parses and verifies the checkpoint in a node's response.
-
-    Raises:
-        ProtocolError: Verification failed.
-    """
-    try:
-        note = Note.parse(answer.note.decode())
-        tree = history.check(note).checkpoint
-        return history.without_strangers(note), tree
-    except (ProofError, UnicodeDecodeError) as error:
-        raise ProtocolError(f"A node's checkpoint failed verification: {error}.") from error
 
 
 def _verify_note(note: Note, history: History) -> Checkpoint:
