@@ -165,7 +165,7 @@ def shop(
         plan = setup.ShopPlan(unit, routes, listen, checked.console or Console(), limit)
     logging.basicConfig(format=LOG_FORMAT, level=logging.WARNING)
     with command_errors(), suppress(KeyboardInterrupt), interrupt_on_signals():
-        backup = backup and backups.resolve_location(place, backup)
+        backup, link = backups.resolve_option(place, backup) if backup else ("", "")
         if new_backup and not (backup := backup or restore or place.state.backup):
             raise InvalidArgument(
                 f"{directory} has no backup that --new-backup could replace.",
@@ -178,7 +178,7 @@ def shop(
                 restore_shop(place, restore, partial(_confirm_restore, is_sure=yes))
             if plan is None:
                 _apply_later_options(place, context)
-            options = StartOptions(plan, backup, host, release, new_backup)
+            options = StartOptions(plan, backup, host, release, new_backup, link)
             run(place, options, lambda settings: typer.echo(_ready_message(place, settings)))
 
 

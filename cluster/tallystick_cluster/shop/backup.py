@@ -54,6 +54,18 @@ def resolve_location(shop: Shop, location: str) -> str:
     return str(path)
 
 
+def resolve_option(shop: Shop, location: str) -> tuple[str, str]:
+    """Returns the location that `--backup` means, and its path if that has a symbolic link.
+
+    The link may be on the backup's own disk, and so be missing together with the backup.
+    """
+    resolved, path = resolve_location(shop, location), Path(location).expanduser().absolute()
+    with suppress(ConfigurationError):  # a restore replaces a damaged state
+        if str(path) == shop.state.backup_link and not path.exists():
+            return shop.state.backup, str(path)
+    return resolved, str(path) if any(x.is_symlink() for x in (path, *path.parents)) else ""
+
+
 def require_usable(shop: Shop, location: str) -> None:
     """Raises unless a location is empty, or has a backup of this shop's ledger."""
     storage, own = open_storage(location), shop.directory / GENESIS_FILE
@@ -92,7 +104,7 @@ def turn_on(shop: Shop, location: str) -> None:
     create_archive(shop, location)
     load_book(shop.directory).save()  # in case it was lost, because each copy needs it
     shop.save_progress(Progress())
-    shop.save_state(backup=location)
+    shop.save_state(backup=location, backup_link="")
 
 
 def find_problem(shop: Shop, location: str, started_ns: int) -> Problem | None:

@@ -49,6 +49,7 @@ class ShopState(BaseModel, frozen=True):
         is_ready: Whether the set-up has finished.
         has_key_backup: Whether the key backup of the first nodes was written.
         backup: The backup's location, or "".
+        backup_link: The path that was given for it, if that leads through a symbolic link.
         encryption_key: The public key to which the backup's copies are encrypted.
         authentication_key: The key of the copies' and the heartbeat's MACs.
         key_checksum: Covers both keys, because a damaged key would make every new copy useless.
@@ -62,6 +63,7 @@ class ShopState(BaseModel, frozen=True):
     is_ready: bool = False
     has_key_backup: bool = False
     backup: str = ""
+    backup_link: str = ""
     encryption_key: _HexKey = ""
     authentication_key: _HexKey = Field(default="", repr=False)
     key_checksum: str = ""

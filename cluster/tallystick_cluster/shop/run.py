@@ -47,6 +47,7 @@ class StartOptions:
     host: str = ""
     releases: bool = False
     replaces_lost_backup: bool = False
+    backup_link: str = ""
 
     def is_new_backup(self, shop: Shop) -> bool:
         return self.backup not in {"", shop.state.backup}
@@ -98,6 +99,8 @@ def running_ledger(shop: Shop, options: StartOptions) -> Iterator[Settings]:
                 asyncio.run(_recover_customers(shop, settings))
         if options.is_new_backup(shop):
             _change_backup(shop, options.backup)
+        if options.backup_link:
+            shop.save_state(backup_link=options.backup_link)
         write_client_profile(shop.layout)
         yield settings
 

@@ -114,6 +114,8 @@ REFUSED = {
     "key,payee,amount,Currency Code\nk,shop,1,EUR\n": "Line 2: The amount is in 'EUR'",
     "key,payee,amount,note\nk,shop,1,500.00,\n": "Line 2: The amount could be '1' or '1,500.00'",
     "key,payee,amount,note\nk,shop,12,50\n": "Line 2: The amount could be '12' or '12,50'",
+    "key,payee,amount,note\nk,shop,12,50 €\n": "Line 2: The amount could be '12' or '12,50 €'",
+    "key,payee,amount,note\nk,shop,1,500.00 usd\n": "Line 2: The amount could be '1' or",
     "payee,amount,key,note\nshop,12,50,k,\n": "Line 2: The amount could be '12' or '12,50'",
     "All amounts in EUR\n" + CLEAN: "line 1: the title may mean another unit",
     "In thousands\n" + CLEAN: "line 1: the title may mean another unit",

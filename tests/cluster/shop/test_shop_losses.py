@@ -513,6 +513,15 @@ def test_a_backup_on_the_same_file_system_is_pointed_out(world):
         run._Monitor(world.shop).check()
 
 
+def test_a_link_on_the_unmounted_disk_is_not_another_location(world):
+    (mount := world.host.home / "mount").mkdir()
+    (mount / "current").symlink_to(world.location)
+    assert world.start("shop --backup mount/current", lambda _: None)[0] == 0
+    (mount / "current").unlink()
+    assert world.start("shop --backup mount/current", lambda _: None)[0] == 0
+    assert (world.shop.state.backup, [*mount.iterdir()]) == (str(world.location), [])
+
+
 def test_an_idle_round_leaves_the_backup_alone_but_misses_no_change(world, monkeypatch):
     def check(_settings):
         with closing(BackupWriter(world.shop)) as writer:

@@ -48,7 +48,9 @@ _DECIMAL_POINT: Final = re.compile(r"\D*(0\.[0-9]+|[0-9,]+\.([0-9]{1,2}|[0-9]{4,
 _DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*,[0-9]+\D*")
 # What an unquoted comma leaves of 12,50 or 1,500.00 or 1.500,00, in the amount's cell and the next.
 _BEFORE_COMMA: Final = re.compile(r"\D*[0-9]+([. ][0-9]{3})*")
-_AFTER_COMMA: Final = re.compile(r"([0-9]{1,9}|[0-9]{3}\.[0-9]+)( ?[A-Z]{3})?")
+_AFTER_COMMA: Final = re.compile(
+    r"([0-9]{1,9}|[0-9]{3}\.[0-9]+)(\s?([A-Za-z]{3,4}|[$€£¥￥]|美?元))?"
+)
 _SHOWN_CHARACTERS: Final = 60
 
 
