@@ -28,6 +28,7 @@ _FULL_SIZES: Final = (
     "faults/test_failing_calls.py::test_no_write*[pwrite EIO]",
     "gateway/customers/test_campaign.py::*[200]",
     "gateway/hub/test_campaign.py::*[128]",
+    "gateway/monitoring/test_server_checks.py::test_one_failed_call*[all]",
     "gateway/top_up/test_restores.py::*[postgresql]",
     "gateway/top_up/test_restores.py::test_a_lost_customer_comes_back_once",
     "node/archive/test_old_log.py::test_answers_stay*[60]",
@@ -93,7 +94,8 @@ _FURTHER_VARIANTS: Final = (
     "node/processes/test_restarts.py::test_node_with_a_wiped_directory",
     "node/processes/test_restarts.py::test_restart_after_clean_shutdown",
     "node/processes/test_scrubbing.py::test_readers_and_followers",
-    "node/processes/test_write_failures.py",  # CI has faults/test_failing_calls.py
+    "node/processes/test_write_failures.py::test_leader_exits_without_acknowledging_on",
+    "node/processes/test_write_failures.py::test_nothing_is_acknowledged_when_writes",
     "node/reading/test_proofs.py::test_restarted_node_signs*[family]",
     "node/test_node_process.py::test_an_emptied_directory*[genesis.bin]",
     "real/test_charges.py::test_a_cached_call_that_is_stopped*[completions]",
