@@ -131,7 +131,7 @@ class SimNode:
 
     def listener(self) -> Listener | None:
         """Returns the node's listener for direct SDK connections, if it is open."""
-        links = getattr(self.node, "links", None)
+        links = getattr(self.node, "direct_connections", None)
         return links._listener if self.is_up and links and self.machine.has_fast_paths else None
 
     # -- lifecycle and faults ----------------------------------------------------------------------
@@ -199,7 +199,7 @@ class SimNode:
         if process is None:
             return 0
         self.simulation.switch.open.pop(self.raft_id, None)
-        links = getattr(self.node, "links", None)
+        links = getattr(self.node, "direct_connections", None)
         ports = getattr(self.node, "server", None), links and links._listener
         self.node = None
         process.end()
