@@ -47,6 +47,16 @@ def _key(keys: ApiKeys, entry: Entry) -> ApiKey:
     raise NotFound(entry.subject)
 
 
+def _revoke(keys: ApiKeys, entry: Entry) -> None:
+    """The entry does not say whether the SPEND key ended. An unmanaged team may still use it."""
+    key = _key(keys, entry)
+    team = customers.find(keys.database, key.account)
+    if team and team.is_managed:
+        removal.revoke(keys, key.name)
+    else:
+        keys.revoke(key.name)
+
+
 def _rotate(keys: ApiKeys, entry: Entry) -> None:
     if not (key := _key(keys, entry)).hash.startswith(entry.text("fingerprint")):
         raise NotFound(entry.subject)
@@ -164,7 +174,7 @@ def _refund(keys: ApiKeys, entry: Entry) -> None:
 
 # Each raises NotFound if there is nothing to do.
 _REPEATS: Final[dict[str, Callable[[ApiKeys, Entry], object]]] = {
-    "key.revoked": lambda keys, x: removal.revoke(keys, _key(keys, x).name),
+    "key.revoked": _revoke,
     "key.rotated": _rotate,
     "key.unlinked": _unlink,
     "key.changed": _narrow_key,
@@ -237,11 +247,11 @@ def _without_superseded(lost: Sequence[Entry]) -> dict[str, Entry]:
         is_of_key = entry.action == "key.changed"
         fields = entry.details.get("after") if is_of_key else entry.details
         if isinstance(fields, dict):
-            # A lead's restrictions are stored beside the seller's, and do not replace them.
+            # The seller's restrictions replace a lead's, but a lead's do not replace the seller's.
             layer = "lead" if is_of_key and entry.actor.startswith("customer:") else "seller"
             subject = str(entry.details.get("account")), str(entry.details.get("tag")), layer
             own = {x: y for x, y in fields.items() if (*subject, x) not in later or x == "account"}
-            later.update((*subject, name) for name in fields)
+            later.update((*subject[:2], x, name) for x in (layer, "lead") for name in fields)
             details = entry.details | {"after": own} if is_of_key else own
             final[entry.id] = entry.model_copy(update={"details": details})
     return final

@@ -25,7 +25,8 @@ from tallystick import (
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.customers import rules
 from tallystick_gateway.customers.budgets import LIFTED, Budget
-from tallystick_gateway.customers.plan import Request
+from tallystick_gateway.customers.plan import Request, Restores
+from tallystick_gateway.customers.plan.periods import is_wider_than
 from tallystick_gateway.customers.reconcile import Outcome, Reconciler, open_reconciler
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import NotFound
@@ -159,7 +160,7 @@ async def undoing_budgets(
         yield
     except ConfigurationError:
         former = {
-            each.member.id: _former_budget(each, planned)
+            each.member.id: _former_budget(each, planned, outcome.restores)
             for each, planned in zip(applicants, outcome.plan.members, strict=True)
             if each.is_returning and each.request.budget
         }
@@ -169,12 +170,18 @@ async def undoing_budgets(
         raise
 
 
-def _former_budget(applicant: Applicant, planned: Member) -> Budget:
-    amounts = applicant.member.wanted.amounts
-    if planned.first_key == applicant.member.first_key:  # a new key has replaced no limit
-        replaced = {period: x[-1].replaces for period, x in planned.wanted.periods.items()}
-        amounts |= {period: x for period, x in replaced.items() if x is not None}
-    return {period: amounts.get(period) for period in applicant.request.budget}
+def _former_budget(applicant: Applicant, planned: Member, restores: Restores) -> Budget:
+    """Returns what the requested periods were before. An unknown amount is not lifted."""
+    old, former = applicant.member.wanted, {}
+    for period in applicant.request.budget:
+        stored, replaced = old.amounts.get(period), planned.wanted.periods[period][-1].replaces
+        if planned.first_key == applicant.member.first_key and replaced is not None:
+            changes = old.periods.get(period)
+            is_lost = changes and not restores.has_kept(changes[-1].cursor)
+            former[period] = stored if is_lost and is_wider_than(replaced, stored) else replaced
+        elif stored is not None or old.restored_at == restores.restored_at:
+            former[period] = stored
+    return former
 
 
 def load_actor(database: Database, by: Actor | None) -> LoadedKey | None:

@@ -19,6 +19,9 @@ _REMEMBERED_S: Final = 32 * 86_400  # longer than any monthly window
 async def make_room(reconciler: Reconciler, joining: Sequence[Member]) -> None:
     """If a team is full, frees the keys of removed members whose spending no longer counts."""
     client, database, team = reconciler.client, reconciler.database, reconciler.team
+    size = await to_thread(members.count, database, team.account)
+    if size + len(joining) <= limits.MAX_TEAM_MEMBERS:
+        return
     known = await to_thread(members.with_spend_keys, database, team.account)
     identities = {each.identity for each in (*known, *joining)} - {"", MAIN}
     if len(identities) <= limits.MAX_TEAM_MEMBERS or (owner := reconciler.owner) is None:

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, Self
 
+from sqlalchemy import func
+
 from tallystick import AccountId, MandateId, PrincipalId, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick_gateway import limits
@@ -171,6 +173,14 @@ def named(database: Database, account: str, identity: str) -> Member | None:
 def of_team(database: Database, account: str) -> list[Member]:
     """Returns a team's current and former members."""
     return select(database, account=account)
+
+
+def count(database: Database, account: str) -> int:
+    """Counts a team's current and former members, without verifying their rows."""
+    query = func.count().select().where(MEMBERS.c.account == account)
+    with database.connect() as connection:
+        found: int = connection.execute(query).scalar_one()
+    return found
 
 
 def is_in_use(database: Database, spend_key: str) -> bool:

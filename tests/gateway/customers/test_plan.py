@@ -5,7 +5,7 @@ import pytest
 from tallystick import Cursor, LimitRow, LimitTarget, LimitWindow
 from tallystick_gateway.customers.plan import Restores
 from tallystick_gateway.customers.plan.periods import Powers, settle
-from tallystick_gateway.store.wanted import PENDING, Change, Logged, Wanted
+from tallystick_gateway.store.wanted import LATEST, PENDING, Change, Logged, Wanted
 
 KEPT, LOST = Cursor.at(101), Cursor.at(102)
 OWNER, SPENDER, NOBODY = Powers(True), Powers(False, True), Powers(False)
@@ -35,6 +35,7 @@ def row(amount: int) -> LimitRow:
         ([(50, 60, KEPT), (60, 90, LOST)], 50, OWNER, 0, "keeps 50, uncertain"),
         ([(50, 2, LOST)], 50, SPENDER, 0, "sends 2"),
         ([(50, 2, LOST)], 30, SPENDER, 0, "keeps 30, unsigned"),
+        ([(50, 2, Cursor.at(LATEST))], 50, SPENDER, 0, "keeps 50, unsigned"),
         ([(50, 90, LOST)], 50, SPENDER, 0, "keeps 50, unsigned"),
         ([(50, 2, LOST)], 50, NOBODY, 0, "keeps 50, unsigned"),
     ],

@@ -2,18 +2,21 @@
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
-from tallystick import AccountFlags, KeyStatus, LimitOf, LimitWindow
+from tallystick import AccountFlags, KeyStatus, LimitOf, LimitWindow, SigningKey
+from tallystick.errors import OutcomeUnknown
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, revocations
-from tallystick_gateway.customers import budgets, key_warnings, reconcile, removal
+from tallystick_gateway.customers import budgets, enrolment, key_warnings, reconcile, removal
 from tallystick_gateway.customers.managed import CustomerDetails, Customers
 from tallystick_gateway.customers.repair import Repairs
 from tallystick_gateway.customers.rules import Actor, NewMember
 from tallystick_gateway.errors import NotFound, Rejected
 from tallystick_gateway.store import audit_log, key_rows, maintenance, members
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.wanted import Change, Wanted
 from tallystick_gateway.top_up.debits import Debits
 from tallystick_ledger.spec import limits as limit_rules
 
@@ -229,6 +232,67 @@ async def test_a_return_that_is_refused_at_the_last_moment_keeps_no_budget(selle
     await add(seller, team, "bot")
     budget = (await seller.members(team))["bot"].budget
     assert {period: row.amount for period, row in budget.items()} == {"total": 5}
+
+
+@pytest.mark.parametrize(("lost", "expected"), [("a lowering", 2), ("key and budget", 90)])
+async def test_a_refused_return_widens_no_lost_budget(seller, monkeypatch, lost, expected):
+    def refuse(*_):
+        raise NotFound("The API key acme is no longer valid.")
+
+    service, (team, _) = seller.service, await seller.team()
+    await add(seller, team, "bot", total=50)
+    await service.remove(team, "bot")
+    member = members.named(service.database, team.account, "bot")
+    if lost == "a lowering":
+        member = member.with_wanted(Wanted({"total": (Change(2, 50, "", 0),)}, restored_at=0))
+    else:
+        member = member.with_spend_key(SigningKey(b"l" * 32))
+    with service.database.change() as change:
+        members.save(change, [member])
+    with monkeypatch.context() as patch:
+        patch.setattr(enrolment, "issue", refuse)
+        with pytest.raises(NotFound):
+            await add(seller, team, "bot", total=90)
+    await add(seller, team, "bot")
+    assert (await seller.members(team))["bot"].budget["total"].amount == expected
+
+
+async def test_the_sellers_change_cancels_a_leads_in_an_export(seller, tmp_path):
+    service, keys, (team, _) = seller.service, seller.service.keys, await seller.team()
+    await add(seller, team, "bot")
+    maintenance.back_up(service.database, tmp_path / "backup")
+    lead = Actor(keys.get("acme"), is_lead=True)
+    with audit_log.acting_as("customer:acme"):
+        await service.change(team, "bot", {}, Restrictions(expires_at=LATER), lead)
+    keys.restrict("bot", Restrictions(expires_at=LATER + 1))
+    old = restored(seller, tmp_path / "backup", tmp_path / "restored")
+    revocations.repeat(old.keys, [*audit_log.entries(service.database)])
+    assert old.keys.get("bot").expires_at == keys.get("bot").expires_at == LATER + 1
+
+
+async def test_an_export_does_not_end_a_spend_key_that_its_owner_kept(seller, tmp_path):
+    files, service = [], seller.service
+    await service.create(CustomerDetails("own", limit={"total": 50}), None, files.append)
+    maintenance.back_up(service.database, tmp_path / "backup")
+    service.keys.revoke("own")
+    old = restored(seller, tmp_path / "backup", tmp_path / "restored")
+    revocations.repeat(old.keys, [*audit_log.entries(service.database)])
+    await finish(old)
+    assert old.keys.get("own").revoked_at
+    rows = await service.client.keys(signer=files[0].signer())
+    assert {row.status for row in rows} == {KeyStatus.ACTIVE}
+
+
+async def test_a_change_with_an_unknown_outcome_is_finished(seller, monkeypatch):
+    service, (team, _) = seller.service, await seller.team()
+    await add(seller, team, "bot", total=50)
+    with monkeypatch.context() as patch:
+        error = OutcomeUnknown("No node responded.", bytes(32), bytes(16), 0)
+        patch.setattr(budgets, "send", Mock(side_effect=error))
+        with pytest.raises(OutcomeUnknown):
+            await service.set_budget(team, "bot", {"total": 2})
+    await finish(service)
+    assert (await seller.members(team))["bot"].budget["total"].amount == 2
 
 
 async def test_a_killed_change_that_no_key_can_read_is_listed(seller, monkeypatch):

@@ -79,7 +79,7 @@ class _Planner:
             wanted = self._with_budget(TEAM, wanted, key, settled, request.limit)
         elif ledger.keys and key not in ledger.keys and (limit := _limits_of(wanted)):
             self._report(ProblemKind.TEAM_KEY_LOST, TEAM, limit)
-        elif unsent := {x: y[-1].amount for x, y in wanted.periods.items() if not y[-1].cursor}:
+        elif unsent := _unsent(wanted):
             self._report(ProblemKind.UNSIGNED, TEAM, unsent)
         self.result.team = replace(team, team_key=key).with_wanted(wanted)
 
@@ -255,6 +255,8 @@ class _Planner:
             wanted = self._plan_budget(member)
         elif is_asked:
             self._report(ProblemKind.NO_KEY, member.id)
+        elif member.removed_at and not ledger.keys and (unsent := _unsent(wanted)):
+            self._report(ProblemKind.UNSIGNED, member.id, unsent)
         return member.with_wanted(replace(wanted, cursor=wanted.cursor or Cursor.at(LATEST)))
 
     def _register(self, member: Member, owner: Signer, anchor: str) -> Member:
@@ -339,6 +341,10 @@ class _Planner:
 
 def _limits_of(wanted: Wanted) -> budgets.Budget:
     return {period: amount for period, amount in wanted.amounts.items() if amount is not None}
+
+
+def _unsent(wanted: Wanted) -> budgets.Budget:
+    return {period: x[-1].amount for period, x in wanted.periods.items() if x[-1].cursor == PENDING}
 
 
 def _delegation(key: str, parent: str) -> Record:

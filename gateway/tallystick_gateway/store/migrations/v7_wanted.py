@@ -141,12 +141,14 @@ def _member(row: _Row, log: _Log, revocations: list[int], *, is_managed: bool) -
     history = log.members[row["id"]]
     removed_at = max(revocations, default=row["joined_at"]) if all(revocations) else 0
     numbers = [number for changes in history.amounts.values() for number, _ in changes[-1:]]
-    if is_managed and history.created and row["identity"]:
+    is_logged = is_managed and row["identity"]
+    if is_logged and history.created:
         numbers = numbers or [history.created]
     wanted = {
         "cursor": log.cursor(),
-        "restored_at": log.restored_at(min(numbers)) if numbers and is_managed else _NEVER_KNOWN,
+        "restored_at": log.restored_at(min(numbers)) if numbers and is_logged else _NEVER_KNOWN,
         "is_pending": True,
+        # Only an anchor proves that the SPEND key was ended. Its owner may still use any other.
         "is_retired": bool(removed_at and row["anchor_key"] and not is_managed),
         "logged": _logged(history, log),
     }

@@ -1,0 +1,134 @@
+"""What a plan does about keys that are lost, revoked, evicted or refused, without any I/O."""
+
+from dataclasses import replace
+
+import pytest
+
+from tallystick import Cursor, KeyRow, KeyStatus, Scope, Signer, SigningKey
+from tallystick_gateway.customers import budgets, key_records
+from tallystick_gateway.customers.plan import TEAM, LedgerRows, Means, Request, Restores, plan
+from tallystick_gateway.store.customers import Customer
+from tallystick_gateway.store.members import Member
+from tallystick_gateway.store.wanted import PENDING, Change, Wanted
+
+KEPT, LOST, ID = Cursor.at(101), Cursor.at(102), bytes(range(16))
+OWNER, PARENT, SPENDER, OTHER = (SigningKey(bytes([x]) * 32) for x in range(1, 5))
+NO_REQUEST = Request()
+
+
+def public(key):
+    return key.public_key.hex()
+
+
+def wanted(cursor):
+    return Wanted({"total": (Change(50, None, "", 0, cursor),)}, cursor, restored_at=0)
+
+
+MANAGED = Customer(ID.hex(), ID.hex(), "acme", is_managed=True, team_key=public(PARENT))
+UNMANAGED = replace(MANAGED, is_managed=False)
+
+
+def ann(cursor=KEPT, **values):
+    member = Member("ann", ID.hex(), ID.hex(), "ann", joined_at=1).with_spend_key(SPENDER)
+    return replace(member.with_wanted(wanted(cursor)), **values)
+
+
+def ledger(*active, revoked=(), chain=()):
+    rows = {}
+    for number, key in enumerate((OWNER, PARENT, *active, *revoked), 1):
+        scope = Scope.OWNER if key is OWNER else Scope.SPEND
+        status, end = (KeyStatus.REVOKED, 90) if key in revoked else (KeyStatus.ACTIVE, 0)
+        rows[public(key)] = KeyRow(key.public_key, ID, scope, status, number, 0, end)
+    return LedgerRows(bytes(32), ID, 1, rows, chains={"ann": tuple(map(public, chain))})
+
+
+def planned(member, rows, team=MANAGED, request=NO_REQUEST, restored_at=0, **means):
+    owner = Signer(OWNER, ID) if team.is_managed else None
+    restores = Restores(5, {0: 100}, restored_at)
+    return plan(team, [member], rows, restores, Means(bytes(32), owner, **means), request)
+
+
+def problems(result):
+    return [each.kind.name for each in result.problems]
+
+
+def assert_registered_with_budget(result):
+    (member,), (step,) = result.members, result.steps
+    zone, key = key_records.zone_of(bytes(32), "UTC"), member.spend_key
+    assert budgets.limit_record(key, "total", ID, 50, zone) in step.records
+    assert key_records.delegate(bytes.fromhex(key), PARENT.public_key) in step.records
+
+
+def test_a_lost_key_is_registered_again_but_an_evicted_key_is_not():
+    assert_registered_with_budget(planned(ann(LOST), ledger()))
+    assert planned(ann(KEPT), ledger()).steps == []
+
+
+def test_a_budget_for_an_evicted_key_is_refused():
+    result = planned(ann(), ledger(), request=Request(budgets={"ann": {"total": 5}}))
+    assert (result.steps, problems(result)) == ([], ["NO_KEY"])
+
+
+@pytest.mark.parametrize(
+    "reason", [{"restored_at": 7}, {"refused": {TEAM}}, {"reuses_keys": False}]
+)
+def test_a_lost_key_stays_stopped(reason):
+    result = planned(ann(LOST), ledger(), **reason)
+    assert (result.steps, problems(result)) == ([], ["STOPPED"])
+
+
+def test_a_member_returns_with_its_budget_if_the_ledger_refuses_its_stored_key():
+    request = Request(joining={"ann"})
+    result = planned(ann(removed_at=1), ledger(), request=request, reuses_keys=False)
+    assert result.members[0].spend_key != public(SPENDER)
+    assert_registered_with_budget(result)
+
+
+def test_a_refused_rotation_keeps_the_key_that_pays():
+    member = ann(is_retiring=True).with_next_key(OTHER)
+    result = planned(member, ledger(SPENDER), refused={"ann"})
+    assert (result.steps, problems(result)) == ([], ["NOT_RETIRED"])
+    assert result.members[0].seeds == (SPENDER.seed,)
+
+
+def test_a_member_under_a_revoked_anchor_restarts_with_its_budget():
+    rows = ledger(SPENDER, revoked=[OTHER], chain=[SPENDER, OTHER, PARENT])
+    result = planned(ann(first_key=public(OTHER)), rows)
+    assert problems(result) == ["RESTARTED"]
+    assert key_records.revoke_key(SPENDER.public_key, ID) in result.steps[0].records
+    assert_registered_with_budget(result)
+
+
+def test_a_revoked_key_removes_its_member_only_in_a_restored_database():
+    result = planned(ann(), ledger(revoked=[SPENDER]), restored_at=7)
+    assert (result.ended, problems(result)) == (["ann"], ["REVOKED"])
+    assert planned(ann(), ledger(revoked=[SPENDER])).ended == []
+
+
+def test_a_managed_member_under_another_key_moves_under_the_teams_limit():
+    (step,) = planned(ann(), ledger(SPENDER, OTHER, chain=[SPENDER, OTHER])).steps
+    assert step.records == [key_records.delegate(SPENDER.public_key, PARENT.public_key)]
+
+
+@pytest.mark.parametrize(
+    ("team", "expected"),
+    [
+        (UNMANAGED.with_wanted(Wanted(owner_key=public(OWNER))), []),
+        (UNMANAGED.with_wanted(Wanted(owner_key=public(OTHER))), ["TAKEOVER_LOST"]),
+        (replace(UNMANAGED, team_key=public(OTHER)).with_wanted(wanted(LOST)), ["TEAM_KEY_LOST"]),
+    ],
+)
+def test_a_teams_lost_key_is_listed(team, expected):
+    assert problems(planned(ann(), ledger(SPENDER), team)) == expected
+
+
+@pytest.mark.parametrize(("cursor", "expected"), [(LOST, ["PAYER_LOST"]), (KEPT, [])])
+def test_a_missing_mandate_is_listed_only_if_it_is_lost(cursor, expected):
+    member, rows = ann(cursor, seed=b"", mandate="ab"), replace(ledger(), without_mandate={"ann"})
+    assert problems(planned(member, rows, UNMANAGED)) == expected
+
+
+@pytest.mark.parametrize(("cursor", "expected"), [(PENDING, ["UNSIGNED"]), (KEPT, [])])
+def test_a_removed_members_change_that_no_key_can_read_is_listed(cursor, expected):
+    result = planned(ann(cursor, removed_at=1), replace(ledger(), keys={}), UNMANAGED)
+    assert problems(result) == expected
