@@ -73,10 +73,10 @@ def running_shop(directory, *words):
 
 
 @contextmanager
-def model_server():
+def model_server(port=0):
     with (
         start_blocking_portal() as portal,
-        portal.wrap_async_context_manager(fake_model.running()) as server,
+        portal.wrap_async_context_manager(fake_model.running(port=port)) as server,
     ):
         yield server
 

@@ -291,14 +291,14 @@ def _event(event: Json | str) -> bytes:
 
 
 @asynccontextmanager
-async def running(mode: str = "default") -> AsyncIterator[FakeModel]:
-    """Serves a fake model on a free loopback port."""
+async def running(mode: str = "default", port: int = 0) -> AsyncIterator[FakeModel]:
+    """Serves a fake model on a loopback port, by default a free one."""
     model = FakeModel(mode=mode)
     app = web.Application(client_max_size=1 << 30)
     app.router.add_route("*", "/{path:.*}", model.handle)
     runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=1)
     await runner.setup()
-    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    await web.TCPSite(runner, "127.0.0.1", port).start()
     model.url = f"http://127.0.0.1:{runner.addresses[0][1]}/v1"
     try:
         yield model

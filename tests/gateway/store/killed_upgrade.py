@@ -16,7 +16,7 @@ from pathlib import Path
 from sqlalchemy import Engine, event
 from tests.gateway.store.old_database import contents, contents_of_file
 
-from tallystick_gateway import limits
+from tallystick_gateway import ApiKeys, limits
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.engine import DatabaseEngine
 from tallystick_gateway.store.schema import EXPIRING
@@ -32,7 +32,9 @@ def upgrade_until(directory: Path, last_statement: int) -> None:
 
     event.listen(Engine, "after_cursor_execute", after_statement)
     limits.UPGRADE_WATCH_S = 0
-    Database(directory).close()
+    with closing(Database(directory)) as database:
+        if (directory / "api-keys.json").exists():  # of release 0.3.0
+            ApiKeys(directory, database=database)
 
 
 def read(directory: Path):
