@@ -225,10 +225,10 @@ def save_plan(change: WriteTransaction, old: Sequence[Member], new: Sequence[Mem
         stored = current.get(before.id, before)
         values = {x: getattr(after, x) for x in _PLANNED if getattr(after, x) != getattr(before, x)}
         if stored.seed == before.seed:
-            new = replace(stored, **values)
+            row = replace(stored, **values)
             if stored.wanted_json != before.wanted_json:
-                new = new.with_wanted(new.wanted.with_later_export(before.wanted, stored.wanted))
-            merged.append(new)
+                row = row.with_wanted(row.wanted.with_later_export(before.wanted, stored.wanted))
+            merged.append(row)
             if stored.is_active and values.keys() & _PAYING:
                 reload_keys(change, member_id=stored.id)
     save(change, merged)
