@@ -218,6 +218,7 @@ MAX_BYTES_PER_TOKEN: Final = 128
 PROMPT_BYTES_PER_TOKEN: Final = 4.5
 OUTPUT_BYTES_PER_TOKEN: Final = 5
 IMAGE_TOKENS: Final = 1_000
+LARGE_IMAGE_TOKENS: Final = 5_000  # for a prompt limit, where a low estimate loses money
 # Chunks that average at most this many bytes are taken to be one token each.
 SINGLE_TOKEN_BYTES: Final = 8
 # Timeout of a request that counts tokens, and the extra time for a server to read a long prompt.

@@ -93,6 +93,13 @@ def find_entry(address: str, model: ModelFacts) -> str:
     return ""
 
 
+def read_makers_cost(key: str, now_ns: int) -> Cost | None:
+    """Returns the maker's prices for the model of a reseller's entry."""
+    if _entry(key).get("litellm_provider") in _MAKERS.split():
+        return None
+    return read_entry("", find_entry("", ModelFacts(key.rpartition("/")[2])), now_ns).cost
+
+
 def read_entry(address: str, key: str, now_ns: int) -> ModelFacts:
     """Returns the facts in an entry, or no facts if the catalog has no such entry."""
     if not (entry := _entry(key)):

@@ -1,8 +1,11 @@
 """Combines a server's list with the bundled catalog. The server's own statements come first."""
 
+import re
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from decimal import Decimal
+from typing import Final
 
 from tallystick import Meter
 from tallystick_gateway import limits
@@ -12,6 +15,10 @@ from tallystick_gateway.facts.costs import Cost, complete_bands
 from tallystick_gateway.facts.listed import read_listed
 from tallystick_gateway.facts.model import ModelFacts, kind_by_name
 from tallystick_gateway.settings import Route
+
+_CLAUDE: Final = re.compile(r"(^|[/.])claude-")
+# Anthropic's prices, as multiples of the input price.
+_CLAUDE_CACHE_WRITES: Final = {Meter.CACHE_WRITE: Decimal("1.25"), Meter.CACHE_WRITE_1H: Decimal(2)}
 
 
 class FactLookup:
@@ -39,13 +46,17 @@ class FactLookup:
         own = models.get(name) or ModelFacts(name, is_self_hosted=is_self_hosted)
         key = listed_as or bundled.find_entry(address, own)
         entry = bundled.read_entry(address, key, self._now_ns())
+        listed = entry.cost and _combine(entry.cost, bundled.read_makers_cost(key, self._now_ns()))
+        cost = _combine(own.cost, listed)
+        if cost and _CLAUDE.search(key or name):
+            cost = _with_cache_writes(cost)
         return replace(
             own,
             kind=own.kind or entry.kind or kind_by_name(name),
             api=own.api or entry.api,
             takes_images=entry.takes_images if own.takes_images is None else own.takes_images,
             max_output=own.max_output or entry.max_output,
-            cost=_combine(own.cost, entry.cost),
+            cost=cost,
             listed_as=entry.listed_as,
             vendor=entry.vendor,
         )
@@ -54,6 +65,16 @@ class FactLookup:
         """Like `find`, but without prices if the seller has said that they do not apply."""
         facts = self.find(route.upstream, route.model or model, route.listed_as)
         return replace(facts, cost=None) if route.listed_as == "" else facts
+
+
+def _with_cache_writes(cost: Cost) -> Cost:
+    """Adds the prices of Claude's cache writes where a list omits them."""
+    bands = {
+        above: {x: rates[Meter.INPUT] * factor for x, factor in _CLAUDE_CACHE_WRITES.items()}
+        | dict(rates)
+        for above, rates in cost.bands.items()
+    }
+    return replace(cost, bands=bands)
 
 
 def _combine(own: Cost | None, makers: Cost | None) -> Cost | None:

@@ -22,6 +22,9 @@ async def require_within_limit(request: Request, limit: int, counted: int | None
     """Raises ApiError for a prompt that is too long. `counted` comes from a tokenizer."""
     tokens = await asyncio.to_thread(_estimate, request, limit) if counted is None else counted
     tokens += limits.TEMPLATE_TOKENS + limits.MESSAGE_TOKENS * request.prompt.messages
+    large_image = min(request.route.image_tokens, limits.LARGE_IMAGE_TOKENS)
+    # Both counts already include each image at its usual size.
+    tokens += request.prompt.images * max(0, large_image - limits.IMAGE_TOKENS)
     if request.prompt.files:  # their length is unknown, and a low limit must not refuse them all
         tokens += min(request.route.file_tokens, limit // 2)
     if tokens > limit:

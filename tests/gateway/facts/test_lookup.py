@@ -1,9 +1,11 @@
 """Facts about models, from the bundled catalog and from servers' lists. Nothing is contacted."""
 
+import json
 from decimal import Decimal
 
 import pytest
 
+from tallystick.prices import data
 from tallystick_gateway.facts.lookup import FactLookup
 
 PROXY = "http://127.0.0.1:1/v1"
@@ -36,6 +38,28 @@ def prices(facts, max_input=None):
 )
 def test_a_model_matches_only_its_own_vendors_entry(host, name, entry, expected):
     assert find(name, entry, f"https://{host}/v1").listed_as == expected
+
+
+@pytest.mark.parametrize(
+    ("host", "prefix"),
+    [
+        ("ai-gateway.vercel.sh", "vercel_ai_gateway/"),
+        ("api.deepinfra.com", "deepinfra/"),
+        ("acme.services.ai.azure.com", "azure_ai/"),
+    ],
+)
+def test_resold_claude_has_the_price_of_one_hour_cache_writes(host, prefix):
+    keys = [x for x in json.loads(data.read(data.LITELLM)) if x.startswith(prefix)]
+    names = [x.removeprefix(prefix) for x in keys if "claude" in x]
+    assert names
+    for name in names:
+        rates = prices(find(name, address=f"https://{host}/v1"))
+        assert Decimal(rates["cache_write_1h"]) >= 2 * Decimal(rates["input"]), name
+
+
+def test_a_reseller_passes_on_the_makers_price_for_long_prompts():
+    facts = find("google/gemini-2.5-pro", address="https://api.deepinfra.com/v1")
+    assert facts.cost.long_prompt == 200_000
 
 
 def test_the_markup_covers_the_longest_allowed_prompt_and_is_rounded_up():
