@@ -90,6 +90,15 @@ class ProblemKind(Enum):
         "Restart the server, or add capacity if it is overloaded. Until then, pause these models.",
         page="/own-prices",
     )
+    SERVER_STALLS = Wording(
+        "The server %(url)s is busy with long calls or hangs, so new calls to %(models)s wait.",
+        "If the server is still generating, wait or add capacity. Otherwise have it restarted.",
+    )
+    SERVER_REFUSES_CAP = Wording(
+        "The server %(url)s refuses calls to %(models)s that allow a long output.",
+        "Lower the output limit (`max_output`), or raise the credit or rate limit at the vendor.",
+        page="/own-prices",
+    )
     SERVER_REJECTS_KEY = Wording(
         "The server %(url)s rejects the API key, so calls to %(models)s fail.",
         "Get a valid key, and enter it on the server's page in the console. If the route has a "

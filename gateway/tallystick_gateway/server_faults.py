@@ -7,6 +7,8 @@ class ServerFault(Enum):
     UNREACHABLE = auto()
     TLS = auto()
     TIMEOUT = auto()
+    STALL = auto()  # a timeout that a running call may have caused
+    CAP = auto()  # it serves the same call with a low output cap
     KEY = auto()
     CREDIT = auto()
     ACCESS = auto()  # any other restriction of the account

@@ -52,6 +52,8 @@ from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstrea
 _LOG: Final = logging.getLogger("tallystick.gateway")
 REQUEST_ID: Final = "x-request-id"
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
+# Vendors count a call's cap against the account's credit, or its tokens per minute.
+_MAY_BE_OF_CAP: Final = frozenset({402, 413, 429})
 
 
 class _AttemptState(IntEnum):
@@ -269,12 +271,14 @@ class Relay:
             health.supported.add(self._form)
         if is_served:
             health.succeeded()
+        elif isinstance(error, UpstreamError) and error.server_status in _MAY_BE_OF_CAP:
+            form = self._form._replace(cap=self._request.cap)
+            health.refused(form, self._caller.customer, is_cap_added=self._request.is_cap_added)
         elif isinstance(error, UpstreamError):
-            # OpenRouter refuses only the calls whose cap its remaining credit does not cover.
-            cap = self._request.cap if error.server_status == 402 else 0
-            health.suspect(self._form._replace(cap=cap))
+            health.suspect(self._form)
         elif error is None and self._attempt.was_sent and is_silent:
-            health.suspect(self._form)  # the response was empty, or the client gave up waiting
+            # The response was empty, or the client gave up waiting.
+            health.stalled(self._form, self._caller.customer)
 
     def _update_upstream_health(self) -> None:
         """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway does
@@ -516,7 +520,7 @@ class Relay:
             due.append(self._read_at + limits.STALLED_CALL_S)
             if now >= due[-1]:
                 self._has_stalled = True
-                self._upstream.health.suspect(self._form)
+                self._upstream.health.stalled(self._form, self._caller.customer)
         if self._request.is_stream and not self._has_left:
             if now >= self.written_at + limits.KEEP_ALIVE_S:
                 self.written_at = now

@@ -27,6 +27,8 @@ _PROBLEMS: Final = {
     ServerFault.UNREACHABLE: ProblemKind.SERVER_DOWN,
     ServerFault.TLS: ProblemKind.SERVER_TLS,
     ServerFault.TIMEOUT: ProblemKind.SERVER_HANGS,
+    ServerFault.STALL: ProblemKind.SERVER_STALLS,
+    ServerFault.CAP: ProblemKind.SERVER_REFUSES_CAP,
     ServerFault.KEY: ProblemKind.SERVER_REJECTS_KEY,
     ServerFault.CREDIT: ProblemKind.SERVER_OUT_OF_CREDIT,
     ServerFault.ACCESS: ProblemKind.SERVER_DENIES_ACCESS,
@@ -38,6 +40,9 @@ _PROBLEMS: Final = {
 }
 _OF_ALL_FORMS: Final = {ServerFault.UNREACHABLE, ServerFault.TLS, ServerFault.TIMEOUT}
 _MAY_BE_OF_FORM: Final = {ServerFault.NO_MODEL, ServerFault.REFUSED}
+_REFUSALS: Final = {ServerFault.CREDIT, ServerFault.ACCESS, ServerFault.BUSY, ServerFault.REFUSED}
+# A server with one of these problems may be able to serve other customers.
+_INCONCLUSIVE: Final = {ProblemKind.SERVER_STALLS, ProblemKind.SERVER_REFUSES_CAP}
 _GENERATING_APIS: Final = ("chat/completions", "responses", "messages", "completions")
 
 
@@ -52,6 +57,7 @@ class _TestState:
         failed_at: When a test last failed.
         passed_at: When the latest test passed, if it did.
         listed_at: Since when this worker knows of the finding, if there is one.
+        was_busy: Whether this worker had calls running when the latest test started.
     """
 
     key: str
@@ -60,6 +66,7 @@ class _TestState:
     failed_at: float = -inf
     passed_at: float = inf
     listed_at: float = inf
+    was_busy: bool = False
 
 
 class ServerChecks:
@@ -91,7 +98,7 @@ class ServerChecks:
             suspicion = health.suspicion
             is_suspect = suspicion and time.monotonic() >= suspicion[1] + limits.TEST_AFTER_S
             is_tester = self._retests or state.task is not None
-            if is_tester if health.fails_tests else is_suspect:
+            if (is_tester and state.listed_at < inf) or (is_suspect and not health.fails_tests):
                 self._start_test(upstream)
 
     async def probe(self) -> dict[str, bool]:
@@ -113,7 +120,12 @@ class ServerChecks:
         oldest = max(unlisted_since, time.monotonic() - limits.UNLISTED_TEST_S)
         if health.succeeded_at < oldest and (test := self._start_test(upstream)):
             await asyncio.wait([test], timeout=limits.UPSTREAM_CHECK_S / 2)
-        return health.succeeded_at > state.failed_at
+        serves_low_caps = self._listed_kind(state) is ProblemKind.SERVER_REFUSES_CAP
+        return serves_low_caps or health.succeeded_at > state.failed_at
+
+    def _listed_kind(self, state: _TestState) -> ProblemKind | None:
+        finding = self._findings.get(state.key)
+        return finding.kind if finding else None
 
     def _state(self, upstream: Upstream) -> _TestState:
         if (name := (upstream.model, upstream.id)) not in self._states:
@@ -121,8 +133,13 @@ class ServerChecks:
         return self._states[name]
 
     def _apply_finding(self, upstream: Upstream) -> None:
-        state = self._state(upstream)
-        upstream.health.fails_tests = is_listed = self._findings.get(state.key) is not None
+        health, state = upstream.health, self._state(upstream)
+        kind = self._listed_kind(state)
+        is_listed = kind is not None
+        if kind is ProblemKind.SERVER_STALLS:
+            health.fails_tests = health.stalls_several_customers
+        else:
+            health.fails_tests = is_listed and kind not in _INCONCLUSIVE
         if state.listed_at < inf and not is_listed:  # some worker has seen a success
             state.failed_at = -inf
         state.listed_at = min(state.listed_at, time.monotonic()) if is_listed else inf
@@ -143,21 +160,27 @@ class ServerChecks:
         # A finding has the form that failed, because another worker may have made it.
         is_supported = form and (finding or form._replace(cap=0) in health.supported)
         forms = [form] if form and is_supported else _possible_forms(upstream, form)
-        fault = await self._call_until_served(upstream, forms)
+        was_busy, state.was_busy = state.was_busy, health.running > 0
+        fault, last_form = await self._call_until_served(upstream, forms)
         now = time.monotonic()
         state.paused_until = now + limits.TEST_PAUSE_S
         is_queued = fault is ServerFault.TIMEOUT and health.output_at > started_at
         if health.succeeded_at > started_at or is_queued:
             return
+        if fault is ServerFault.CAP:
+            form, is_supported = last_form, True
+        elif fault is ServerFault.TIMEOUT:
+            fault = self._judge_timeout(state, had_calls_before=was_busy)
         if fault is None and health.fails_several_customers(since=state.passed_at):
             fault = ServerFault.FAILED  # it fails only longer calls, as when it lacks memory
             state.passed_at = now
         elif fault is None:
-            health.succeeded_at = state.passed_at = now
+            health.passed_test()
+            state.passed_at = now
         else:
             is_first = state.failed_at <= health.succeeded_at and not finding
             state.failed_at, state.passed_at = now, inf
-            if is_first and fault is not ServerFault.TIMEOUT:
+            if is_first and fault not in {ServerFault.TIMEOUT, ServerFault.STALL}:
                 health.suspect(form or forms[0])
                 state.paused_until = now + limits.TEST_AFTER_S
                 return
@@ -165,21 +188,37 @@ class ServerChecks:
         self._findings.put(state.key, problem)
         self._apply_finding(upstream)
 
+    def _judge_timeout(self, state: _TestState, *, had_calls_before: bool) -> ServerFault:
+        """A test that may have queued behind a customer's call does not prove a hang."""
+        kind = self._listed_kind(state)
+        if kind is not None and kind not in _INCONCLUSIVE:
+            return ServerFault.TIMEOUT
+        is_of_other_worker = kind is ProblemKind.SERVER_STALLS and not had_calls_before
+        return ServerFault.STALL if state.was_busy or is_of_other_worker else ServerFault.TIMEOUT
+
     async def _call_until_served(
         self, upstream: Upstream, forms: list[CallForm]
-    ) -> ServerFault | None:
-        """Returns None once a test call succeeds, or else the most specific fault."""
+    ) -> tuple[ServerFault | None, CallForm]:
+        """Returns the most specific fault, or None once a call succeeds, and the last form."""
         faults = []
         for form in forms:
-            fault = await self._call(upstream, form)
-            if fault is ServerFault.REFUSED and upstream.route.max_output and not form.cap:
-                fault = await self._call(upstream, form._replace(cap=limits.TEST_REASONING_TOKENS))
-            if fault is None:
-                return None
+            fault = await self._call_with_caps(upstream, form)
+            if fault is None or fault is ServerFault.CAP:
+                return fault, form
             faults.append(fault)
             if fault in _OF_ALL_FORMS:
                 break
-        return next((each for each in faults if each not in _MAY_BE_OF_FORM), faults[0])
+        return next((each for each in faults if each not in _MAY_BE_OF_FORM), faults[0]), form
+
+    async def _call_with_caps(self, upstream: Upstream, form: CallForm) -> ServerFault | None:
+        """Tries the form's cap, if it has one. After a failure, a short call shows the cause."""
+        with_cap = None
+        if form.cap and (with_cap := await self._call(upstream, form)) is None:
+            return None
+        fault = await self._call(upstream, form._replace(cap=0))
+        if fault is ServerFault.REFUSED and upstream.route.max_output:
+            fault = await self._call(upstream, form._replace(cap=limits.TEST_REASONING_TOKENS))
+        return ServerFault.CAP if fault is None and with_cap in _REFUSALS else fault
 
     async def _call(self, upstream: Upstream, form: CallForm) -> ServerFault | None:
         route = upstream.route.model_copy(update={"stream_upstream": form.is_stream})
@@ -211,7 +250,7 @@ def _problem(upstream: Upstream, fault: ServerFault, form: CallForm | None) -> P
     values = {"url": upstream.route.upstream, "provider": upstream.provider.name}
     values["form"] = json.dumps(form)
     kind = _PROBLEMS[fault]
-    if upstream.joined_provider and kind is not ProblemKind.SERVER_DOWN:
+    if upstream.joined_provider and kind not in {ProblemKind.SERVER_DOWN, *_INCONCLUSIVE}:
         return ProblemKind.PROVIDER_FAILS.of(**values, state=kind.value.cause)
     return kind.of(**values)
 

@@ -22,6 +22,7 @@ from tests.gateway.waiting import until
 from tallystick_gateway import ApiKeys, Gateway, limits
 from tallystick_gateway.monitoring.findings import Findings
 from tallystick_gateway.problems import ProblemKind
+from tallystick_gateway.routing.health import UpstreamHealth
 from tallystick_gateway.store import status
 
 __all__ = ["hub", "quick_tests", "receiver"]
@@ -47,6 +48,19 @@ def found(monkeypatch):
 
     monkeypatch.setattr(Findings, "put", record)
     return problems
+
+
+@pytest.fixture
+def suspects(monkeypatch):
+    """Collects the health of each upstream for which a test call is requested."""
+    healths, suspect = [], UpstreamHealth.suspect
+
+    def record(health, form):
+        healths.append(health)
+        suspect(health, form)
+
+    monkeypatch.setattr(UpstreamHealth, "suspect", record)
+    return healths
 
 
 def two_models(place, url, **more):
@@ -99,31 +113,59 @@ async def test_a_model_that_needs_another_test_call_is_no_problem(
     assert found == []
 
 
-async def test_a_test_call_has_the_failed_calls_stream_and_cap(place, server):
+async def test_a_test_call_streams_if_the_failed_call_did(place, server):
     async with Gateway(two_models(place, server.url)) as gateway:
         assert (await place.chat(gateway, stream=True)).status == 200
-        for trigger, failure, kind in (
-            ('"stream":true', Failure(200), ProblemKind.SERVER_BAD_RESPONSES),
-            ('tokens":100', error(402, "Ask for fewer tokens."), ProblemKind.SERVER_OUT_OF_CREDIT),
-        ):
-            server.trigger, server.failure = trigger, failure
-            await place.chat(gateway, stream=True)
-            async with cured(place.directory, kind):
-                server.failure = None
+        server.trigger, server.failure = '"stream":true', Failure(200)
+        await place.chat(gateway, stream=True)
+        async with cured(place.directory, ProblemKind.SERVER_BAD_RESPONSES):
+            server.failure = None
 
 
-async def test_a_hanging_server_is_listed_while_its_call_waits(place, server, monkeypatch):
+async def test_a_cap_that_customers_choose_is_a_problem_only_for_several(place, hub, server, found):
+    bob, _ = await hub.customer("bob")
+    server.trigger, server.failure = 'tokens":100', Failure(402)
+    async with Gateway(two_models(place, server.url)) as gateway:
+        await place.chat(gateway, model="other", max_tokens=100)
+        await until(lambda: server.model.tests)
+        assert found == []
+        await chat(place, gateway, bob, model="other", max_tokens=100)
+        async with cured(place.directory, ProblemKind.SERVER_REFUSES_CAP):
+            server.failure = None
+
+
+@pytest.mark.parametrize("code", [402, 413, 429])
+async def test_a_lower_output_limit_cures_a_refused_cap(place, server, found, suspects, code):
+    server.trigger = 'tokens":100'
+    server.failure = error(code, "Request too large", code="rate_limit_exceeded")
+    async with AsyncExitStack() as stack:
+        await place.chat(await stack.enter_async_context(Gateway(two_models(place, server.url))))
+        async with cured(place.directory, ProblemKind.SERVER_REFUSES_CAP):
+            await until(lambda: len(found) > 2)  # further tests confirm it
+            assert not suspects[0].is_unhealthy
+            await stack.aclose()
+            lower = place.settings({"upstream": server.url, "max_output": 50})
+            gateway = await stack.enter_async_context(Gateway(lower))
+        assert (await place.chat(gateway)).status == 200
+
+
+async def test_a_silent_server_may_be_busy_until_no_call_runs(
+    place, hub, server, suspects, monkeypatch
+):
     monkeypatch.setattr(limits, "STALLED_CALL_S", 0.1)
     monkeypatch.setattr(limits, "TEST_TIMEOUT_S", 0.3)
-    server.failure = Failure(HANGS)
+    bob, _ = await hub.customer("bob")
+    server.trigger, server.failure = "/chat/", Failure(HANGS)
     async with Gateway(two_models(place, server.url)) as gateway:
-        call = asyncio.create_task(place.chat(gateway))
+        first = asyncio.create_task(place.chat(gateway, model="other"))
+        async with cured(place.directory, ProblemKind.SERVER_STALLS):
+            assert not suspects[0].is_unhealthy
+            second = asyncio.create_task(chat(place, gateway, bob, model="other"))
+            await until(lambda: suspects[0].is_unhealthy)
+            assert first.cancel()
+            assert second.cancel()
         async with cured(place.directory, ProblemKind.SERVER_HANGS):
-            assert not call.done()
-            await server.stop()
             server.failure = None
-            await server.start()
-        await call
 
 
 async def test_failed_connections_are_listed_for_the_whole_server(place, server):
