@@ -22,6 +22,7 @@ _FULL_SIZES: Final = (
     "demo/test_economy.py",
     "differential/rules/test_check_order.py::test_two_violations",
     "differential/test_campaign.py::test_engines_agree_on_10000_random_blocks",
+    "distance/test_thin_links.py::*[full",
     "distance/test_thin_uplink.py::*[full",
     "faults/test_failing_calls.py::*[fdatasync ENOSPC]",
     "faults/test_failing_calls.py::test_leader*[pwrite EIO]",
@@ -39,6 +40,7 @@ _FULL_SIZES: Final = (
     "node/reading/test_changes.py::test_one_client_follows_a_thousand_accounts",
     "node/salvage/test_disasters.py::test_a_restore_resumes[full]",
     "node/salvage/test_loss_matrix.py::*[full",
+    "operations/test_packet_loss.py",  # CI has distance/test_thin_links.py
     "operations/test_shop_hosts.py",
     "real/test_hub.py::*[250-",
     "real/test_models.py",  # CI has console/pages/test_models.py
@@ -100,11 +102,14 @@ _FURTHER_VARIANTS: Final = (
     "node/test_node_process.py::test_an_emptied_directory*[genesis.bin]",
     "real/test_charges.py::test_a_cached_call_that_is_stopped*[completions]",
     "real/test_clients.py::test_langchain*-json]",
+    "simulator/test_claims.py::test_claims_on_thin_links[*-0.2]",
     "simulator/test_scenes.py::test_scripted_scenario_succeeds_at_300_ms",
     "simulator/test_scenes.py::test_scripted_scenarios_succeed_at_shorter_distances",
+    "simulator/test_scenes.py::test_scripted_scenarios_succeed_on_thin_links",
     "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-150]",
     "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[*-30]",
     "simulator/test_simulator.py::test_distant_ledger_survives_random_faults[5-300]",
+    "simulator/test_simulator.py::test_ledger_on_thin_links_survives_random_faults[5-300]",
 )
 _FURTHER_SEEDS: Final = (
     "cluster/shop/test_shop_losses.py::test_further_pairs",
