@@ -69,7 +69,8 @@ OPERATIONS := .build/operations
 CHDB := .build/chdb
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 REAL_PROGRAMS := $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs \
-	$(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp $(REAL)/jupyter/.stamp $(IDENTITY)
+	$(REAL)/schemathesis/.stamp $(REAL)/openapi/.stamp $(REAL)/jupyter/.stamp $(IDENTITY) \
+	$(REAL)/grpcurl/bin/grpcurl
 OPERATIONS_PROGRAMS := $(OPERATIONS)/bin/weed $(CHDB)/.stamp
 
 .PHONY: help
@@ -281,6 +282,13 @@ $(REAL)/llama/bin/llama-server:
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/llama" \
 		--override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
 
+$(REAL)/grpcurl/bin/grpcurl:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> grpcurl from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/grpcurl" --override-channels \
+		--channel conda-forge grpcurl=1.9.3
+
 # A separate environment: LangChain installs a pytest plugin, and packages that uvicorn would use.
 $(REAL)/venv/.stamp: tests/real/requirements.txt constraints.txt
 	@echo "==> LangChain and the model converter's libraries"
@@ -312,7 +320,8 @@ $(REAL)/%.gguf: tests/real/convert.py | $(REAL)/venv/.stamp
 	@$(REAL)/venv/bin/python -m tests.real.convert $* $@
 
 # Node looks for packages beside the script, so the script is copied there.
-$(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs package.json package-lock.json)
+$(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs grpc.mjs package.json \
+	package-lock.json)
 $(IDENTITY): $(addprefix tests/real/identity/,provider.mjs package.json package-lock.json)
 $(REAL)/node/vercel.mjs $(IDENTITY):
 	@command -v npm >/dev/null || { \

@@ -1,4 +1,4 @@
-"""The Go example, the SDK behind nginx, and the SDK in a Jupyter kernel, against real nodes."""
+"""Clients in Go and JavaScript, and the SDK behind nginx and in Jupyter, against real nodes."""
 
 import base64
 import hashlib
@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,15 +15,17 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
+from google.protobuf import json_format
 from tests.cluster.nodes import nodes_in
 
-from tallystick import Client, Signer, SigningKey, errors
+from tallystick import AccountRow, Client, Signer, SigningKey, Transfer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.results import OUTCOME
 from tallystick_cluster.layout import free_addresses
+from tallystick_ledger.signing import read_token
 from tallystick_node.peers.identity import CERTIFICATE_FILE, KEY_FILE
 from tallystick_proto.transport import wire
-from tallystick_proto.v1 import ledger_pb2
+from tallystick_proto.v1 import changes_pb2, ledger_pb2
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
@@ -181,6 +184,45 @@ def test_go_example_ignores_a_false_outcome(example, ledger, code):
         output = pay(example, ledger, 1, "once", [address, *ledger.nodes.layout.endpoints])
     assert f"paid: sequence number {sequences[0]}\nbalance: 99999" in output
     assert ("envelope code 9" if code else "another envelope or sequence number") in output
+
+
+def first_response(program, ledger, method, request, response):
+    """Calls the leader with grpc-js, or with grpcurl, which learns the API by reflection."""
+    nodes, path = ledger.nodes, f"tallystick.v1.{method}"
+    signed = f"/{path}", request.SerializeToString(), time.time_ns() + 30 * 10**9
+    token = read_token.sign(ledger.payer.key, ledger.client.ledger_id, *signed).encode()
+    token, text = base64.b64encode(token).decode(), json_format.MessageToJson(request)
+    ca, address = nodes.layout.directory / "ca.pem", nodes.address(nodes.leader())
+    if program == "grpcurl":
+        command = [ROOT / ".build/real/grpcurl/bin/grpcurl", "-cacert", ca, "-d", text]
+        command += ["-rpc-header", f"{read_token.METADATA_KEY}: {token}", address, path]
+    else:
+        command = ["node", ROOT / ".build/real/node/grpc.mjs", ROOT / "proto", ca]
+        command += [address, method, text, token]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        output = ""
+        while not output.endswith("}\n") and (line := process.stdout.readline()):
+            output += line
+        process.terminate()
+    return json_format.Parse(output, response)
+
+
+@pytest.mark.parametrize("program", ["grpc-js", "grpcurl"])
+def test_another_client_pays_reads_and_streams(ledger, program):
+    payee, start = ledger.accounts[1], ledger.client.history.cursor(signer=ledger.payer)
+    for method in ("Ledger/Submit", "Ledger/SubmitStream"):
+        draft = ledger.client.draft(ledger.payer)
+        draft.add(Transfer(*ledger.accounts, 7))
+        request = ledger_pb2.SubmitRequest(envelopes=draft.seal().envelope)
+        paid = first_response(program, ledger, method, request, ledger_pb2.SubmitResponse())
+        assert (OUTCOME.unpack(paid.outcomes)[0], paid.results) == (0, b"")
+    request = ledger_pb2.GetRowsRequest(table=AccountRow.TABLE, keys=payee)
+    read = first_response(program, ledger, "Ledger/GetRows", request, ledger_pb2.GetRowsResponse())
+    assert AccountRow.decode(read.rows).credits_posted == 14
+    request = changes_pb2.ListChangesRequest(accounts=payee, from_sequence=start.next_sequence)
+    changes = changes_pb2.ListChangesResponse()
+    first_response(program, ledger, "Changes/WatchChanges", request, changes)
+    assert changes.accounts == payee * 2
 
 
 def test_full_envelopes_pass_through_nginx_with_the_guides_settings(ledger):
