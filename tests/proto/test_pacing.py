@@ -53,6 +53,24 @@ def test_window_holds_about_a_second_of_data_as_the_bandwidth_changes(round_trip
         assert 0.5 < settled_window_bytes(pacer, bytes_per_s, round_trip_s) / bytes_per_s < 1.5
 
 
+@pytest.mark.parametrize("commit_s", [0.65, 0.85])
+@pytest.mark.parametrize("was_fast", [False, True])
+def test_a_share_of_the_window_opens_if_commits_are_slow_without_a_queue(commit_s, was_fast):
+    pacer = Pacer(3 * MIB, share=0.6)
+    if was_fast:
+        pacer.record(0.004, 0.0)
+    for step in range(220 if was_fast else 30):
+        pacer.record(commit_s, step * commit_s)
+        pacer.record_throughput(pacer.window_bytes, commit_s, pacer.window_bytes)
+    assert pacer.window_bytes == 3 * MIB
+
+
+def test_a_queue_does_not_enlarge_a_share_of_the_window() -> None:
+    pacer = Pacer(3 * MIB, share=0.6)
+    pacer.record(0.15, 0.0)
+    assert settled_window_bytes(pacer, 250_000, 0.15) < 0.7 * 250_000
+
+
 def test_small_payments_do_not_open_the_window() -> None:
     pacer = Pacer(3 * MIB)
     initial_bytes = pacer.window_bytes

@@ -20,6 +20,8 @@ BATCH_S: Final = 0.002
 MAX_DEPTH: Final = 12
 # A response counts for one to two such periods, and for longer on an idle sender.
 SAMPLE_PERIOD_S: Final = 1.0
+# A queue can slow every response of a sample period, but rarely every response of this one.
+BASE_PERIOD_S: Final = 60.0
 # The window holds the data of this period, or of one and a half commit times on a distant path. No
 # supported distance explains a commit time above the maximum.
 WINDOW_S: Final = 1.0
@@ -28,6 +30,24 @@ MAX_ROUND_TRIP_S: Final = 0.9
 # Half a second, and one and a half seconds, of the least supported bandwidth.
 MIN_WINDOW_BYTES: Final = 64 << 10
 INITIAL_WINDOW_BYTES: Final = 192 << 10
+
+
+class _WindowedMinimum:
+    """The least sample of the current period and the one before."""
+
+    def __init__(self, period_s: float) -> None:
+        self._period_s = period_s
+        self._period_ends_s = -math.inf
+        self._current_s = self._previous_s = math.inf
+
+    def add(self, sample_s: float, now_s: float) -> float:
+        """Adds a sample, and returns the minimum."""
+        if now_s >= self._period_ends_s:
+            self._previous_s, self._current_s = self._current_s, sample_s
+            self._period_ends_s = now_s + self._period_s
+        elif sample_s < self._current_s:
+            self._current_s = sample_s
+        return min(self._current_s, self._previous_s)
 
 
 class Pacer:
@@ -44,25 +64,21 @@ class Pacer:
         self._share = share
         self._max_window_bytes = max_window_bytes
         self.window_bytes = min(INITIAL_WINDOW_BYTES, max_window_bytes)
-        self._window_s = WINDOW_S
+        self._window_s = share * WINDOW_S
         self.depth = 1
         self.interval_s = 0.0
-        self._fastest_s = math.inf
-        self._previous_fastest_s = math.inf
-        self._period_ends_s = -math.inf
+        self._round_trip = _WindowedMinimum(SAMPLE_PERIOD_S)
+        self._base_delay = _WindowedMinimum(BASE_PERIOD_S)
 
     def record(self, took_s: float, now_s: float) -> None:
         """Records that a batch was committed at the monotonic time `now_s`, after `took_s`."""
-        if now_s >= self._period_ends_s:
-            self._previous_fastest_s = self._fastest_s
-            self._period_ends_s = now_s + SAMPLE_PERIOD_S
-        elif took_s >= self._fastest_s:
-            return
-        self._fastest_s = took_s
-        round_trip_s = min(took_s, self._previous_fastest_s)
+        round_trip_s = self._round_trip.add(took_s, now_s)
         self.depth = min(MAX_DEPTH, 1 + int(max(0.0, round_trip_s - WORK_S) / BATCH_S))
         self.interval_s = round_trip_s / self.depth
-        self._window_s = max(WINDOW_S, WINDOW_ROUND_TRIPS * min(round_trip_s, MAX_ROUND_TRIP_S))
+        whole_s = max(WINDOW_S, WINDOW_ROUND_TRIPS * min(round_trip_s, MAX_ROUND_TRIP_S))
+        # A smaller window cannot shorten the base delay, so the share does not apply to it.
+        base_s = min(self._base_delay.add(took_s, now_s), round_trip_s, MAX_ROUND_TRIP_S)
+        self._window_s = max(self._share * whole_s, WINDOW_ROUND_TRIPS * base_s)
 
     def record_throughput(self, size_bytes: int, took_s: float, in_flight_bytes: int) -> None:
         """Adjusts the window after a commit. `in_flight_bytes` still includes the batch.
@@ -70,7 +86,7 @@ class Pacer:
         Each batch scales its own share of the window, so that one round of batches scales all of
         it. As in RFC 7661, a sender that leaves the window unused does not enlarge it.
         """
-        gain = self._share * self._window_s / max(took_s, BATCH_S)
+        gain = self._window_s / max(took_s, BATCH_S)
         scaled_bytes = self.window_bytes + size_bytes * (gain - 1)
         used_bytes = max(self.window_bytes, in_flight_bytes * gain)
         window_bytes = max(min(scaled_bytes, used_bytes), size_bytes * gain, MIN_WINDOW_BYTES)
