@@ -72,7 +72,7 @@ class Persister:
 
     @property
     def pending_fsync_ns(self) -> int:
-        """How long the fsync in progress has taken so far, or 0 if there is none."""
+        """How long the current write and its fsync have taken so far, or 0 if there is none."""
         return int(max(0.0, self._now_s() - self._sync_started_s) * 1e9)
 
     def put(self, work: Persist, *, has_sent: bool = False) -> None:
@@ -133,10 +133,11 @@ class Persister:
             )
             return
         self._taken_bytes += size
-        started_s = self._now_s()
+        started_s = self._sync_started_s = self._now_s()
         self._store.write([(work.entries, work.hard_state) for work, _ in group])
         written_s = self._now_s()
-        self._run_fsync(self._store.sync)
+        self._store.sync()
+        self._sync_started_s = math.inf
         self._synced_s = self._now_s()
         self._syncs_s.append(self._synced_s - written_s)
         self._metrics.write_path.persist.observe(written_s - started_s)
@@ -148,14 +149,11 @@ class Persister:
                 self._loop.call_later, MARK_SYNC_S, self._worker.put, self._sync_mark
             )
 
-    def _run_fsync(self, sync: Callable[[], None]) -> None:
-        self._sync_started_s = self._now_s()
-        sync()
-        self._sync_started_s = math.inf
-
     def _sync_mark(self) -> None:
         self._marks_soon = False
-        self._run_fsync(self._store.sync_mark)
+        self._sync_started_s = self._now_s()
+        self._store.sync_mark()
+        self._sync_started_s = math.inf
         if self._taken_bytes - self._uncached_bytes >= CACHED_WAL_BYTES:
             self._uncached_bytes = self._taken_bytes
             self._store.uncache_wal()

@@ -135,7 +135,7 @@ class Consensus:
         self.role, self.may_propose = Role.FOLLOWER, False
         self._own_first_index: int | None = None
         self._tick_count = 0
-        self._stall = StallDetector(core, patience)
+        self._stall = StallDetector(core, raft_id, patience)
         self._pause = ElectionPause(patience)
         self._is_reluctant = False
         self._doubt: StaleReplicaGuard | None = None
@@ -572,7 +572,7 @@ class Consensus:
         self._commit_index = entries[-1].index
         for entry in entries:
             self._uncommitted_bytes -= len(entry.payload)
-        self._stall.on_committed()
+        self._stall.on_committed(self._commit_index)
         self._actions.append(Commit(entries))
 
     # -- leading ----------------------------------------------------------------------------------

@@ -1,9 +1,10 @@
 """Decides when a leader has stalled, and how long a node that stepped down sits out elections.
 
 A leader makes progress when it commits, or when a voter that lacks the next entry to commit
-acknowledges more of the log. A follower acknowledges only whole appends, so each large append in
-transit extends the timeout by its time on the slowest supported link. Sending an append again
-extends nothing, and a match index can advance only up to the next entry to commit.
+acknowledges more of the log. A follower acknowledges only whole appends, so the timeout covers the
+time of the large appends in transit on the slowest supported link. Sending an append again extends
+nothing, and a match index can advance only up to the next entry to commit. Once enough followers
+have that entry, the leader waits only for its own disk, and no follower extends the timeout.
 
 Only liveness depends on these rules. Raft's checks of term and quorum apply regardless.
 """
@@ -26,8 +27,10 @@ class _InTransit(NamedTuple):
 class StallDetector:
     """Counts the ticks for which a leader's pending entries have made no progress."""
 
-    def __init__(self, core: RaftCore, timeouts: Timeouts) -> None:
+    def __init__(self, core: RaftCore, raft_id: int, timeouts: Timeouts) -> None:
         self._core = core
+        self._raft_id = raft_id
+        self._commit_index = 0
         self._timeouts = timeouts
         self._idle_ticks = 0
         self._matched: dict[int, int] = {}
@@ -38,7 +41,9 @@ class StallDetector:
         self._matched.clear()
         self._in_transit.clear()
 
-    def on_committed(self) -> None:
+    def on_committed(self, index: int) -> None:
+        """Records that the log up to `index` is committed, and durable on this node."""
+        self._commit_index = index
         self._idle_ticks = 0
 
     def on_sent(self, peer: int, size_bytes: int) -> None:
@@ -55,7 +60,14 @@ class StallDetector:
         self._idle_ticks += 1
         status = self._core.status()
         # Entries of earlier terms commit only together with an entry of the leader's term.
-        needed_index = max(status.commit + 1, self._core.term_runs()[-1][0])
+        needed_index = max(self._commit_index + 1, self._core.term_runs()[-1][0])
+        # These are the last tick's match indexes, so the response that completes a quorum counts.
+        holder_count = sum(
+            voter == self._raft_id or self._matched.get(voter, 0) >= needed_index
+            for voter in status.voters
+        )
+        if holder_count > len(status.voters) // 2:
+            return self._idle_ticks >= self._timeouts.stalled_ticks
         for peer in status.peers:
             before = self._matched.get(peer.id, peer.matched)
             self._matched[peer.id] = peer.matched
@@ -66,7 +78,9 @@ class StallDetector:
         # The followers may share the leader's uplink.
         in_transit_bytes = sum(each.size_bytes for each in self._in_transit.values())
         transfer_ticks = in_transit_bytes // self._timeouts.min_bytes_per_tick
-        return self._idle_ticks >= self._timeouts.stalled_ticks + transfer_ticks
+        # The margin is for TCP's overhead, and for the follower's checks and fsync.
+        margin_ticks = self._timeouts.stalled_ticks // 2
+        return self._idle_ticks >= max(self._timeouts.stalled_ticks, transfer_ticks + margin_ticks)
 
 
 class ElectionPause:

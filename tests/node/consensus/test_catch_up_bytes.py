@@ -101,7 +101,24 @@ def test_a_leader_stays_while_a_needed_follower_catches_up(is_new_leader: bool) 
     assert not leader.shell.uncommitted_entries
 
 
-@pytest.mark.parametrize(("bytes_per_tick", "stalls"), [(10_000, False), (100, True)])
+def test_a_follower_that_is_not_needed_does_not_keep_a_stalled_leader() -> None:
+    net = SlowNet()
+    leader = net.elect()
+    follower = net.others(leader)[0]
+    net.cut_off = {follower.raft_id}
+    grow(leader, 30)
+    leader.shell.on_unreachable(follower.raft_id)
+    net.cut_off, net.slow = set(), follower.raft_id
+    leader.hold_syncs = True
+    grow(leader, 1)
+    for _ in range(51):
+        net.tick()
+        net.transmit(APPEND_BYTES // 20)
+    assert follower.blocks
+    assert [each.kind.value for each in leader.alarms] == ["stalled_leader"]
+
+
+@pytest.mark.parametrize(("bytes_per_tick", "stalls"), [(10_000, False), (100, True), (0, True)])
 def test_a_large_append_gets_the_time_of_the_slowest_supported_link(bytes_per_tick, stalls) -> None:
     net = SlowNet()
     leader = net.elect()
@@ -110,7 +127,9 @@ def test_a_large_append_gets_the_time_of_the_slowest_supported_link(bytes_per_ti
     made = block(leader.shell.tip) + 90 * PADDING
     leader.shell.propose(made, after(made))
     leader.shell.on_unreachable(failed.raft_id)
-    for _ in range(145):
+    net.settle()
+    for _ in range(90 + 25):  # the transfer and the margin
+        assert not leader.alarms
         net.tick()
         net.transmit(bytes_per_tick)
     assert bool(leader.alarms) == stalls

@@ -130,13 +130,15 @@ async def test_future_dated_block_is_dropped_and_leader_replaced(
     assert early not in blocks
 
 
-async def test_leader_hands_over_during_an_fsync_that_does_not_return(cluster, monkeypatch) -> None:
+@pytest.mark.parametrize("call", ["write", "sync"])
+async def test_leader_hands_over_while_its_disk_hangs(cluster, monkeypatch, call) -> None:
     monkeypatch.setattr(startup, "STALLED_LEADER_S", 3_600.0)
     monkeypatch.setattr(persist, "SMALL_WORK_BYTES", -1)  # the nodes share this event loop
     await cluster.start()
     await cluster.until_all_have(await cluster.commit(5))
     stuck, released = await cluster.leader(), threading.Event()
-    monkeypatch.setattr(stuck.store, "sync", released.wait)
+    resume = getattr(stuck.store, call)
+    monkeypatch.setattr(stuck.store, call, lambda *args: released.wait() and resume(*args))
     try:
         stuck.running.propose(*cluster.block(stuck.running.tip))
         await cluster.other_leader(stuck)
