@@ -369,36 +369,19 @@ class Reader:
         request: Message,
         key: SigningKey | None,
         deadline_s: float,
+        transfer_s: float = 0.0,
     ) -> Answer:
         """Sends a read request, trying each node until one responds.
+
+        A response that is still arriving at the deadline gets up to `transfer_s` more.
 
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        if method.path not in _LONG_READS:
-            return await self._ask_any(method, request, key, deadline_s)
-        answer = await self._ask_follower_first(method, request, key, deadline_s)
-        if isinstance(answer, Message):
+        answer = await self._ask_any(method, request, key, deadline_s, transfer_s)
+        if method.path in _LONG_READS and isinstance(answer, Message):
             self._follower.on_response(answer.ByteSize())
         return answer
-
-    async def _ask_follower_first(
-        self,
-        method: ReadMethod[Answer],
-        request: Message,
-        key: SigningKey | None,
-        deadline_s: float,
-    ) -> Answer:
-        if address := self._follower.address:
-            loop = asyncio.get_running_loop()
-            started_s, timeout_s = loop.time(), min(self._attempt_timeout_s, deadline_s / 2)
-            max_s = deadline_s - timeout_s
-            try:
-                return await self.ask_once(address, method, request, key, timeout_s, max_s=max_s)
-            except TallystickError:
-                self._follower.on_failure()
-                deadline_s -= loop.time() - started_s
-        return await self._ask_any(method, request, key, deadline_s)
 
     async def _ask_any(
         self,
@@ -406,9 +389,24 @@ class Reader:
         request: Message,
         key: SigningKey | None,
         deadline_s: float,
+        transfer_s: float,
     ) -> Answer:
+        if method.path in _LONG_READS and (address := self._follower.address):
+            loop = asyncio.get_running_loop()
+            started_s, timeout_s = loop.time(), min(self._attempt_timeout_s, deadline_s / 2)
+            max_s = deadline_s + transfer_s - timeout_s
+            try:
+                return await self.ask_once(address, method, request, key, timeout_s, max_s=max_s)
+            except TallystickError:
+                self._follower.on_failure()
+                # The extra time is spent first, so that another node can still be tried.
+                took_s = loop.time() - started_s
+                deadline_s -= max(0.0, took_s - transfer_s)
+                transfer_s = max(0.0, transfer_s - took_s)
         sent = request.SerializeToString()
-        answer, _ = await self._request_with_retries(method, sent, key, deadline_s)
+        answer, _ = await self._request_with_retries(
+            method, sent, key, deadline_s, transfer_s=transfer_s
+        )
         return answer
 
     async def _linearizable_status(self, address: str) -> ledger_pb2.GetStatusResponse:

@@ -401,11 +401,11 @@ class Proofs(Resource):
         request = ledger_pb2.GetBlocksRequest(first_sequence=sequence)
         key = self._connection.signers.key_to_read(signer)
         within_s, reader = self._connection.within_s(deadline_s), self._connection.reader
+        # A page can have two full blocks, which outlast the default timeout on a thin link.
+        transfer_s = limits.MAX_TRANSFER_S if deadline_s is None else 0.0
         if endpoint is None:
-            answer = await reader.ask(GET_BLOCKS, request, key, within_s)
+            answer = await reader.ask(GET_BLOCKS, request, key, within_s, transfer_s)
         else:
-            # A page can have two full blocks, which outlast the default timeout on a thin link.
-            transfer_s = limits.MAX_TRANSFER_S if deadline_s is None else 0.0
             answer = await reader.ask_node(endpoint, GET_BLOCKS, request, within_s, key, transfer_s)
         return [(each.block, each.applied) for each in answer.blocks]
 

@@ -99,6 +99,11 @@ _SIZE_ADVICE: Final = (
     "Request less at a time, or update the SDK: nodes may send more than it accepts."
 )
 _SLOW_ADVICE: Final = "Allow a longer deadline, or use a link of at least 1 Mbit/s."
+# This is part of the cause, because the advice of an unknown outcome is always to resolve it.
+_SLOW_WRITE: Final = (
+    "an envelope has about 30 seconds to arrive whatever the deadline, so a link below 1 Mbit/s "
+    "needs smaller envelopes, which adaptive=True makes"
+)
 _NOT_UNDERSTOOD: Final = frozenset(
     {
         grpc.StatusCode.INVALID_ARGUMENT,
@@ -182,6 +187,8 @@ class PendingEnvelope(Generic[Outcome]):
             return
         stored = self.stored
         cause = f"{reason}; {self.cause}" if self.cause else reason
+        if SLOW_LINK in cause:
+            cause = f"{cause}; {_SLOW_WRITE}"
         if self.doubt or self.under_way:
             self.fail(outcome_unknown(stored, cause))
         elif self.full_answers:

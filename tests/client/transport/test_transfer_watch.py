@@ -1,13 +1,16 @@
 """The extra time for a large message ends when its node or connection is dead or stuck."""
 
 import asyncio
+import math
 
 import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import Manner
 from tests.client.relay import Relay
 
-from tallystick import AsyncClient, limits
+from tallystick import AsyncClient, OutcomeUnknown, limits
+from tallystick.transport.nodes import Node
+from tallystick.transport.transfer_watch import TransferWatch
 
 ROWS = 600  # a large message
 TIMEOUT_S = 0.5
@@ -64,3 +67,30 @@ async def test_a_large_message_is_not_sent_to_a_follower(market: Market) -> None
     async with market.new_client(endpoints=[x.address for x in (*followers, leader)]) as client:
         await pay(market, client)
     assert not any(each.messages for each in followers)
+
+
+async def test_a_slow_write_is_advised_to_use_smaller_envelopes(
+    market: Market, monkeypatch
+) -> None:
+    monkeypatch.setattr(TransferWatch, "is_slow", True)
+    market.cluster.leader.manners.append(Manner.HANG)
+    paying = asyncio.create_task(pay(market, market.client))
+    await market.cluster.leader.received(1)
+    market.client._connection.submitter._expire_overdue(math.inf)
+    with pytest.raises(OutcomeUnknown, match="adaptive=True"):
+        await paying
+
+
+@pytest.mark.parametrize("has_endpoint", [False, True])
+async def test_arriving_blocks_outlast_the_default_deadline(market, monkeypatch, has_endpoint):
+    async def ask(node, method, _request, _token, timeout_s, max_s=0.0):
+        node.watch.alive_s = math.inf
+        page = asyncio.sleep(2 * TIMEOUT_S, method.decode(b""))
+        return await node.watch.wait(page, timeout_s, max_s)
+
+    endpoint = market.cluster.leader.address if has_endpoint else None
+    async with market.new_client() as client:
+        await pay(market, client)
+        monkeypatch.setattr(type(client._connection), "within_s", lambda *_: TIMEOUT_S)
+        monkeypatch.setattr(Node, "ask", ask)
+        assert await client.proofs.blocks(1, endpoint=endpoint) == []
