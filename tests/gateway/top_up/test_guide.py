@@ -43,7 +43,9 @@ def test_guide_commands_run(run: Run, page: str):
     listed = said["top-up list"]
     assert [listed[x] for x in ("credited", "float_available")] == ["130.00", "70.00"]
     assert (listed["daily_remaining"], listed["pending"]) == ("2000.00", "0.00")
-    assert said["top-up retry"] == {"credited": 0, "pending": 0, "unsettled_debits": [], "lost": 0}
+    assert said["top-up retry"] == {"credited": 1, "pending": 0, "unsettled_debits": []}
+    verified = json.loads(run("top-up", "retry", "--verify", "--json").out)
+    assert verified == {"credited": 0, "pending": 0, "unsettled_debits": [], "lost": 0}
     assert len({*said["top-up codes"]["codes"]}) == 100
     with Path("bank.csv").open() as file:
         rows = [(x["payment_id"], x["amount"], x["status"]) for x in csv.DictReader(file)]
