@@ -19,6 +19,7 @@ from tallystick import (
     AccountRow,
     AlreadyExists,
     AsyncClient,
+    Cursor,
     KeyRefused,
     KeyRow,
     KeyStatus,
@@ -43,12 +44,14 @@ from tallystick_gateway.store import (
     customers,
     key_changes,
     key_rows,
+    lost_accounts,
     members,
 )
 from tallystick_gateway.store.custody_seed import CustodySeed
 from tallystick_gateway.store.customers import Customer
 from tallystick_gateway.store.database import Database, WriteTransaction
 from tallystick_gateway.store.members import Member
+from tallystick_gateway.store.wanted import LATEST
 
 _PREFIX: Final = "tallystick-custody-"
 _READS_AT_ONCE: Final = 20
@@ -121,6 +124,7 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
     """
     client, database, unit = teams.client, teams.database, await teams.unit()
     found, end = [], 0
+    by_owner_key = await to_thread(_by_owner_key, database)
 
     def adopt(*, is_newer: bool = False) -> None:
         """Derives new customers' keys from this seed, unless the database uses another one."""
@@ -138,6 +142,8 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
         for row in [each async for each in client.rows(AccountRow, signer=owner)]:
             account = row.account.hex()
             known = await to_thread(customers.find, database, account)
+            if known is None and row.unit == unit:
+                known = await _follow_reopened(teams, owner, account, by_owner_key)
             is_used = (
                 row.credits_posted or row.credit_limit
             ) and AccountFlags.CLOSED not in row.flags
@@ -154,21 +160,50 @@ async def recover(teams: Teams, seed: bytes, gap: int = GAP) -> list[tuple[Custo
     return found
 
 
+def _by_owner_key(database: Database) -> dict[bytes, Customer]:
+    return {
+        SigningKey(seed).public_key: customer
+        for customer in customers.managed(database)
+        for seed in members.owner_seeds(database, customer.account)
+    }
+
+
+async def _follow_reopened(
+    teams: Teams, owner: Signer, account: str, by_owner_key: dict[bytes, Customer]
+) -> Customer | None:
+    """Gives a customer the account that was opened in place of its lost one, if this is such an
+    account. A key permanently belongs to one principal, so a former OWNER key identifies it.
+    """
+    for row in await teams.client.keys(signer=owner):
+        lost = by_owner_key.pop(row.key, None)
+        if lost and lost.principal != owner.principal.hex():
+            end = await teams.client.history.cursor(signer=owner)
+            cursor = Cursor.at(LATEST, end.epoch)
+            wanted = replace(lost.wanted, cursor=cursor, is_unchecked=True)
+            ids = account, owner.principal.hex()
+            async with lease(teams.database, lost.account):
+                return await to_thread(
+                    lost_accounts.replace_account, teams.database, lost, *ids, wanted, None
+                )
+    return None
+
+
 async def _take_back(teams: Teams, customer: Customer, owner: Signer, old: bytes | None) -> None:
     """Stores a recovered OWNER key, and in the same transaction brings members' rows up to the
-    rotation that has replaced the `old` one. A plan finds the later rotations.
+    rotations under the `old` key and under this one. A new seed may come before the next plan.
     """
     database = teams.database
     ledger = await read_ledger(teams.client, customer, (), owner, await teams.unit())
 
     def follow(change: WriteTransaction, member: Member, replaced: Signer) -> None:
         followed, was_removed = key_chains.follow(member, ledger, replaced)
-        if was_removed:
-            keys = key_rows.select(database, member_id=member.id, revoked_at=0)
-            key_changes.revoke_all(change, [each.key for each in keys])
         key = key_chains.successor(owner, followed.seed)  # as release 0.6.0 rotated it
         if key.public_key.hex() in ledger.keys:
             followed = followed.with_next_key(key)
+        followed, was_removed_later = key_chains.follow(followed, ledger, owner)
+        if was_removed or was_removed_later:
+            keys = key_rows.select(database, member_id=member.id, revoked_at=0)
+            key_changes.revoke_all(change, [each.key for each in keys])
         members.save_plan(change, [member], [followed])
 
     def store() -> None:

@@ -32,7 +32,8 @@ _ADVICE: Final = {
     ),
     ProblemKind.STOPPED: (
         "The SPEND key of {name} is lost, and its budget may have changed, so that API key is "
-        "stopped.{last_known} Set the budget with `{command} {options}`, or revoke the API key."
+        "stopped.{last_known} Set the budget with `{command} {options}`, or revoke the API key. "
+        "The budget may then no longer count what {name} has spent."
     ),
     ProblemKind.REVOKED: (
         "The ledger shows the SPEND key of {name} as revoked, so that API key is revoked too. If "

@@ -263,7 +263,7 @@ class Reconciler:
         """
         with self.database.change(is_bulk=True) as change:
             self._save(change, old, team, rows)
-            self._report_early(new, lost_changes.FOUND_ONCE, restores)
+            self._report_early(new, lost_changes.FOUND_ONCE | {ProblemKind.PAYER_LOST}, restores)
         left = [each for each in new.problems if each.kind not in lost_changes.FOUND_ONCE]
         return replace(new, problems=left)
 

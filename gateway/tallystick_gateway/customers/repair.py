@@ -18,6 +18,7 @@ from tallystick import (
     AccountFlags,
     AccountId,
     AccountRow,
+    AlreadyExists,
     Cursor,
     PrincipalId,
     RecordRefused,
@@ -167,6 +168,8 @@ class Repairs:
         try:
             async with lease(self._database, team.account):
                 return await self._open_again(team, owner, restores.epoch)
+        except AlreadyExists as error:  # it was opened again, and then its key was replaced
+            raise ConfigurationError(_OUT_OF_REACH) from error
         except (ConfigurationError, RecordRefused, UnknownKey) as error:
             raise ConfigurationError(
                 f"Its account is lost. {error.details} Restart the gateway with a valid "

@@ -233,3 +233,45 @@ async def test_a_revived_key_gets_the_lower_budget_of_its_lost_successor(world):
     await add(2)
     await run(world, "restore_ledger", "start")
     assert world._limits("plain")[0].amount == 2
+
+
+async def test_a_recovery_finds_a_customer_that_was_reopened_before_a_custody_rotation(world):
+    await run(world, ("add_team", "late"), "back_up_database", "restore_ledger", "start")
+    await run(world, "rotate_custody", "restore_database")
+    await repair(world)
+    await run(world, ("add_member", "late", 9))
+
+
+async def test_a_return_that_restarts_a_budget_is_listed(world):
+    await run(world, ("revoke", "acme.bot"), "rotate_custody", "rotate_custody", "restore_database")
+    await repair(world)
+    await run(world, ("add_again", "acme.bot"))
+    assert world._is_listed_as_restarted("acme.bot")
+
+
+async def test_a_revived_member_is_lowered_whatever_the_ledger_has(world):
+    await run(world, ("set_budget", "own.bot", 86), "back_up_ledger", ("set_budget", "own.bot", 10))
+    await run(world, "restore_database", "start", ("revoke", "own.bot"), ("add_again", "own.bot"))
+    await run(world, ("set_budget", "own.bot", 74), "restore_ledger", "start")
+    assert world._limits("own.bot")[0].amount == 74
+
+
+@pytest.mark.parametrize("name", ["acme.bot", "own.bot"])
+async def test_a_killed_repair_never_revives_a_key_before_its_budget(world, name):
+    await run(world, ("set_budget", name, 30), ("revoke", name), ("add_again", name))
+    for step in range(6):
+        await world.attempt("restore_ledger")
+        await world.attempt("start", kill_after=step)
+    await repair(world)
+
+
+async def test_a_killed_change_does_not_hide_a_revoked_spend_key(world):
+    await run(world, ("revoke", "own.bot"), "restore_database")
+    await world.attempt("set_budget", "own.bot", 39, kill_after=5)
+    await repair(world)
+
+
+async def test_a_rotation_directly_after_a_recovery_keeps_the_members(world):
+    await run(world, "rotate_custody", "restore_database", "recover", "rotate_custody")
+    await repair(world)
+    assert "acme.bot" in world.names()

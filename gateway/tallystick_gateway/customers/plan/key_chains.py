@@ -86,10 +86,15 @@ def needs_anchor(member: Member, team_key: str, ledger: LedgerRows, means: Means
         return False
     if member.identity or any(each != team_key for each in ledger.chains.get(member.id, ())[1:]):
         return True
-    rows, key = ledger.limits.get(member.first_key, {}), ledger.keys.get(member.spend_key)
+    key = ledger.keys.get(member.spend_key)
     expires = key and key.until_ns  # an anchor's expiry would end the next key too
-    has_spent = any(row.used_at(ledger.now_ns) for row in rows.values())
-    return has_spent and not expires and means.spare_anchors > 0
+    return has_spent(member, ledger) and not expires and means.spare_anchors > 0
+
+
+def has_spent(member: Member, ledger: LedgerRows) -> bool:
+    """Whether any current period of a member's budget counts some spending."""
+    rows = ledger.limits.get(member.first_key, {})
+    return any(row.used_at(ledger.now_ns) for row in rows.values())
 
 
 def retirement(

@@ -50,8 +50,10 @@ class _Planner:
     def finish(self) -> Plan:
         if self._owner and (self._records or self._counters):
             if_full = self._records if self._counters else None
-            self.result.steps.append(
-                Step(TEAM, self._owner, self._records + self._counters, if_full)
+            # A repair sets the budgets before its rotations let members pay again.
+            position = 0 if self._request == Request() else len(self.result.steps)
+            self.result.steps.insert(
+                position, Step(TEAM, self._owner, self._records + self._counters, if_full)
             )
         return self.result
 
@@ -171,22 +173,33 @@ class _Planner:
         stored_key = member.first_key
         member = self._with_next_key(key_chains.on_chain(member, chain, ledger), live)
         can_sign = member.is_active and member.id not in self._means.refused
-        spender = member.signer() if can_sign and not member.anchor_key else None
-        wanted = self._plan_budget(member, spender, is_moved=member.first_key != stored_key)
+        spender = member.signer(live) if can_sign and not member.anchor_key else None
+        is_moved = member.first_key != stored_key
+        wanted = self._plan_budget(
+            member,
+            spender,
+            is_moved=is_moved and is_managed,
+            is_revived=is_moved or live.seed != member.seed,
+        )
         self._cover(member, chain)
         if live.seed != member.seed or not self._is_confirmed(wanted):
             wanted = replace(wanted, cursor=PENDING)
         return member.with_wanted(wanted)
 
     def _plan_budget(
-        self, member: Member, spender: Signer | None = None, *, is_moved: bool = False
+        self,
+        member: Member,
+        spender: Signer | None = None,
+        *,
+        is_moved: bool = False,
+        is_revived: bool = False,
     ) -> Wanted:
         """Plans a budget whose key is on the ledger. `spender` can lower it."""
         wanted, key = member.wanted, member.first_key
         if not (self._owner or member.is_active or wanted.needs_cursor):
             return wanted  # the member's return sends any lost change
-        powers = Powers(bool(self._owner), bool(spender), is_revived=is_moved)
-        settled = self._settle(wanted, key, powers, is_moved=is_moved and self._team.is_managed)
+        powers = Powers(bool(self._owner), bool(spender), is_revived)
+        settled = self._settle(wanted, key, powers, is_moved=is_moved)
         asked = self._request.budgets.get(member.id, {})
         return self._with_budget(member.id, wanted, key, settled, asked, spender)
 
@@ -246,7 +259,10 @@ class _Planner:
             is_latest = is_asked or wanted.restored_at == restores.restored_at
             may_register = is_lost and is_latest and self._means.reuses_keys
         if self._owner and may_register:
-            return self._register(member, self._owner, key_chains.anchor_of(member, ledger))
+            anchor = key_chains.anchor_of(member, ledger)
+            if self._team.is_managed and not anchor and key_chains.has_spent(member, ledger):
+                self._report(ProblemKind.RESTARTED, member.id)
+            return self._register(member, self._owner, anchor)
         if is_joining or (is_lost and self._team.is_managed):
             self._report(ProblemKind.STOPPED, member.id, _limits_of(wanted))
         elif is_lost or (member.is_active and self._is_outdated(wanted)):
@@ -314,8 +330,8 @@ class _Planner:
             record = budgets.limit_record(key, period, self._ledger.unit, change.amount, where)
             is_counter = change.amount is None and period not in rows
             (self._counters if is_counter else self._records if self._owner else own).append(record)
-        if own and spender:
-            self.result.steps.append(Step(subject, spender, own))
+        if own and spender:  # before a rotation lets the member pay again
+            self.result.steps.insert(0, Step(subject, spender, own))
         if settled.unsigned:
             self._report(ProblemKind.UNSIGNED, subject, settled.unsigned)
         if settled.uncertain:
