@@ -172,20 +172,23 @@ async def _follow_reopened(
     teams: Teams, owner: Signer, account: str, by_owner_key: dict[bytes, Customer]
 ) -> Customer | None:
     """Gives a customer the account that was opened in place of its lost one, if this is such an
-    account. A key permanently belongs to one principal, so a former OWNER key identifies it.
+    account: the only one of a principal that was registered with the customer's OWNER key. A thief
+    of the old seed may have added other keys and accounts.
     """
-    for row in await teams.client.keys(signer=owner):
-        lost = by_owner_key.pop(row.key, None)
-        if lost and lost.principal != owner.principal.hex():
-            end = await teams.client.history.cursor(signer=owner)
-            cursor = Cursor.at(LATEST, end.epoch)
-            wanted = replace(lost.wanted, cursor=cursor, is_unchecked=True)
-            ids = account, owner.principal.hex()
-            async with lease(teams.database, lost.account):
-                return await to_thread(
-                    lost_accounts.replace_account, teams.database, lost, *ids, wanted, None
-                )
-    return None
+    client = teams.client
+    first = min(await client.keys(signer=owner), key=lambda row: row.registered_at)
+    lost = by_owner_key.get(first.key)
+    if lost is None or lost.principal == owner.principal.hex():
+        return None
+    if [row.account.hex() async for row in client.rows(AccountRow, signer=owner)] != [account]:
+        return None
+    cursor = Cursor.at(LATEST, (await client.history.cursor(signer=owner)).epoch)
+    wanted = replace(lost.wanted, cursor=cursor, is_unchecked=True)
+    ids = account, owner.principal.hex()
+    async with lease(teams.database, lost.account):
+        return await to_thread(
+            lost_accounts.replace_account, teams.database, lost, *ids, wanted, None
+        )
 
 
 async def _take_back(teams: Teams, customer: Customer, owner: Signer, old: bytes | None) -> None:

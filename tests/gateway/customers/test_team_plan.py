@@ -99,6 +99,15 @@ def test_a_member_under_a_revoked_anchor_restarts_with_its_budget():
     assert_registered_with_budget(result)
 
 
+def test_no_step_that_could_be_refused_follows_the_registration_of_a_random_key():
+    key = SigningKey(b"b" * 32)
+    rotating = replace(ann().with_spend_key(key), id="bob", is_retiring=True)
+    rows = ledger(SPENDER, key, revoked=[OTHER], chain=[SPENDER, OTHER, PARENT])
+    members, means = [ann(first_key=public(OTHER)), rotating], Means(bytes(32), Signer(OWNER, ID))
+    result = plan(MANAGED, members, rows, Restores(), means, NO_REQUEST)
+    assert [step.subject for step in result.steps] == ["bob", TEAM]
+
+
 def test_a_revoked_key_removes_its_member_only_in_a_restored_database():
     result = planned(ann(), ledger(revoked=[SPENDER]), restored_at=7)
     assert (result.ended, problems(result)) == (["ann"], ["REVOKED"])

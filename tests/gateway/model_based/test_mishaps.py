@@ -7,7 +7,7 @@ import pytest_asyncio
 from tests.gateway.model_based import fake_restores
 from tests.gateway.model_based.mishaps import UNMANAGED, World
 
-from tallystick import AsyncClient
+from tallystick import AsyncClient, Scope
 from tallystick_gateway import limits, revocations
 from tallystick_gateway.customers import custody, enrolment
 from tallystick_gateway.customers.rules import NewMember
@@ -275,3 +275,18 @@ async def test_a_rotation_directly_after_a_recovery_keeps_the_members(world):
     await run(world, "rotate_custody", "restore_database", "recover", "rotate_custody")
     await repair(world)
     assert "acme.bot" in world.names()
+
+
+@pytest.mark.parametrize("target", [MANAGED, "late"])
+async def test_a_recovery_moves_no_customer_to_an_account_that_a_thief_has_opened(world, target):
+    await run(world, ("add_team", "late"), "back_up_database", "restore_ledger")
+    service = world.replicas[0]
+    lost = await service.customer("late")
+    if target == "late":
+        await world.start()
+    thief = await service.owner(await service.customer(target))
+    if target == MANAGED:
+        await service.client.keys.add((await service.owner(lost)).key, Scope.SPEND, signer=thief)
+    await service.client.accounts.open(await service.unit(), signer=thief)
+    await run(world, "rotate_custody", "restore_database", "recover")
+    assert (await world.replicas[0].customer("late")).account == lost.account

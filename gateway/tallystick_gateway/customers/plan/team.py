@@ -50,8 +50,12 @@ class _Planner:
     def finish(self) -> Plan:
         if self._owner and (self._records or self._counters):
             if_full = self._records if self._counters else None
-            # A repair sets the budgets before its rotations let members pay again.
-            position = 0 if self._request == Request() else len(self.result.steps)
+            # A repair sets the budgets before its rotations let members pay again. But random new
+            # keys come last, because the refusal of a later step would put the old rows back.
+            kinds = {each.kind for each in self.result.problems}
+            has_new_keys = ProblemKind.RESTARTED in kinds or not self._means.reuses_keys
+            is_first = self._request == Request() and not has_new_keys
+            position = 0 if is_first else len(self.result.steps)
             self.result.steps.insert(
                 position, Step(TEAM, self._owner, self._records + self._counters, if_full)
             )
