@@ -6,9 +6,11 @@ import os
 from pathlib import Path
 from typing import Any
 
+_START = Path.cwd()  # tests change the working directory
+
 
 def path(name: str) -> Path:
-    return Path(os.environ["EXTERNAL_DATA"], name)
+    return _START / os.environ["EXTERNAL_DATA"] / name
 
 
 def read_json(name: str) -> Any:

@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 from tests.campaign.operator_actions import run
+from tests.cluster.nodes import until
 from tests.external import data
 
 from tallystick import ArchiveUnavailable, Client
+from tallystick_node.consensus.stale_replica import may_vote_again
 
 pytestmark = pytest.mark.cluster
 
@@ -49,6 +51,7 @@ def test_the_archive_is_whole_without_a_derived_file(expected, lost):
 def test_a_new_archive_recovers_a_node_and_restores_the_ledger(expected):
     shutil.rmtree("archive")
     with running():
+        until(lambda: all(map(may_vote_again, NODES)), "the unpacked nodes have caught up")
         run("cluster", "kill", "--node", 2, "--dir", HOME)
         shutil.rmtree(NODES[0])
         with pytest.MonkeyPatch.context() as patch:
