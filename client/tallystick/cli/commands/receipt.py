@@ -181,6 +181,9 @@ def verify(
         report = _verify_receipt_pair(*_require_pair(checked, consistency))
     elif other or consistency:
         report = _comparison_report(checked, consistency or (), restorations, quorum)
+        is_cross_ledger = len(trusted.given) > 1 or any(each.destination for each in checked)
+        if is_cross_ledger and len(checked) == _PAIR:
+            report = _verify_receipt_pair(*checked)  # which says why this is not the other half
     else:
         report = _single_receipt_report(*checked)
     report.print(as_json=as_json)
@@ -281,8 +284,6 @@ def _comparison_report(
     history = max((each.history for each in checked), key=lambda each: len(each.steps))
     receipts = [(each.file, each.receipt) for each in checked]
     compared = compare_receipts(receipts, proof_files, history, restorations, quorum)
-    if len(checked) == _PAIR and any(each.destination for each in checked):
-        return _verify_receipt_pair(*checked)  # which says why this is not the other half
     reports = [each.report("", {}) for each in checked]
     data = {
         "verified": True,
