@@ -153,11 +153,14 @@ async def test_a_bad_discount_leaves_the_budget_of_the_same_request_alone(shop):
 async def test_the_customer_api_matches_its_description(shop):
     await fill_float(shop)
     await shop.start()
-    made = await shop.send(TOKEN, f"POST {PREFIX}/customers", {"name": "ann", "daily_limit": "1"})
-    await shop.hub.client.units.issue("USD", made.json["account"], 10**6, signer=shop.hub.issuer)
-    receipt = await shop.receipt(key := made.json["api_key"])
+    made = await shop.send(TOKEN, f"POST {PREFIX}/customers", {"name": "ann", "monthly_limit": "1"})
+    credit = {"source": "bank", "payment_id": "described", "account": "ann", "amount": "1"}
+    await shop.send(TOKEN, f"POST {PREFIX}/credits", credit)
+    call = await shop.receipt(key := made.json["api_key"])
+    (payment,) = (await shop.send(key, "GET /v1/payments")).json["data"]
     for each in (x for x in openapi.operations() if not x.scope):
-        reply = await shop.send(key, f"GET {each.path.format(receipt=receipt)}")
+        path = each.path.format(receipt=payment["receipt"] if "/payments" in each.path else call)
+        reply = await shop.send(key, f"GET {path}" + "?from=1" * path.endswith("consistency"))
         assert reply.status == 200
         assert each.response is None or each.response.model_validate_json(reply.text, strict=True)
     openapi.Error.model_validate_json((await shop.send("", "GET /v1/balance")).text)

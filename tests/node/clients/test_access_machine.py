@@ -222,7 +222,7 @@ class AccessMachine(RuleBasedStateMachine):
 
         ledger = LedgerService(
             pipeline=cast("Any", None),  # reads only
-            links=cast("Any", None),
+            direct_connections=cast("Any", None),
             reads=cast("Reads", past),
             authenticator=authenticator,
             kernel=engine.kernel,
