@@ -45,7 +45,7 @@ class RelayerClient:
         self._connection = connection
         self._known = known
         self._clock_s = asyncio.get_running_loop().time
-        self._heard: dict[tuple[str, bytes], _CachedOffers] = {}
+        self._cache: dict[tuple[str, bytes], _CachedOffers] = {}
         self._asking: dict[tuple[str, bytes], asyncio.Task[_CachedOffers]] = {}
         self._turns: dict[str, asyncio.Semaphore] = {}
 
@@ -56,9 +56,11 @@ class RelayerClient:
         one.
         """
         key = agent.url, agent.key
-        heard = self._heard.get(key)
-        if heard and heard.at_s >= (self._clock_s() - heard.kept_s if since_s is None else since_s):
-            return heard.offers
+        cached = self._cache.get(key)
+        if cached and cached.at_s >= (
+            self._clock_s() - cached.kept_s if since_s is None else since_s
+        ):
+            return cached.offers
         if key not in self._asking:
             self._asking[key] = self._connection.finisher.spawn(self._fetch_offers(agent))
             self._asking[key].add_done_callback(lambda _: self._asking.pop(key))
@@ -66,7 +68,7 @@ class RelayerClient:
 
     def forget_offers(self) -> None:
         """Clears the cached offers, but keeps the cached errors of relayers that gave no offers."""
-        self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
+        self._cache = {key: each for key, each in self._cache.items() if not _has_offers(each)}
 
     async def _fetch_offers(self, agent: Introduction) -> _CachedOffers:
         url, began_s = f"{agent.url}/offers/{agent.ledger_id.hex()}", self._clock_s()
@@ -80,11 +82,11 @@ class RelayerClient:
             offers = f"sent invalid offers ({_describe_error(error.__cause__ or error.details)})"
         # An unresponsive relayer must not delay every payment that uses another one.
         is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
-        heard = _CachedOffers(
+        cached = _CachedOffers(
             offers, self._clock_s(), limits.SILENT_AGENT_S if is_silent else limits.OFFERS_KEPT_S
         )
-        self._heard[agent.url, agent.key] = heard
-        return heard
+        self._cache[agent.url, agent.key] = cached
+        return cached
 
     async def receipt(
         self, agent: Introduction, payee: Introduction, sequence: int, hold: HoldId
@@ -138,8 +140,8 @@ class RelayerClient:
                 await asyncio.sleep(backoff.next_delay_s())
 
 
-def _has_offers(heard: _CachedOffers) -> bool:
-    return not isinstance(heard.offers, str)
+def _has_offers(cached: _CachedOffers) -> bool:
+    return not isinstance(cached.offers, str)
 
 
 def _verify(receipt: SignedReceipt, history: History) -> None:

@@ -175,15 +175,15 @@ class MembershipTracker:
         """Asks every address for the history, and adopts the longest if the rest are its start."""
         known = dict.fromkeys((*self._pool.addresses, *self._pool.configured))
         addresses = [each for each in known if not proxy_variable(each)]
-        heard = [each for each in await asyncio.gather(*map(self._fetch, addresses)) if each]
-        news = max(heard, key=_history_length, default=self._current_update)
+        updates = [each for each in await asyncio.gather(*map(self._fetch, addresses)) if each]
+        news = max(updates, key=_history_length, default=self._current_update)
         # Not just `continues`: former nodes' keys could insert a CA change into the real history.
         if any(
             news.history.steps[: _history_length(each)] != each.history.steps
-            for each in (self._current_update, *heard)
+            for each in (self._current_update, *updates)
         ):
             return
-        offered = news.history.named(pem for each in heard for pem in each.file.certificates)
+        offered = news.history.named(pem for each in updates for pem in each.file.certificates)
         file = replace(self.file, steps=news.file.steps, certificates=offered)
         added = successors(self._configured_tls, file, news.history)
         if not {*added} <= {*self.file.certificates}:
@@ -217,10 +217,10 @@ class MembershipTracker:
         asked = {self._pool.target.address, by_chance}
         if is_periodic:
             self._unreached.clear()
-        heard = await self._query_all(asked, alternatives=() if is_periodic else addresses)
-        heard = heard or await self._query_all(addresses, alternatives=addresses)
-        heard = heard or await self._query_all(addresses, alternatives=())
-        newest = max(heard, key=_history_length, default=before)
+        updates = await self._query_all(asked, alternatives=() if is_periodic else addresses)
+        updates = updates or await self._query_all(addresses, alternatives=addresses)
+        updates = updates or await self._query_all(addresses, alternatives=())
+        newest = max(updates, key=_history_length, default=before)
         if newest.file.steps and not self._has_known(newest):
             await self._verify_addresses(newest, is_quick=is_quick)
         return self.history
@@ -253,10 +253,10 @@ class MembershipTracker:
         places = [
             (raft_id, each) for raft_id, few in _voter_addresses(news).items() for each in few
         ]
-        heard = await asyncio.gather(
+        updates = await asyncio.gather(
             *(self._fetch_from_member(*place, is_quick=is_quick) for place in places)
         )
-        met = {place: each for place, each in zip(places, heard, strict=True) if each}
+        met = {place: each for place, each in zip(places, updates, strict=True) if each}
         newest = max((news, *met.values()), key=_history_length)
         if not newest.history.continues(self.history):
             return  # a concurrent refresh got further

@@ -67,7 +67,7 @@ class DirectConnection(asyncio.Protocol):
         self._alarm = DeadlineTimer(self._expire_overdue)
         self._cutter = FrameDecoder(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
-        self._asked_s = self._heard_s = self._loop.time()
+        self._sent_s = self._received_s = self._loop.time()
         self._answered_s = -math.inf
 
     def can_send(self, size_bytes: int) -> bool:
@@ -86,7 +86,7 @@ class DirectConnection(asyncio.Protocol):
             raise_rpc_error(grpc.StatusCode.UNAVAILABLE, "the direct connection is closed")
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         self.is_mute = not self._has_answered
-        self._asked_s = now_s = self._loop.time()
+        self._sent_s = now_s = self._loop.time()
         asked = _PendingRequest(asyncio.Future(loop=self._loop), now_s, timeout_s)
         self._unanswered.append(asked)
         self._alarm.schedule(now_s + timeout_s)
@@ -109,13 +109,13 @@ class DirectConnection(asyncio.Protocol):
                         grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response"
                     )
                 )
-                if self._heard_s < asked.sent_s or self._heard_s == self._answered_s:
+                if self._received_s < asked.sent_s or self._received_s == self._answered_s:
                     self.end()  # nothing at all was received during the timeout
         open_ = (self._due_s(each) for each in self._unanswered if not each.answer.done())
         return min(open_, default=math.inf)
 
     def _close_if_idle(self) -> None:
-        idle_s = self._loop.time() - self._asked_s
+        idle_s = self._loop.time() - self._sent_s
         if self._transport is None:
             return
         if idle_s >= limits.LINK_IDLE_S and not self._unanswered:
@@ -131,7 +131,7 @@ class DirectConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Decodes responses and matches them to pending requests, in order."""
-        self._heard_s = self._loop.time()
+        self._received_s = self._loop.time()
         for message in self._cutter.feed(data):
             self._on_response(message)
         if self._cutter.is_broken:
@@ -151,7 +151,7 @@ class DirectConnection(asyncio.Protocol):
         if not self._unanswered:
             self.end()
             return
-        asked, self._answered_s = self._unanswered.popleft(), self._heard_s
+        asked, self._answered_s = self._unanswered.popleft(), self._received_s
         try:
             response = wire.decode_submit_response(message)
         except wire.WireError as error:

@@ -96,14 +96,14 @@ class ChainTracker:
     """
 
     def __init__(self, applied_index: int, applied_term: int, applied_tip: ChainTip) -> None:
-        self._links = {applied_index: LogEntryMetadata(applied_term, applied_tip, 0)}
+        self._entries = {applied_index: LogEntryMetadata(applied_term, applied_tip, 0)}
         self.floor = self.last = applied_index
         self.tip = applied_tip
         self._changes: list[int] = []
         self.next_change = 0
 
     def entry_at(self, index: int) -> LogEntryMetadata | None:
-        return self._links.get(index)
+        return self._entries.get(index)
 
     def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:
         """Appends (index, term, payload) entries, truncating any that they replace.
@@ -121,13 +121,13 @@ class ChainTracker:
                     f"entry {index} does not continue the log, which ends at index {self.last}"
                 )
             for replaced in range(index, self.last + 1):
-                dropped_bytes += self._links.pop(replaced).size_bytes
+                dropped_bytes += self._entries.pop(replaced).size_bytes
                 if self.next_change and replaced in self._changes:
                     self._change(remove=replaced)
-            before = self._links[index - 1].tip
+            before = self._entries[index - 1].tip
             place = parse_block(payload)
             self.last, self.tip = index, place.tip if place else before
-            self._links[index] = LogEntryMetadata(term, self.tip, len(payload))
+            self._entries[index] = LogEntryMetadata(term, self.tip, len(payload))
             if place and place.record_count == 1 and is_members_record(payload):
                 self._change(add=index)
         return dropped_bytes
@@ -135,7 +135,7 @@ class ChainTracker:
     def discard_below(self, index: int) -> None:
         """Discards the data for entries below `index`, which must be applied."""
         for below in range(self.floor, min(index, self.last)):
-            del self._links[below]
+            del self._entries[below]
         self.floor = max(self.floor, min(index, self.last))
         while 0 < self.next_change <= self.floor:
             self._change(remove=self.next_change)

@@ -54,11 +54,11 @@ class Connections(Transport):
         self._config, self._identity, self._vitals = config, identity, vitals
         self._membership, self._staying = membership, dict[int, Member]()
         # A membership reported by a peer, with nodes that the local log does not know yet.
-        self._told = (
+        self._learned = (
             config.membership(identity.genesis, identity.nodes) if identity.nodes else membership
         )
-        self._given = self._told  # supplied by an operator, in the node's directory
-        self._teller = 0
+        self._given = self._learned  # supplied by an operator, in the node's directory
+        self._learned_from = 0
         self._reported: dict[int, Membership] = {}  # each peer's own node table
         self._is_closed = False
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
@@ -117,8 +117,8 @@ class Connections(Transport):
             self._await_departure(leaving, self._vitals().last_index)
         self._membership = membership
         self._reported.clear()  # the next probes report what is still newer
-        if self._teller in membership.gone:
-            self._told = membership  # the removed peer may have reported malicious nodes
+        if self._learned_from in membership.gone:
+            self._learned = membership  # the removed peer may have reported malicious nodes
         self._recoveries.change_members(membership)
         self._lineage.change_members(membership)
         self._connect()
@@ -143,12 +143,14 @@ class Connections(Transport):
         vitals = HealthProbe.decode(answer or b"")
         if vitals is not None and vitals.nodes and vitals.nodes != self._membership.rows:
             with suppress(LedgerError, ConfigError):
-                told = self._config.membership(self._identity.genesis, vitals.nodes)
-                is_news = told.number > self._membership.number and told.rows != self._told.rows
+                theirs = self._config.membership(self._identity.genesis, vitals.nodes)
+                is_news = (
+                    theirs.number > self._membership.number and theirs.rows != self._learned.rows
+                )
                 if is_news:
-                    self._told, self._teller = told, peer
-                if is_news or told != self._reported.get(peer):
-                    self._reported[peer] = told
+                    self._learned, self._learned_from = theirs, peer
+                if is_news or theirs != self._reported.get(peer):
+                    self._reported[peer] = theirs
                     self._connect()
                     self.start()
         return answer
@@ -181,7 +183,7 @@ class Connections(Transport):
     def _connect(self) -> None:
         membership, own = self._membership, self._identity.raft_id
         others = membership.peers(own) | self._staying
-        if self._told.number > membership.number:
+        if self._learned.number > membership.number:
             taken = {
                 identity
                 for node in (*membership.known.values(), *self._given.known.values())
@@ -189,13 +191,13 @@ class Connections(Transport):
             }
             others |= {
                 each: node
-                for each, node in self._told.peers(own).items()
+                for each, node in self._learned.peers(own).items()
                 if each not in membership.known and node.transport_identity not in taken
             }
         if self._given.number > membership.number:  # known nodes may have rotated their keys
             others |= self._given.peers(own)
         # later tables take precedence
-        tables = (self._told.rows, self._given.rows, membership.rows)
+        tables = (self._learned.rows, self._given.rows, membership.rows)
         self._proofs.set_peers((*others.values(), *membership.gone.values()), tables)
         former = self._open_lanes.raft_id_by_key_hash
         self._open_lanes.change_members(others.values(), membership.gone)
@@ -212,8 +214,8 @@ class Connections(Transport):
         self._open_lanes.close_by_keys(raft_ids)
         self.close_by_keys(raft_ids.values())
         self._announced.forget(raft_ids.values())
-        if self._teller in raft_ids.values():
-            self._told = self._membership
+        if self._learned_from in raft_ids.values():
+            self._learned = self._membership
         self._connect()
         self.start()
 

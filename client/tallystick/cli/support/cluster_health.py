@@ -139,8 +139,10 @@ class ClusterHealth:
             details = self.details.get(leader.raft_id)
             for peer in (each for each in leader.peers if each.raft_id not in statuses):
                 lag = self.lag[peer.raft_id] = max(0, leader.commit_index - peer.match_index)
-                is_heard = peer.connected and not (details and peer.raft_id in details.silent_peers)
-                if is_heard and peer.state == "replicate" and lag <= _MAX_LAG_ENTRIES:
+                is_responsive = peer.connected and not (
+                    details and peer.raft_id in details.silent_peers
+                )
+                if is_responsive and peer.state == "replicate" and lag <= _MAX_LAG_ENTRIES:
                     ready.add(peer.raft_id)
         self.active = self.voters & ready
 
