@@ -241,7 +241,6 @@ class _Monitor:
         self.replaced: ShopReplacedError | None = None
         self._shop = shop
         self._state = shop.state
-        self._location = self._state.backup
         self._fence = Fence(shop)
         self._process = BackupProcess(shop.directory)
         self._restarter = nodes.NodeRestarter(shop)
@@ -252,7 +251,7 @@ class _Monitor:
 
     def start(self) -> None:
         """Starts the parts, which `close` stops in the opposite order."""
-        if self._location:
+        if self._state.backup:
             self._start_thread(self._beat)
             self._process.ensure_running()
             self._stack.callback(self._process.stop)
@@ -292,7 +291,7 @@ class _Monitor:
     def _watch(self, stop: threading.Event) -> None:
         while not stop.is_set():
             with suppress(*ERRORS, TallystickError):
-                if self._location:
+                if self._state.backup:
                     self._process.ensure_running()
                 self.check()
                 nodes.refresh_members(self._shop)
@@ -301,7 +300,7 @@ class _Monitor:
     def check(self) -> None:
         """Restarts the nodes that are down, and publishes the shop's problems."""
         problems = []
-        if of_backup := backup.find_problem(self._shop, self._location, self._started_ns):
+        if of_backup := backup.find_problem(self._shop, self._state.backup, self._started_ns):
             problems.append(of_backup)
         if notice := backup.restore_notice(self._state):
             problems.append(notice)
