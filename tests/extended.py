@@ -156,6 +156,7 @@ _FUZZERS_AND_SWEEPS: Final = (
 _FURTHER_INSTALLATIONS: Final = (
     "client/test_without_core.py::test_remaining_sdk_tests_pass_without_native_core",
     "project/test_install.py::*[git]",
+    "project/test_install.py::*[sdist]",
     "project/test_install.py::*unpinned",
     "project/test_install.py::test_the_released_sdk_wheel",
     "project/test_litellm.py",

@@ -1,8 +1,8 @@
 """The project installs and runs in an empty environment outside the checkout.
 
-It is installed from the wheel, and from a git URL, which uses the last commit. The same wheel is
-also installed without the pinned versions: at the declared lower bounds, and with the newest
-dependencies on conda-forge's newest Python.
+It is installed from each file of a release, and from a git URL, which uses the last commit. The
+wheel is also installed without the pinned versions: at the declared lower bounds, and with the
+newest dependencies on conda-forge's newest Python.
 """
 
 import os
@@ -93,6 +93,15 @@ def wheel(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Pa
 
 
 @pytest.fixture(scope="module")
+def release(repository_root: Path, tmp_path_factory: pytest.TempPathFactory, wheel: Path) -> Path:
+    """The folder with all files of a release."""
+    made = Place(tmp_path_factory.mktemp("release"), repository_root)
+    shutil.copy(wheel, made.directory)
+    made.run("make", "-C", str(repository_root), "release", f"WHEELS={made.directory}")
+    return made.directory
+
+
+@pytest.fixture(scope="module")
 def newest(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Place:
     made = Place(tmp_path_factory.mktemp("newest"), repository_root)
     made.create_with_conda("python")
@@ -110,7 +119,9 @@ def python_for_servers(newest: Place, wheel: Path) -> str:
     return "python"
 
 
-@pytest.fixture(scope="module", params=["wheel", "unpinned-oldest", "unpinned-newest", "git"])
+@pytest.fixture(
+    scope="module", params=["wheel", "unpinned-oldest", "unpinned-newest", "git", "sdist"]
+)
 def place(
     request: pytest.FixtureRequest,
     repository_root: Path,
@@ -129,9 +140,12 @@ def place(
         # First, because pip searches for minutes if an extra cannot meet a constraint.
         made.run(*made.pip, "install", "-q", "--no-compile", "--only-binary=:all:", "-roldest.txt")
     source = f"git+{repository_root.as_uri()}" if request.param == "git" else wheel.as_uri()
+    if request.param == "sdist":
+        (archive,) = request.getfixturevalue("release").glob("*.tar.gz")
+        source = archive.as_uri()
     made.extras = EXTRAS if "unpinned" in request.param else "cluster"
     made.run(*made.pip, "install", "-q", "--no-compile", f"tallystick[{made.extras}] @ {source}")
-    if request.param == "git":  # or cargo confuses the commit's core with the working tree's
+    if request.param in {"git", "sdist"}:  # or cargo confuses their core with the working tree's
         manifest = str(repository_root / "core/Cargo.toml")
         packages = "--package=tallystick_core", "--package=tallystick_server"
         made.run("cargo", "clean", "--manifest-path", manifest, *packages)
@@ -220,10 +234,9 @@ def test_the_tokenizers_extra_counts_tokens(place: Place) -> None:
 
 
 def test_the_released_sdk_wheel_pays_without_a_compiler(
-    repository_root: Path, tmp_path: Path, wheel: Path
+    repository_root: Path, tmp_path: Path, release: Path
 ) -> None:
-    made, files = Place(tmp_path, repository_root), shutil.copytree(wheel.parent, tmp_path / "dist")
-    made.run("make", "-C", str(repository_root), "release", f"WHEELS={files}")
+    made, files = Place(tmp_path, repository_root), shutil.copytree(release, tmp_path / "dist")
     checked = made.run("sh", "-c", "cd dist && sha256sum --check SHA256SUMS")
     assert len(checked.splitlines()) == len([*files.iterdir()]) - 1 == 3
     venv.create(tmp_path / "environment")
