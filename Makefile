@@ -199,8 +199,8 @@ test-programs: $(REAL_PROGRAMS) $(OPERATIONS_PROGRAMS)
 test-thorough: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(SUITE_FLAGS)
 
-# Installs into empty environments: from a git URL, from the wheel, alongside LiteLLM, at the lower
-# bounds of the dependencies, and on conda-forge's newest Python.
+# Installs into empty environments: from a git URL, from a release's files, alongside LiteLLM, at
+# the lower bounds of the dependencies, and on conda-forge's newest Python.
 .PHONY: test-install
 test-install: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2 --dist loadfile) -m install tests/project \
@@ -227,9 +227,9 @@ test-faults: build
 # namespaces and small file systems.
 .PHONY: test-operations
 test-operations: build $(OPERATIONS_PROGRAMS)
-	@for program in ip nft bwrap caddy prometheus promtool systemd-analyze; do \
+	@for program in ip nft bwrap caddy curl prometheus promtool systemd-analyze; do \
 		command -v $$program >/dev/null || { echo "These tests need $$program: apt-get install" \
-			"iproute2 nftables bubblewrap caddy prometheus systemd" >&2; exit 1; }; done
+			"iproute2 nftables bubblewrap caddy curl prometheus systemd" >&2; exit 1; }; done
 	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m operations tests/operations \
 		$(SUITE_FLAGS)
 

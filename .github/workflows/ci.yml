@@ -90,6 +90,7 @@ jobs:
         run: |
           mkdir -m 700 data
           echo "RUN_AS=$(id -u):$(id -g)" > .env
+          echo "TALLYSTICK_GATEWAY_SECRET=$(openssl rand -hex 32)" >> .env
           docker compose build admin
           {
             echo 'tallystick() { docker compose run --rm -T admin "$@"; }'

@@ -28,10 +28,14 @@ VARIABLES = {
 }
 
 
+def prompted_commands(page: str) -> list[str]:
+    return re.findall(r"(?m)^\$ (.+)", page.replace("\\\n", ""))
+
+
 def follow_manual(compose: Compose, page: str) -> str:
     """Runs the commands that the page shows after a prompt, and returns their output."""
     output = ""
-    for line in re.findall(r"(?m)^\$ (.+)", page.replace("\\\n", "")):
+    for line in prompted_commands(page):
         match shlex.split(line):
             case ["tallystick", *arguments]:
                 output += compose.run("admin", *arguments)
@@ -42,6 +46,19 @@ def follow_manual(compose: Compose, page: str) -> str:
             case _:
                 pytest.fail(f"unknown command: {line}")
     return output
+
+
+def workflow_command(repository_root: Path, program: str) -> list[str]:
+    """Returns the command of the workflow's `containers` job that runs a program."""
+    workflow = (repository_root / ".github/workflows/ci.yml").read_text()
+    (line,) = re.findall(rf"(?m)^ +{program} .+", workflow.partition("\n  containers:")[2])
+    return shlex.split(line)
+
+
+def test_the_workflow_runs_the_commands_that_are_tested_here(repository_root: Path) -> None:
+    script = run(*workflow_command(repository_root, "sed"), cwd=repository_root / "deploy")
+    tested = prompted_commands(section("operations/deploy.md", "Containers"))
+    assert script.replace("\\\n", "").splitlines() == tested
 
 
 @asynccontextmanager
@@ -107,10 +124,12 @@ async def test_compose_stack_serves_a_paid_stream_through_the_proxy(
         stack.enter_context(network.inside(ROUTER))
         # As in the workflow's `containers` job, all services get healthy without a model server.
         output = await asyncio.to_thread(follow_manual, compose, page)
+        await until_async(lambda: network.get("https://localhost/ready/gateway"), "the proxy")
+        probe = workflow_command(repository_root, "curl")
+        run(*network.on(ROUTER), *probe, env=network.environment)
         model = await stack.enter_async_context(model_server())
         (api_key,) = re.findall(r"sk-tally-\S+", output)
         (in_volume,) = re.findall(r"proxy:/data/(\S+)", page)
-        await until_async(lambda: network.get("https://localhost/ready/gateway"), "the proxy")
         authority = compose.directory / "certificates" / in_volume
         events = await streamed_call(model, api_key, authority)
         assert events[-1]["tallystick"]["cost"] == "0.00000405 USD"  # 7 input, 5 output tokens
