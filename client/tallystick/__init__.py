@@ -78,7 +78,7 @@ _NAMES: Final = {
     "tallystick.prices.usage": "Usage parse_usage",
     "tallystick.profile": "Profile",
     "tallystick.off_ledger.quotes": "Quote make_quote",
-    "tallystick.reading.read_requests": "EnvelopeInfo Presence",
+    "tallystick.reading.envelope_lookup": "EnvelopeInfo Presence",
     "tallystick.reading.audit_log": "AuditRead OperatorAct ReadsPage",
     "tallystick.results": "Created Receipt RecordResult",
     "tallystick.transport.retry": "Surroundings",

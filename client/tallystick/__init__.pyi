@@ -150,6 +150,8 @@ from tallystick.reading.change_pages import ChangePage as ChangePage
 from tallystick.reading.change_pages import CursorPage as CursorPage
 from tallystick.reading.cursors import Cursor as Cursor
 from tallystick.reading.cursors import Restore as Restore
+from tallystick.reading.envelope_lookup import EnvelopeInfo as EnvelopeInfo
+from tallystick.reading.envelope_lookup import Presence as Presence
 from tallystick.reading.history import HistoryFilter as HistoryFilter
 from tallystick.reading.history import HistoryRecord as HistoryRecord
 from tallystick.reading.history import Outcome as Outcome
@@ -164,8 +166,6 @@ from tallystick.reading.price_comparison import ListedCard as ListedCard
 from tallystick.reading.price_comparison import Listing as Listing
 from tallystick.reading.price_comparison import Offer as Offer
 from tallystick.reading.price_comparison import RegisteredName as RegisteredName
-from tallystick.reading.read_requests import EnvelopeInfo as EnvelopeInfo
-from tallystick.reading.read_requests import Presence as Presence
 from tallystick.reading.reused_references import ReferenceUse as ReferenceUse
 from tallystick.reading.reused_references import RepeatedReference as RepeatedReference
 from tallystick.resources.channels import Channel as Channel

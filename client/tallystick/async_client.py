@@ -27,9 +27,9 @@ from tallystick.cross_ledger.bridges import Bridges
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.old_names import AsyncOldNames
+from tallystick.reading.envelope_lookup import EnvelopeInfo, envelope_request
 from tallystick.reading.node_health import NodeHealth, decode_health
 from tallystick.reading.node_status import NodeStatus
-from tallystick.reading.read_requests import EnvelopeInfo, envelope_request
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.audit_log import Trail
 from tallystick.resources.cards import Cards

@@ -10,7 +10,7 @@ from tallystick.base.connection import Connection
 from tallystick.errors import LookupFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard, RegisteredName
-from tallystick.reading.read_requests import decode_present_rows, decode_rows, id_batches
+from tallystick.reading.row_codec import decode_present_rows, decode_rows, id_batches
 from tallystick.resources.names import Names
 from tallystick.transport.nodes import GET_CARDS, GET_HOLDS, LIST_PRICES
 from tallystick_ledger.ids import NO_ID, CardId, HoldId, NameId, PrincipalId, TimestampNs

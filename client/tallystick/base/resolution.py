@@ -29,7 +29,7 @@ from tallystick.errors import (
 )
 from tallystick.errors.batches import BatchPart, RowStatus, rows_of
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.read_requests import (
+from tallystick.reading.envelope_lookup import (
     ANYBODY,
     EnvelopeInfo,
     Presence,

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tallystick.reading.read_requests import EnvelopeInfo, decode_envelope
+from tallystick.reading.envelope_lookup import EnvelopeInfo, decode_envelope
 from tallystick_ledger.ids import PublicKey, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_proto.v1 import ledger_pb2

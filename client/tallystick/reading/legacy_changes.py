@@ -18,7 +18,7 @@ from tallystick.errors import ProtocolError
 from tallystick.reading.change_pages import ChangeQuery, Entry, EntryPage
 from tallystick.reading.cursors import Cursor
 from tallystick.reading.history import HistoryFilter, Outcome, RecordPage, decode_page
-from tallystick.reading.read_requests import decode_rows
+from tallystick.reading.row_codec import decode_rows
 from tallystick.transport.nodes import GET_ACCOUNTS, GET_STATUS, LIST_RECORDS, Answer, ReadMethod
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountRow

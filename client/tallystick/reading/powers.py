@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from tallystick.reading.read_requests import decode_present_rows
+from tallystick.reading.row_codec import decode_present_rows
 from tallystick_ledger.ids import PrincipalId
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, PrincipalRow, UnitRow

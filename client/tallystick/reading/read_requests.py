@@ -10,9 +10,7 @@ Nodes show balances and envelopes only to their owners, so each attempt carries 
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from dataclasses import dataclass, field
-from enum import IntEnum
+from collections.abc import AsyncGenerator, Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -21,24 +19,28 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.building.envelopes import Sendable, Stored
+from tallystick.building.envelopes import Sendable
 from tallystick.environment import Environment
 from tallystick.errors import (
     AccessDenied,
     ArchiveUnavailable,
     ConnectionFailed,
-    InvalidArgument,
     ProtocolError,
-    Refused,
     TallystickError,
 )
-from tallystick.errors.batches import RowOutcome
-from tallystick.errors.refusals import refused
+from tallystick.reading.envelope_lookup import (
+    EnvelopeInfo,
+    Presence,
+    decode_envelope,
+    envelope_request,
+    lookup_outcome,
+)
 from tallystick.reading.follower_choice import FollowerChoice
 from tallystick.reading.netting_state import NettingState, decode_netting
 from tallystick.reading.node_status import NodeStatus, decode_status
+from tallystick.reading.row_codec import decode_present_rows, decode_rows, id_batches
 from tallystick.reading.spending_limits import SpendingLimits
-from tallystick.results import Receipt, outcome_of
+from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import (
     GET_ACCOUNTS,
@@ -60,20 +62,14 @@ from tallystick.transport.read_attempts import ReadAttempts
 from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import connection_error, rpc_error
 from tallystick.transport.transfer_watch import SLOW_LINK
-from tallystick_ledger.codes import Code
-from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     AccountId,
     ChannelId,
-    EnvelopeId,
     HoldId,
     LedgerId,
-    PrincipalId,
-    SequenceNumber,
     TimestampNs,
 )
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.results import Effect, decode_effects
 from tallystick_ledger.signing import read_token
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import (
@@ -89,45 +85,6 @@ from tallystick_proto.v1 import ledger_pb2
 
 _LONG_READS: Final = frozenset({LIST_RECORDS.path, LIST_CHANGES.path, GET_BLOCKS.path})
 _NS_PER_S = 1_000_000_000
-_SIGNED_BYTES: Final = 192  # the envelope's header, without the signature and records
-
-
-class Presence(IntEnum):
-    FOUND = 1
-    NOT_YET = 2  # not found, but it may still be committed
-    NEVER = 3  # not found and expired, so it is safe to pay again
-    NOT_YOURS = 4  # found, but this key cannot read it; see `ANYBODY`
-    PARTIAL = 5  # only for a batch: every row is decided, but not every row was paid
-
-
-ANYBODY: Final = PrincipalId(b"")
-"""The principal to pass for looking up an envelope regardless of its signer.
-
-AUDIT keys can read the envelope. Other keys get NOT_YOURS unless their principal signed it. Older
-nodes reject the request.
-"""
-
-
-@dataclass(frozen=True, slots=True)
-class EnvelopeInfo:
-    """The result of an envelope lookup.
-
-    Attributes:
-        presence: Whether the envelope was found. Unless FOUND, only `rows` can be set.
-        envelope: The envelope's bytes.
-        receipt: The receipt, or None if the envelope was not executed.
-        refusal: The error, if the envelope was committed but not executed.
-        effects: The captures, releases and expiries that the ledger computed.
-        rows: For a batch, the outcome of each row in order.
-    """
-
-    presence: Presence
-    envelope: bytes = b""
-    receipt: Receipt | None = None
-    refusal: Refused | None = None
-    effects: tuple[Effect, ...] = ()
-    rows: tuple[RowOutcome, ...] = field(default=(), repr=False)
-
 
 _Row = TypeVar("_Row", bound=Row)
 _HasRows = TypeVar(
@@ -495,101 +452,3 @@ class Reader:
                 return late_response
             if delay_s >= left_s or lost_count >= len(self._pool.addresses):
                 raise archive_error or slow_error or failure
-
-
-def id_batches(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:
-    """Validates IDs and yields them concatenated, in batches of at most `limit`.
-
-    Raises:
-        InvalidArgument: An ID is not 16 bytes long.
-    """
-    for each in ids:
-        if len(each) != ID_BYTES:
-            shown = repr(each) if type(each) is not bytes else each.hex()
-            raise InvalidArgument(f"Invalid id: {shown}. Expected 16 bytes.")
-    for start in range(0, len(ids), limit):
-        yield b"".join(ids[start : start + limit])
-
-
-def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | None]:
-    """Decodes exactly `count` state rows, with None for each missing (all-zero) row.
-
-    Raises:
-        ProtocolError: The data is not `count` valid rows of this type.
-    """
-    size = row_type.LAYOUT.size
-    if len(rows) != count * size:
-        raise ProtocolError(
-            f"A node returned {len(rows)} bytes. Expected {count} rows of {size} bytes each."
-        )
-    parts = (rows[start : start + size] for start in range(0, len(rows), size))
-    try:
-        return [row_type.decode(part) if any(part) else None for part in parts]
-    except LedgerError as error:
-        raise ProtocolError(f"A node returned an invalid row: {error}") from error
-
-
-def decode_present_rows(row_type: type[_Row], rows: bytes) -> list[_Row]:
-    """Decodes concatenated rows, skipping all-zero ones.
-
-    Raises:
-        ProtocolError: The data is not valid rows of this type.
-    """
-    count = len(rows) // row_type.LAYOUT.size
-    return [row for row in decode_rows(row_type, rows, count) if row is not None]
-
-
-def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
-    """Converts a `GetEnvelope` response to an `EnvelopeInfo`.
-
-    Raises:
-        ProtocolError: The response is invalid.
-    """
-    try:
-        return _decode_envelope(answer)
-    except (LedgerError, InvalidArgument, ValueError) as error:
-        raise ProtocolError(f"Invalid envelope response from a node: {error}") from error
-
-
-def lookup_outcome(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
-    """Converts a conclusive envelope lookup to the receipt or error for the envelope `stored`."""
-    outcome = info.receipt or info.refusal
-    if outcome is None:
-        return refused(Code.TOO_LATE, stored.envelope_id)
-    if info.envelope[:_SIGNED_BYTES] != stored.envelope[:_SIGNED_BYTES]:
-        return refused(Code.ID_CONFLICT, stored.envelope_id)
-    return outcome
-
-
-def _decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
-    presence = Presence(answer.presence)
-    if presence is Presence.PARTIAL:
-        raise ValueError("only a batch can be partial")
-    if presence is not Presence.FOUND:
-        return EnvelopeInfo(presence)
-    stored = Stored.from_bytes(answer.envelope)
-    outcome = outcome_of(
-        stored.envelope_id,
-        answer.code,
-        stored.record_count,
-        (answer.first_sequence, answer.timestamp_ns),
-        answer.results,
-    )
-    return EnvelopeInfo(
-        presence,
-        answer.envelope,
-        outcome if isinstance(outcome, Receipt) else None,
-        outcome if isinstance(outcome, Refused) else None,
-        tuple(decode_effects(answer.effects)),
-    )
-
-
-def envelope_request(
-    by: "EnvelopeId | SequenceNumber | int", principal: PrincipalId | None
-) -> ledger_pb2.GetEnvelopeRequest:
-    if isinstance(by, int):
-        return ledger_pb2.GetEnvelopeRequest(sequence=by)
-    if principal is None:
-        raise InvalidArgument("Looking up an envelope by ID requires its signer's principal.")
-    key = ledger_pb2.EnvelopeKey(envelope_id=by, principal=principal)
-    return ledger_pb2.GetEnvelopeRequest(key=key)

@@ -44,14 +44,14 @@ from tallystick.errors import (
     TooLate,
 )
 from tallystick.keys.signers import Signers
-from tallystick.reading.read_requests import (
+from tallystick.reading.envelope_lookup import (
     EnvelopeInfo,
     Presence,
-    Reader,
     decode_envelope,
     envelope_request,
     lookup_outcome,
 )
+from tallystick.reading.read_requests import Reader
 from tallystick.results import Receipt
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, ReadMethod

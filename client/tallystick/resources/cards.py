@@ -22,7 +22,7 @@ from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.price_comparison import WITHDRAWN, ListedCard, Listing, offers_of
-from tallystick.reading.read_requests import decode_present_rows
+from tallystick.reading.row_codec import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import resolve_unit
 from tallystick.resources.names import Names

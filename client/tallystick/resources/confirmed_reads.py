@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from tallystick.base.connection import Connection
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.read_requests import decode_envelope, envelope_request
+from tallystick.reading.envelope_lookup import decode_envelope, envelope_request
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import decode_rows, pages_of_keys
 from tallystick.texts.address_book import UnitEntry

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from tallystick.building.draft import build
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.read_requests import decode_present_rows
+from tallystick.reading.row_codec import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.texts.id_resolution import Party

@@ -14,7 +14,7 @@ from tallystick.building.draft import Draft, build
 from tallystick.errors import ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.price_comparison import RegisteredName
-from tallystick.reading.read_requests import id_batches
+from tallystick.reading.row_codec import id_batches
 from tallystick.resources.base import Resource
 from tallystick.results import Created
 from tallystick.texts.id_resolution import Party

@@ -16,7 +16,7 @@ from tallystick import limits
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.errors import AccessDenied, ConfigurationError, RecordRefused, TooLate, UnknownKey
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, read_key_file, write_key_file
-from tallystick.reading.read_requests import decode_present_rows
+from tallystick.reading.row_codec import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import agreed, resolve_unit
 from tallystick.resources.keys import Keys

@@ -28,7 +28,7 @@ from tallystick.errors import (
 )
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.powers import Powers, decode_powers
-from tallystick.reading.read_requests import decode_present_rows
+from tallystick.reading.row_codec import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import agreed
 from tallystick.results import Receipt

@@ -12,7 +12,7 @@ from typing import Final
 from tallystick.base.blocking_calls import run
 from tallystick.client import Client
 from tallystick.reading.posting import Posting
-from tallystick.reading.read_requests import decode_present_rows
+from tallystick.reading.row_codec import decode_present_rows
 from tallystick.statements._cursors import StoredCursors
 from tallystick.statements._sync_steps import _columns
 from tallystick.statements.projection_sync import catch_up

@@ -6,7 +6,7 @@ from tests.client.fake_node import FakeCluster
 
 from tallystick.client import Client
 from tallystick.errors import AccessDenied
-from tallystick.reading.read_requests import ANYBODY
+from tallystick.reading.envelope_lookup import ANYBODY
 
 __all__ = ["cluster", "market", "run"]  # fixtures
 

@@ -10,7 +10,7 @@ from tests.client.fake_node import Manner
 from tallystick import SigningKey, errors
 from tallystick.building.envelopes import Stored
 from tallystick.holding.sizing import PastCaptures, RollingP95
-from tallystick.reading.read_requests import Presence
+from tallystick.reading.envelope_lookup import Presence
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import AccountId, HoldId, TimestampNs
 from tallystick_ledger.records import NameKind, Scope, Transfer

@@ -8,7 +8,7 @@ from tests.client.fake_node import FakeNode, Manner
 
 from tallystick import OutcomeUnknown, Receipt, errors, limits
 from tallystick.building.envelopes import Stored
-from tallystick.reading.read_requests import Presence
+from tallystick.reading.envelope_lookup import Presence
 from tallystick.transport import submitter
 from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.records import Transfer

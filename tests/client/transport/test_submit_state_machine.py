@@ -30,7 +30,7 @@ from tests.simulator.virtual_loop import VirtualLoop
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, Refused, Signer, errors
 from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
-from tallystick.reading.read_requests import EnvelopeInfo, Presence
+from tallystick.reading.envelope_lookup import EnvelopeInfo, Presence
 from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.transport import submit_retry_loop, submitter
 from tallystick.transport.bulk_submit_stream import SubmitStream

@@ -13,7 +13,7 @@ from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
 from tallystick.off_ledger.vouchers import Voucher
-from tallystick.reading.read_requests import decode_rows
+from tallystick.reading.row_codec import decode_rows
 from tallystick_ledger import limits, records
 from tallystick_ledger.encoding.continuation_records import cont_hash
 from tallystick_ledger.errors import LedgerError

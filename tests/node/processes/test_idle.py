@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.cluster.nodes import Nodes, nodes_in, until
 
-from tallystick.reading.read_requests import Presence
+from tallystick.reading.envelope_lookup import Presence
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.genesis import Genesis

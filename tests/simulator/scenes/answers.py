@@ -7,7 +7,7 @@ from tests.simulator.network import CLIENT
 from tests.simulator.node import SimNode
 from tests.simulator.simulation import Simulation
 
-from tallystick.reading.read_requests import Presence
+from tallystick.reading.envelope_lookup import Presence
 from tallystick.results import OUTCOME
 from tallystick_ledger.codes import Code
 

@@ -30,7 +30,7 @@ from tallystick.cli.support.record_fields import RawOption, effect_json, format_
 from tallystick.cli.support.session import Owns, Session
 from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.read_requests import ANYBODY, EnvelopeInfo, Presence
+from tallystick.reading.envelope_lookup import ANYBODY, EnvelopeInfo, Presence
 from tallystick.texts.hexadecimal import digits_of, id_advice
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
