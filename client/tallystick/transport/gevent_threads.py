@@ -11,9 +11,10 @@ from the caller's thread.
 
 import asyncio
 import sys
+import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from types import SimpleNamespace
+from contextvars import ContextVar
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 import grpc.aio
@@ -23,6 +24,7 @@ from tallystick.errors import ConfigurationError
 _T = TypeVar("_T")
 _Arguments = TypeVarTuple("_Arguments")
 _STARTED: Final[list[bool]] = []  # non-empty once gRPC's thread has started
+_IS_STARTING_GRPC: Final = ContextVar("is_starting_grpc", default=False)
 _ADVICE: Final = (
     "Use native threads: gunicorn with -k gthread or uvicorn workers, or Celery with its prefork "
     "pool."
@@ -119,14 +121,15 @@ def start_grpc() -> None:
     if not is_patched() or _STARTED:
         return
     cygrpc = sys.modules["grpc._cython.cygrpc"]
-    patched = getattr(cygrpc, "threading", None)
-    if patched is None:
+    if not hasattr(cygrpc, "threading"):
         raise ConfigurationError("gRPC cannot run under gevent's monkey patch.", advice=_ADVICE)
-    cygrpc.threading = SimpleNamespace(Thread=_RealThread)  # type: ignore[attr-defined]
+    token = _IS_STARTING_GRPC.set(True)
+    cygrpc.threading = _ThreadingProxy()  # type: ignore[attr-defined]
     try:
         grpc.aio.init_grpc_aio()
     finally:
-        cygrpc.threading = patched  # type: ignore[attr-defined]
+        cygrpc.threading = threading  # type: ignore[attr-defined]
+        _IS_STARTING_GRPC.reset(token)
     _STARTED.append(True)
 
 
@@ -154,6 +157,18 @@ class _NativeThreadLoop(asyncio.SelectorEventLoop):
         """
         look_up = _get_unpatched("_socket", "getaddrinfo")
         return await run_in_thread(lambda: look_up(host, port, family, type, proto, flags))
+
+
+class _ThreadingProxy:
+    """The `threading` module, with a native `Thread` for the caller of `start_grpc` only.
+
+    The program's other gRPC calls use the module at the same time, and must see no difference.
+    """
+
+    def __getattr__(self, name: str) -> object:
+        if name == "Thread" and _IS_STARTING_GRPC.get():
+            return _RealThread
+        return getattr(threading, name)
 
 
 class _RealThread:

@@ -97,6 +97,37 @@ with Client(["127.0.0.1:1"], ledger, tls=None) as client:
     except errors.ConnectionFailed as error:
         print(error.code)
 """
+BESIDE_OTHER_GRPC_CALLS = """
+from gevent import monkey
+monkey.patch_all()
+import sys, threading, gevent, grpc.experimental.gevent
+from grpc._cython import cygrpc
+from tallystick import Client
+from tallystick_proto.v1 import ledger_pb2, ledger_pb2_grpc
+
+grpc.experimental.gevent.init_gevent()
+endpoint, ledger = sys.argv[1], bytes.fromhex(sys.argv[2])
+init, paused = grpc.aio.init_grpc_aio, []
+
+def init_after_a_pause():
+    paused.append(True)
+    while paused:
+        monkey.get_original("time", "sleep")(0.01)
+    init()
+
+grpc.aio.init_grpc_aio = init_after_a_pause
+first_call = gevent.spawn(lambda: Client([endpoint], ledger, tls=None).status())
+while not paused:
+    gevent.sleep(0.01)
+try:
+    stub = ledger_pb2_grpc.LedgerStub(grpc.insecure_channel(endpoint))
+    print(stub.GetStatus(ledger_pb2.GetStatusRequest()).raft_id)
+    assert cygrpc.threading.Thread is threading.Thread
+finally:
+    paused.clear()
+print(first_call.get().raft_id)
+assert cygrpc.threading is threading
+"""
 
 
 @pytest_asyncio.fixture
@@ -177,4 +208,13 @@ async def test_the_blocking_client_works_under_gevent(cluster: FakeCluster) -> N
     process = await run(cluster, GREEN)
     said, _ = await asyncio.wait_for(process.communicate(), 60)
     assert said.decode().split() == ["CONNECTION_FAILED"]
+    assert process.returncode == 0
+
+
+async def test_other_grpc_calls_work_while_the_sdk_starts_under_gevent(
+    cluster: FakeCluster,
+) -> None:
+    process = await run(cluster, BESIDE_OTHER_GRPC_CALLS)
+    said, _ = await asyncio.wait_for(process.communicate(), 60)
+    assert said.decode().split() == ["1", "1"]
     assert process.returncode == 0
