@@ -49,6 +49,7 @@ TEST = "tests/node/test_store.py"
 
 LONG_PYTHON = "def long() -> None:\n" + "    step()\n" * 70
 LONG_RUST = "fn long(a: [u8; 2]) {\n" + "    step('{', \"{\", b'}'); // {\n" * 69 + "}\n"
+OPTION = "x: Annotated[\n    int, typer.Option(help='X.')\n] = 1"
 
 # (rule, path, text): each breaks its rule, once.
 BAD: tuple[tuple[Rule, str, str], ...] = (
@@ -112,7 +113,9 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (sdk_rules.public_sdk_only, CONSOLE, "import tallystick_ledger.spec\n"),
     (sdk_rules.public_sdk_only, CONSOLE, "x = self._client._connection\n"),
     (size_rules.file_length, NODE, "x = 1\n" * 601),
+    (size_rules.file_length, NODE, "x: Annotated[int, Range(1)] = 1  # why\n" * 601),
     (size_rules.file_length, KERNEL, "\n" * 601),
+    (size_rules.file_length, KERNEL, "#[test]\n" * 601),
     (size_rules.function_length, NODE, LONG_PYTHON),
     (size_rules.function_length, NODE, LONG_PYTHON.replace("def", "async def")),
     (size_rules.function_length, NODE, "class C:\n" + indent(LONG_PYTHON, "  ")),
@@ -187,6 +190,11 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (sdk_rules.public_sdk_only, GATEWAY, "from tallystick.statements import reports\n"),
     (sdk_rules.public_sdk_only, COMMAND, "from tallystick.transport.nodes import Node\n"),
     (size_rules.file_length, NODE, "x = 1\n" * 600),
+    (size_rules.file_length, NODE, f'"""A.\n"""\n# Why.\n{OPTION}\n' + "x = 1\n" * 600),
+    (size_rules.file_length, KERNEL, "/// Why.\n" * 601),
+    (size_rules.function_length, NODE, LONG_PYTHON.replace("step()", "# Why.", 1)),
+    (size_rules.function_length, COMMAND, "def f(\n" + f"{OPTION},\n" * 70 + "): ...\n"),
+    (size_rules.function_length, KERNEL, LONG_RUST.replace("step", "// step", 1)),
     (size_rules.file_length, "format.md", "x\n" * 601),
     (size_rules.function_length, NODE, LONG_PYTHON.removesuffix("    step()\n")),
     (size_rules.function_length, NODE, 'def f() -> None:\n    """A.\n' + "\n" * 99 + '    """\n'),
