@@ -6,16 +6,21 @@ others are still read.
 """
 
 import hashlib
+from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES
 from tallystick_loadtests.response_counts import Outcome, envelope_id, headers
+from tallystick_node.errors import DamagedLogError
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
 from tallystick_node.storage.row_encoding import EntryMeta, StateRow, index_key
+from tallystick_node.storage.segment_chain import SealedLog
+from tallystick_node.storage.segments import Segment
 
 # The subdirectory that contains a store's database.
 ROCKS_DIRECTORY = "rocks"
@@ -51,23 +56,33 @@ class StoredEnvelopes:
 
 
 def read_stored(node_directory: Path) -> StoredEnvelopes:
-    """Reads the envelope headers from a stopped node's database.
+    """Reads the envelope headers from a stopped node's log.
 
     Raises:
         NodeError: RocksDB could not open the database.
         ValueError: The row that stores the log's length is missing or corrupt.
     """
-    database = Database.open(node_directory / DATABASE_DIRECTORY / ROCKS_DIRECTORY)
     stored = StoredEnvelopes()
+    for payload in _payloads(node_directory / DATABASE_DIRECTORY):
+        for header in headers(payload[BLOCK_HEADER_BYTES:]):
+            stored.digests.add(hashlib.sha256(header).digest())
+            stored.ids.add(envelope_id(header))
+    return stored
+
+
+def _payloads(store: Path) -> Iterator[bytes]:
+    """Yields the intact payloads of the log: first from its segments, then from its rows."""
+    database = Database.open(store / ROCKS_DIRECTORY)
     try:
+        sealed = SealedLog(database, store, ledger_id=b"")  # only repairs need the ID
+        for path in sealed.paths():
+            with suppress(DamagedLogError):
+                yield from Segment.open(path).salvage().values()
         row: bytes | None = database.rows.get(STATE_KEY)
-        for index in range(1, StateRow.decode(row or b"").last_index + 1):
-            for header in headers(_payload(database, index)[BLOCK_HEADER_BYTES:]):
-                stored.digests.add(hashlib.sha256(header).digest())
-                stored.ids.add(envelope_id(header))
+        for index in range(sealed.row.last + 1, StateRow.decode(row or b"").last_index + 1):
+            yield _payload(database, index)
     finally:
         database.close()
-    return stored
 
 
 def _payload(database: Database, index: int) -> bytes:

@@ -30,10 +30,12 @@ from tallystick_loadtests.profiles import CLIENT_COUNT, CLIENT_PROFILES, Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_loadtests.session import READ_NODE, Session
-from tallystick_node.peers.identity import DATABASE_DIRECTORY
+from tallystick_node.applying.segment_writer import SegmentBuilder
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
 from tallystick_node.storage.row_encoding import StateRow, index_key
+from tallystick_node.storage.store import Store
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -109,6 +111,20 @@ def test_corrupt_entry_is_reported_as_lost(lone: Session) -> None:
     database.log[key] = bytes(payload)
     database.close()
     assert lone.count_lost() == 1
+
+
+def test_sealed_entries_are_found_until_their_segment_is_lost(lone: Session) -> None:
+    home = lone.layout.node_directory(READ_NODE)
+    store = Store.open(home / DATABASE_DIRECTORY, NodeIdentity.load(home, READ_NODE))
+    builder = SegmentBuilder(store, segment_entries=store.last_index // 3)
+    while builder.write_next_batch(store.last_index - 3):
+        pass
+    builder.close()
+    _, second = store.segments.paths()
+    store.close()
+    assert lone.count_lost() == 0
+    second.unlink()
+    assert lone.count_lost() > 0
 
 
 def test_json_output_is_one_object_with_the_run_statistics(run: Run) -> None:
