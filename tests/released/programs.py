@@ -18,6 +18,7 @@ RELEASES = {
     "0.4.0": "8918299f",
     "0.5.0": "0825e9d0",
     "0.6.0": "4fefe24e",
+    "0.7.0": "f20d8855",
 }
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.
