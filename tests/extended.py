@@ -60,6 +60,7 @@ _FURTHER_VARIANTS: Final = (
     "admin/test_move.py::test_all_addresses_change",
     "admin/test_rekey.py::test_new_node_joins_after",
     "cluster/test_dev.py::test_restart_reuses_the_ledger",
+    "client/cli/test_payout.py::test_an_edited_file_pays_each_row_once_or_is_refused[many]",
     "cluster/test_outbox.py::test_a_payout_that_is_killed",  # CI has the outbox
     "console/pages/test_operator_page.py::test_operator_page_shows_outages",
     "console/pages/test_pages.py::test_an_export_waits",

@@ -243,6 +243,9 @@ MAX_RECONCILED_BYTES: Final = 1 << 30
 MAX_PAYOUT_BYTES: Final = 64 << 20
 # The most rows of a payout file that are paid between two updates of the progress bar.
 PAYOUT_ROWS_PER_CALL: Final = 8_000
+# A payout's search for expired keys ends after this many old transfers (120 MB), or this long.
+MAX_PAYOUT_HISTORY_RECORDS: Final = 500_000
+MAX_PAYOUT_HISTORY_S: Final = 60.0
 
 # How long to wait for a check of the address book's units, which must not stall offline work.
 UNIT_CHECK_S: Final = 2.0

@@ -34,15 +34,16 @@ def read_text(
     *,
     max_bytes: int = MAX_BYTES,
     error_type: type[TallystickError] = ConfigurationError,
+    fallback: Callable[[bytes], str] | None = None,
 ) -> str:
     """Reads a text file of at most `max_bytes`, or raises `error_type`.
 
-    Use `InvalidArgument` for a command-line argument.
+    Use `InvalidArgument` for a command-line argument. `fallback` decodes a file that is not UTF-8.
 
     Raises:
         TallystickError: The file cannot be read or is not text. The message gives the location.
     """
-    return _read(path, decode_text, max_bytes, error_type)
+    return _read(path, lambda data: decode_text(data, fallback), max_bytes, error_type)
 
 
 def decode(data: bytes) -> str:

@@ -11,6 +11,7 @@ receipts. `toml_json_parsing` parses TOML and JSON on top of it.
 
 import codecs
 import re
+from collections.abc import Callable
 from typing import Final
 
 from tallystick_ledger.errors import SavedTextError
@@ -34,10 +35,11 @@ _LINE_END: Final = re.compile("\r\n?")
 _FENCED: Final = re.compile(r"\A(\s*)```[^\n`]*\n(.*\n)[ \t]*```\s*\Z", re.DOTALL)
 
 
-def decode_text(data: bytes) -> str:
+def decode_text(data: bytes, fallback: Callable[[bytes], str] | None = None) -> str:
     """Decodes a text file, normalizing line endings and removing a Markdown fence.
 
-    Line numbers are preserved, so error messages match the original file.
+    Line numbers are preserved, so error messages match the original file. `fallback` decodes a
+    file that is not valid UTF-8.
 
     Raises:
         SavedTextError: The file is binary, or uses an unsupported encoding.
@@ -50,10 +52,12 @@ def decode_text(data: bytes) -> str:
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
-        before = _normalize_newlines(data[: error.start].decode(encoding))
-        raise SavedTextError(
-            _decode_error_message(data, encoding, error), *line_and_column(before)
-        ) from error
+        if fallback is None or encoding != "utf-8":
+            before = _normalize_newlines(data[: error.start].decode(encoding))
+            raise SavedTextError(
+                _decode_error_message(data, encoding, error), *line_and_column(before)
+            ) from error
+        text = fallback(data)
     text = _normalize_newlines(text)
     if "\0" in text:
         raise SavedTextError(

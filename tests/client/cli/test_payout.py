@@ -1,5 +1,6 @@
 """`transfer --file` pays each row of a file once, or refuses the file with the cause."""
 
+import random
 import re
 import shutil
 import sys
@@ -7,7 +8,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from tests.client.cli import payout_edits
 from tests.client.cli.command_line import run
+from tests.earlier_clock import earlier_clock
 from tests.gateway import processes
 from tests.manual import section
 
@@ -32,6 +35,10 @@ def home(tmp_path_factory):
 
 @pytest.fixture
 def pay(run, home):
+    return set_up_payer(run, home)
+
+
+def set_up_payer(run, home):
     """Gives a new principal, Alice, 100 USD in `till`, and a new Bob the account `shop`."""
     shutil.copytree(home, ".", ignore=shutil.ignore_patterns("node-*"), dirs_exist_ok=True)
     issuer = KeyFile(processes.SHOP, processes.whose(home, "shop"))
@@ -66,6 +73,11 @@ def pay_by_sdk(key, amount):
         return client.payments.transfer("till", "shop", amount, idempotency_key=key).sequence
 
 
+def with_columns(headings, first, second=None):
+    cells = headings, first, second or first
+    return "".join(f"{line},{more}\n" for line, more in zip(CLEAN.split(), cells, strict=True))
+
+
 SAME_PAYOUT = [
     "\ufeff" + CLEAN,
     CLEAN.replace("\n", "\r\n"),
@@ -85,6 +97,23 @@ SAME_PAYOUT = [
     HEADER + "pay-2,shop,3\n" + HEADER + "pay-1,shop,12.50",
     'amount,note,payee,key,currency\n3,"a, b",shop,pay-2,usd\n"12,50",,shop,"pay-1",USD\n',
     ",key,payee,amount,from\n0,pay-1,shop,12.5,till\n1,pay-2,shop,3.0,till\n",
+    with_columns("tokens", "830000", "200000"),
+    with_columns("hours", "8", "12"),
+    with_columns("PIN", "", "0420"),
+    with_columns("note", "x", '"50"'),
+    with_columns("note", '"Acme\nMain Street, Berlin, 10115"', '27" screen'),
+    with_columns("from,to", "2031-04-01,2031-04-30", "1 April,30 April"),
+    with_columns("recipient,amount in words", "Bob Smith,some"),
+    with_columns("unit", "GPU hours"),
+    with_columns("unit,quantity", "tokens,7", "GB,8"),
+    with_columns("unit", "$", "美元"),
+    with_columns("sourceCurrency,targetCurrency,amountCurrency", "USD,EUR,source"),
+    with_columns("Payout currency", "USD", "n/a"),
+    with_columns("Invoice currency,currency", "CNY,USD"),
+    with_columns("Invoice currency", "CNY").replace("amount", "amount (USD)"),
+    with_columns("Invoice currency", "CNY").replace("amount", "amount ($)"),
+    with_columns("Invoice currency", "CNY").replace(",CNY", " USD,CNY"),
+    with_columns("name,country,vendor,note", "Ron,KR,AMD,EUR", "bob,KR,AMD,was 3 EUR"),
 ]
 
 
@@ -142,6 +171,29 @@ REFUSED = {
     "key,payee,amount,unit\nk,shop,1,EUR\n": "Line 2: The amount is in 'EUR'",
     "key,payee,amount,payer\nk,shop,1,shop\n": "Line 2: Its payer is 'shop'",
     CLEAN + "k,shop,90\n": "till has 100.00 USD available, but the unpaid rows need 105.50 USD",
+    with_columns("Payout currency", "CNY"): "Line 2: The column 'Payout currency' says 'CNY'",
+    with_columns("x", "USD", "kes"): "Line 3: The column 'x' says 'kes'",
+    with_columns("x", "n/a", "₺"): "Line 3: The column 'x' says '₺'",
+    with_columns("token", "WBTC"): "says 'WBTC'",
+    with_columns("Devise", "Chinese yuan"): "says 'Chinese yuan'",
+    with_columns("Devise", "Jamaican dollar"): "says 'Jamaican dollar'",
+    with_columns("x", "CAD").replace("amount", "amount ($)"): "says 'CAD'",
+    with_columns("x,currency", "CNY,USD", "CNY,"): "Line 3: The column 'x' says 'CNY'",
+    with_columns("targetCurrency,amountCurrency", "EUR,target"): "The amount is in 'EUR'",
+    with_columns("unit", "元"): "The amount is in '元'",
+    with_columns("unit", "tokens"): "The amount is in 'tokens'",
+    with_columns("unit", "thousand USD"): "The amount is in 'thousand USD'",
+    with_columns("unit,quantity", "cents,1"): "The amount is in 'cents'",
+    with_columns("from,to", "shop,2031-04-30"): "Its payer is 'shop'",
+    with_columns("from", "Carol Ltd"): "'Carol Ltd' is not an account",
+    with_columns("to", "carol.usd"): "could be the payee",
+    with_columns("invoice", "1042", "50"): "Line 3: The amount could be '3' or '3,50'",
+    with_columns("note", '"a', 'b"'): "Quotation marks join lines 2 to 3",
+    with_columns('"note', 'a"', "b"): "line 1: a quotation mark",
+    "key,payee,amount,tokens\nk,shop,12,50\nl,shop,0,75\n": "Line 3: The amount could be '0' or",
+    CLEAN + "#pay-3,shop,1\n": "Line 4: '#pay-3' starts with a comment mark",
+    HEADER + "#INV-1,shop,1\n##INV-2,shop,1\n": "Line 3: '##INV-2' starts with a comment mark",
+    "n,key,payee,amount\na,k,shop,1\n// b,l,shop,1\n": "Line 3: '// b' starts with a comment mark",
 }
 
 
@@ -251,3 +303,109 @@ def test_a_file_excludes_the_other_arguments(pay, run):
     assert "Missing argument PAYEE" in run("transfer", "till").err
     assert "Missing argument AMOUNT" in run("transfer", "till", "shop").err
     assert received() == 0
+
+
+def test_ignored_columns_and_unknown_payees_are_listed(pay):
+    text = with_columns("currency,note,", "USD,a,b") + f"k,{'ab' * 16},1\n"
+    *_, ignored, unknown = pay(text, "--dry-run").err.splitlines()
+    assert ignored == "Ignored columns: 'note', column 6."
+    assert "lacks the payee of 1 row, first in line 4" in unknown
+    assert pay(text, "--dry-run", "--json").json["notices"] == [ignored, unknown]
+
+
+def test_a_unit_that_only_the_ledger_knows_is_another_currency(pay, home):
+    with Client.from_profile(home) as operator:
+        operator.units.create("CRD", exponent=2, issuer=processes.whose(home, "shop"))
+    assert "The column 'x' says 'CRD'" in pay(with_columns("x", "CRD")).err
+    assert pay(with_columns("x", "ACME")).exit_code == 0
+
+
+def test_legacy_encodings_pay_and_hide_no_currency(pay):
+    for encoding, name, currency in (
+        ("cp1252", "Köln", "€"),
+        ("gbk", "王喆", "元"),
+        ("cp932", "東京", "円"),
+        ("cp1250", "Łódź", "zł"),
+    ):
+        ran = pay(with_columns("city,x", f"{name},{currency}"), encoding=encoding)
+        assert f"says '{currency}'" in ran.err
+        assert pay(with_columns("city", name), encoding=encoding).exit_code == 0
+    assert "holds USD" in pay(with_columns("x", "元"), encoding="gbk").err  # also valid UTF-8
+    assert pay(CLEAN.replace(HEADER, "幂等键,收款人,金额\n"), encoding="gbk").exit_code == 0
+    assert received() == TOTAL
+
+
+def test_a_changed_mark_does_not_pay_again(pay):
+    assert pay(CLEAN).exit_code == pay(HEADER + "#INV-7,shop,12.50\n").exit_code == 0
+    for key in ("#pay-1", "// pay-1", ";pay-1", '#"pay-1"', "# paid: pay-1", "##INV-7", "INV-7"):
+        assert "only by a comment mark" in pay(f"{HEADER}{key},shop,12.50\n").err, key
+    assert statuses(pay(CLEAN + "#INV-7,shop,12.50\n", "--json")) == ["PAID_BEFORE"] * 3
+    assert received() == TOTAL + 12_500_000_000
+
+
+def test_a_paid_amount_stays_paid_without_its_decimals(pay):
+    assert pay("key,payee,amount,room\nk,shop,3.00,12\n").exit_code == 0
+    assert statuses(pay("key,payee,amount,room\nk,shop,3,12\n", "--json")) == ["PAID_BEFORE"]
+
+
+def test_a_key_that_paid_another_payee_is_refused(pay):
+    assert pay(CLEAN).exit_code == 0
+    ran = pay(HEADER + "pay-2,acme.usd,3\n")
+    assert (ran.exit_code, "has used the key 'pay-2' for 3.00 USD to shop" in ran.err) == (2, True)
+
+
+def test_ctrl_c_between_two_calls_reports_each_row(pay, monkeypatch):
+    def one_call(rows):
+        yield 0, rows[:1]
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("tallystick.cli.commands.payout._calls", one_call)
+    assert statuses(pay(CLEAN, "--json")) == ["PAID", "NOT_PAID"]
+
+
+def test_rows_with_expired_keys_are_not_paid_again(run, tmp_path_factory, monkeypatch):
+    """The ledger is switched off for 102 days, which is two more than it retains keys."""
+    home = tmp_path_factory.mktemp("old") / "ledger"
+    with earlier_clock(102 * 86_400), processes.ledger(home, 1) as layout:
+        pay = set_up_payer(run, home)
+        assert pay(CLEAN, "--json").json["notices"] == []
+    try:
+        processes.start_all(layout, 60)
+        pay_by_sdk("prunes-old-keys", 1)
+        ran = pay(CLEAN + "pay-3,shop,1\n")
+        assert (ran.exit_code, ran.err.count("no longer retains its key")) == (2, 2)
+        assert "no longer retains" in pay(HEADER + "#pay-2,shop,3\n").err
+        assert "the account's whole history" in pay(HEADER + "pay-2,shop,1\n").err
+
+        monkeypatch.setattr(limits, "MAX_PAGE_RECORDS", 1)
+        monkeypatch.setattr(limits, "MAX_PAYOUT_HISTORY_RECORDS", 1)
+        assert "too many older transfers" in pay(HEADER + "pay-3,shop,1\n").err
+        with Client.from_profile(key="alice") as client:
+            failure = Mock(side_effect=ConnectionFailed("The archive is unreachable."))
+            monkeypatch.setattr(type(client.history), "page", failure)
+        assert "older history cannot be read" in pay(HEADER + "pay-4,shop,1\n").err
+        assert received() == TOTAL + 1 + 3 * 10**9
+    finally:
+        processes.stop_nodes(layout)
+
+
+@pytest.mark.parametrize("seeds", [range(40), range(40, 400)], ids=["few", "many"])
+def test_an_edited_file_pays_each_row_once_or_is_refused(pay, run, seeds):
+    run("issue", "till", "1000000", "USD", "-k", "issuer")
+    refused, balance = 0, 0
+    for seed in seeds:
+        sheet = payout_edits.Sheet(random.Random(seed), f"run{seed}")
+        assert pay(sheet.text()).exit_code == 0
+        balance += sheet.mark_paid()
+        sheet.edit()
+        ran = pay(sheet.text(), "--json", encoding=sheet.encoding)
+        context = seed, sheet.text(), ran
+        if ran.exit_code == 0:
+            assert not sheet.must_be_refused, context
+            assert [int(row["amount"]) for row in ran.json["rows"]] == sheet.amounts(), context
+            balance += sheet.mark_paid()
+        else:
+            assert (ran.exit_code, sheet.is_damaged) == (2, True), context
+            refused += 1
+        assert received() == balance, context
+    assert len(seeds) / 5 < refused < len(seeds) * 4 / 5

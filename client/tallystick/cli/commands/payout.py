@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,8 +22,16 @@ from tallystick.building.references import reference_number
 from tallystick.cli.support.formatting import counted, format_duration, moment
 from tallystick.cli.support.options import AmountOptions
 from tallystick.cli.support.output import Table
-from tallystick.cli.support.payout_file import Payer, PayoutFile, PayoutRow, quote, read_payout
-from tallystick.cli.support.payout_keys import COMMON_SPELLINGS, RARE_SPELLINGS
+from tallystick.cli.support.payout_cells import Payer, quote
+from tallystick.cli.support.payout_file import PayoutFile, PayoutRow, read_payout
+from tallystick.cli.support.payout_history import check_history, has_paid
+from tallystick.cli.support.payout_keys import (
+    COMMON_SPELLINGS,
+    MARKED_SPELLINGS,
+    RARE_SPELLINGS,
+    comment_mark,
+    unmarked_forms,
+)
 from tallystick.cli.support.progress import progress
 from tallystick.cli.support.session import Session
 from tallystick.errors import BatchInterrupted, InvalidArgument, TallystickError
@@ -57,6 +66,8 @@ class _Outcome:
 
 
 _DUE: Final = _Outcome(_Status.DUE)
+_NOT_SENT: Final = _Outcome(_Status.NOT_PAID, reason="It was not sent.")
+_INTERRUPTED: Final = _Outcome(_Status.UNKNOWN, reason="The command was interrupted.")
 
 
 def pay_file(options: AmountOptions, account: str, path: Path, *, dry_run: bool) -> None:
@@ -71,16 +82,24 @@ def pay_file(options: AmountOptions, account: str, path: Path, *, dry_run: bool)
         file = read_payout(path, payer)
         _advise_on_keys(opened, payer, file)
         outcomes = {} if file.problems else _look_up(opened, payer, file)
+        due = [row for row in file.rows if outcomes.get(row.line) is _DUE]
+        if due:
+            _check_due_rows(opened, payer, file, due)
+        if dry_run:
+            _note_unchecked_payees(payer, file, due)
+        if file.notices and not options.as_json:
+            typer.echo("\n".join(map(for_terminal, file.notices)), err=True)
         _require_valid(path, file.problems)
         window_ns, started_ns = opened.client.status().reference_window_ns, opened.client.now_ns()
-        due = [row for row in file.rows if outcomes[row.line] is _DUE]
         if due:
             _require_funds(opened, payer, due)
         if due and not dry_run:
             _confirm(options, opened, payer, due, len(file.rows))
-            outcomes |= _pay(opened, payer, due)
-    first_ns = min((each.timestamp_ns or started_ns for each in outcomes.values()), default=0)
-    _report(options, payer, file.rows, outcomes, window_ns, first_ns + window_ns)
+            outcomes |= dict.fromkeys((row.line for row in due), _NOT_SENT)
+            with suppress(KeyboardInterrupt):
+                _pay(opened, payer, due, outcomes)
+        first_ns = min((each.timestamp_ns or started_ns for each in outcomes.values()), default=0)
+        _report(options, payer, file, outcomes, window_ns, first_ns + window_ns)
     statuses = {each.status for each in outcomes.values()}
     if statuses & {_Status.UNKNOWN, _Status.NOT_PAID}:
         raise typer.Exit(_EXIT_UNKNOWN if _Status.UNKNOWN in statuses else _EXIT_NOT_PAID)
@@ -96,7 +115,14 @@ def _find_payer(opened: Session, name: str) -> Payer:
             f"This key cannot read the unit of account {name}. Nothing was paid.",
             advice="Use a key of the account's owner, with -k NAME.",
         )
-    return Payer(account, measure, opened.book)
+    return Payer(account, measure, opened.book, partial(_has_unit, opened))
+
+
+def _has_unit(opened: Session, symbol: str) -> bool:
+    try:
+        return opened.client.units.get(symbol) is not None
+    except InvalidArgument:
+        return False
 
 
 def _find_uses(opened: Session, keys: Sequence[str]) -> list[list[KeyLookup]]:
@@ -131,7 +157,7 @@ def _advise_on_keys(opened: Session, payer: Payer, file: PayoutFile) -> None:
     """Adds a cure to the problem of each unstable key. A paid row must not get a new key."""
     spellings = []
     for line, key in file.unstable_keys.items():
-        for spelling in {key, "".join(filter(str.isprintable, key))}:
+        for spelling in {key, "".join(filter(str.isprintable, key)), *unmarked_forms(key)}:
             with suppress(InvalidArgument):  # the ledger has never accepted such a key
                 spellings += [(line, spelling)] if reference_number(spelling) else []
     uses = _find_uses(opened, [spelling for _, spelling in spellings])
@@ -153,7 +179,7 @@ def _look_up(opened: Session, payer: Payer, file: PayoutFile) -> dict[int, _Outc
     uses = _find_uses(opened, [row.key for row in file.rows])
     outcomes = {}
     for row, found in zip(file.rows, uses, strict=True):
-        same = [each for each in found if _has_paid(each, payer, row)]
+        same = [each for each in found if has_paid(each.record, payer, row)]
         if same:
             also = f"Record {same[1].sequence} paid it a second time." if same[1:] else ""
             first = same[0]
@@ -174,14 +200,47 @@ def _look_up(opened: Session, payer: Payer, file: PayoutFile) -> dict[int, _Outc
     return outcomes
 
 
-def _has_paid(use: KeyLookup, payer: Payer, row: PayoutRow) -> bool:
-    record = use.record
-    return (
-        isinstance(record, Transfer)
-        and record.exchange is None
-        and (record.debit_account, record.credit_account) == (payer.account, row.account)
-        and record.amount == row.amount
-    )
+def _check_due_rows(
+    opened: Session, payer: Payer, file: PayoutFile, due: Sequence[PayoutRow]
+) -> None:
+    """Adds the problems that matter only for a row whose key the ledger does not know."""
+    file.problems |= {row.line: file.doubts[row.line] for row in due if row.line in file.doubts}
+    for row, use in _uses_with_other_marks(opened, payer, due):
+        file.problems[row.line] = (
+            f"Record {use.sequence} has paid {_describe(opened, payer, use.record)} with a key "
+            f"that differs from {quote(row.key)} only by a comment mark or by punctuation. Delete "
+            "the row, or give a further payment a new key."
+        )
+    check_history(opened, payer, file, due)
+    file.problems = dict(sorted(file.problems.items()))
+
+
+def _uses_with_other_marks(
+    opened: Session, payer: Payer, due: Sequence[PayoutRow]
+) -> Iterator[tuple[PayoutRow, KeyLookup]]:
+    """Yields the rows that were paid before a mark was added to their key, or removed from it.
+
+    Any key could have lost a mark, so that is checked only for the first rows.
+    """
+    forms = [(row, form) for row in due for form in unmarked_forms(row.key)]
+    for (row, _), uses in zip(forms, _find_uses(opened, [x for _, x in forms]), strict=True):
+        for use in uses:
+            if comment_mark(row.key) or has_paid(use.record, payer, row):
+                yield row, use
+    first = due[: limits.MAX_KEYS_PER_LOOKUP]
+    marked = _find_spellings(opened, [row.key for row in first], MARKED_SPELLINGS)
+    for row, uses in zip(first, marked, strict=True):
+        yield from ((row, use) for use in uses if has_paid(use.record, payer, row))
+
+
+def _note_unchecked_payees(payer: Payer, file: PayoutFile, due: Sequence[PayoutRow]) -> None:
+    """Adds a notice about unknown account IDs. Only its owner can read that an account exists."""
+    known = {entry.id for entry in payer.book.accounts.values()}
+    if lines := [row.line for row in due if row.account not in known]:
+        file.notices.append(
+            f"Warning: the address book lacks the payee of {counted(len(lines), 'row')}, first in "
+            f"line {lines[0]}. Only a payment shows whether such an account exists."
+        )
 
 
 def _describe(opened: Session, payer: Payer, record: object) -> str:
@@ -229,15 +288,18 @@ def _confirm(
         typer.confirm("Continue?", abort=True, err=True)
 
 
-def _pay(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> dict[int, _Outcome]:
-    """Pays the rows, and returns their outcomes by line. Sends no more rows after a failure."""
-    outcomes = dict.fromkeys(
-        (row.line for row in due), _Outcome(_Status.NOT_PAID, reason="It was not sent.")
-    )
+def _pay(
+    opened: Session, payer: Payer, due: Sequence[PayoutRow], outcomes: dict[int, _Outcome]
+) -> None:
+    """Pays the rows, and sends no more of them after a failure.
+
+    `outcomes` is true at every moment, so that it can be reported after Ctrl-C.
+    """
     with progress("paying") as update:
         for start, rows in _calls(due):
             update(start, len(due))
             lines = [row.line for row in rows]
+            outcomes |= dict.fromkeys(lines, _INTERRUPTED)
             try:
                 result = opened.client.payments.transfer_many(
                     payer.account * len(rows),
@@ -247,18 +309,14 @@ def _pay(opened: Session, payer: Payer, due: Sequence[PayoutRow]) -> dict[int, _
                     adaptive=True,
                 )
             except BatchInterrupted as error:
-                return outcomes | dict(zip(lines, map(_outcome, error.rows), strict=True))
-            except KeyboardInterrupt:
-                interrupted = _Outcome(_Status.UNKNOWN, reason="The command was interrupted.")
-                return outcomes | dict.fromkeys(lines, interrupted)
+                outcomes |= zip(lines, map(_outcome, error.rows), strict=True)
+                return
             except TallystickError as error:
                 if not start:
                     raise
-                return outcomes | dict.fromkeys(
-                    lines, _Outcome(_Status.NOT_PAID, reason=error.details)
-                )
+                outcomes |= dict.fromkeys(lines, _Outcome(_Status.NOT_PAID, reason=error.details))
+                return
             outcomes |= zip(lines, map(_outcome, result.rows), strict=True)
-    return outcomes
 
 
 def _calls(rows: Sequence[PayoutRow]) -> Iterator[tuple[int, Sequence[PayoutRow]]]:
@@ -283,12 +341,12 @@ def _outcome(row: RowOutcome) -> _Outcome:
 def _report(
     options: AmountOptions,
     payer: Payer,
-    rows: Sequence[PayoutRow],
+    file: PayoutFile,
     outcomes: Mapping[int, _Outcome],
     window_ns: int,
     repeat_until_ns: int,
 ) -> None:
-    pairs = [(row, outcomes[row.line]) for row in rows]
+    pairs = [(row, outcomes[row.line]) for row in file.rows]
     counts, totals = Counter[_Status](), Counter[_Status]()
     for row, outcome in pairs:
         counts[outcome.status] += 1
@@ -307,13 +365,14 @@ def _report(
     data = {
         "rows": [_row_data(*pair) for pair in pairs] if options.as_json else [],
         "ok": is_complete,
+        "notices": file.notices,
         "reference_window_ns": Exact(window_ns),
         "repeat_until_ns": Exact(repeat_until_ns),
     }
     if not options.as_json:
         columns = ("line>", "key", "payee", "amount>", "status", "record or reason")
         table = Table(columns, [_row_cells(payer, *pair) for pair in pairs])
-        (table.print if len(rows) <= _MAX_ALIGNED_ROWS else table.print_lines)()
+        (table.print if len(pairs) <= _MAX_ALIGNED_ROWS else table.print_lines)()
     options.report(data, summary, facts)
 
 

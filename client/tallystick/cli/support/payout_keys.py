@@ -1,7 +1,7 @@
-"""Checks that an idempotency key survives a spreadsheet.
+"""Checks that an idempotency key survives a spreadsheet and an editor.
 
 A spreadsheet saves whatever looks like a number, a date or a formula in its own spelling. The saved
-key would be a new one, and its row would be paid again.
+key would be a new one, and its row would be paid again. So would a row that is commented out.
 """
 
 import re
@@ -26,6 +26,31 @@ _BYTE_ORDER_MARKS: Final = ("\N{BYTE ORDER MARK}", "\xef\xbb\xbf")
 # What a program may have made of a file's first key. After a mark, quotes are part of the cell.
 COMMON_SPELLINGS: Final = ("{}", _BYTE_ORDER_MARKS[0] + "{}")
 RARE_SPELLINGS: Final = (_BYTE_ORDER_MARKS[1] + "{}", *(x + '"{}"' for x in _BYTE_ORDER_MARKS))
+# How a key was spelled if its row was paid while it was commented out.
+MARKED_SPELLINGS: Final = ("#{}", "# {}", "//{}", "// {}", ";{}", "; {}")
+_COMMENT_MARK: Final = re.compile(r"(?:(?:#|//+|;)\s*)*")
+_LEADING_PUNCTUATION: Final = re.compile(r"[\W_]*")
+_STRAY_CHARACTERS: Final = "\"'`*~ "
+
+
+def comment_mark(cell: str) -> str:
+    """Returns the comment marks at the start of a cell, with their spaces, or ""."""
+    return cell.removesuffix(_COMMENT_MARK.sub("", cell, count=1))
+
+
+def unmarked_forms(key: str) -> list[str]:
+    """Returns what a key may have been before somebody added marks or stray quotes.
+
+    For `# #INV-7` these are `#INV-7` and `INV-7`. For `# paid: pay-1` they include `pay-1`.
+    """
+    if key[:1].isalnum() and key[-1:].isalnum() and '"' not in key:
+        return []
+    punctuation = len(key) - len(_LEADING_PUNCTUATION.sub("", key, count=1))
+    forms = {key[start:].strip() for start in range(min(punctuation, _MAX_CHARACTERS) + 1)}
+    if comment_mark(key):
+        forms.add(re.split(r"[\s:]", key)[-1])
+    forms |= {each.replace('"', "").strip(_STRAY_CHARACTERS) for each in forms}
+    return sorted(each for each in forms - {key, ""} if not key_problem(each))
 
 
 def key_problem(key: str) -> str:
