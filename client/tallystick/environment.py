@@ -14,6 +14,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from tallystick_proto.clock import PROCESS_CLOCK
+
 
 @dataclass(frozen=True, slots=True)
 class Environment:
@@ -30,4 +32,4 @@ class Environment:
     jitter: Callable[[], float] = random.random
 
 
-MACHINE: Final = Environment()
+MACHINE: Final = Environment(now_ns=PROCESS_CLOCK.now_ns)

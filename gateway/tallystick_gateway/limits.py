@@ -185,6 +185,8 @@ STATUS_EVERY_S: Final = 1.0
 WORKER_STATUS_LIFE_S: Final = 60
 # An upgrade watches PostgreSQL's other sessions for this long, in which a worker polls many times.
 UPGRADE_WATCH_S: Final = 2.5
+# How often a gateway notes its time. Its other processes accept a lasting jump this much later.
+SHARE_CLOCK_EVERY_S: Final = 1.0
 # How often servers are probed and rate cards read for the console. The result is large, so it is
 # rarely written unless it changes.
 CATALOG_REFRESH_S: Final = 15.0

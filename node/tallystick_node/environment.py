@@ -19,6 +19,7 @@ from queue import Empty, Queue, SimpleQueue
 from typing import Any, Final, TypeVarTuple
 
 from tallystick_node.fatal_errors import fatal
+from tallystick_proto.clock import GuardedClock
 
 What = TypeVarTuple("What")
 
@@ -128,16 +129,18 @@ class Environment:
             simulator tests both settings.
         monotonic_s: A monotonic clock.
         random: Returns the given number of cryptographically secure random bytes.
+        wall_clock: The source of `clock_ns`. A node's own process guards it against jumps.
     """
 
     worker = Worker
     has_fast_paths = True
     monotonic_s: Callable[[], float] = staticmethod(time.monotonic)
     random: Callable[[int], bytes] = staticmethod(os.urandom)
+    wall_clock = GuardedClock(lambda: time.time_ns())  # noqa: PLW0108 - tests replace the function
 
     def clock_ns(self) -> int:
         """Returns the wall-clock time in ns since the Unix epoch. It is not monotonic."""
-        return time.time_ns()
+        return self.wall_clock.now_ns()
 
 
 THIS_MACHINE: Final = Environment()

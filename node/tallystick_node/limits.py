@@ -496,6 +496,8 @@ STOP_START_S: Final = 3.0
 
 # How often an idle leader checks whether log time must advance.
 TICK_CHECK_S: Final = 0.5
+# An idle leader ticks this often, so that a quiet year does not look like `CLOCK_LEAP_NS`.
+IDLE_TICK_NS: Final = 30 * CLOCK_FAR_NS
 # The lifetime of a tick's envelope. A tick that is not ordered by then is obsolete.
 TICK_LIFETIME_NS: Final = 60_000_000_000
 # Log applied between two state snapshots. Replaying it takes about ten seconds.

@@ -18,6 +18,7 @@ from tallystick_node.admin.key_rotation import (
 from tallystick_node.admin.scrubber import Scrubber
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
+from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.errors import RemovedError
 from tallystick_node.fatal_errors import ExitCode, fatal
 from tallystick_node.limits import FEW_CONNECTIONS, STOP_START_S, VITALS_INTERVAL_S
@@ -30,6 +31,7 @@ log = structlog.get_logger(__name__)
 
 async def serve(directory: Path) -> bool:
     """Runs a node until SIGTERM or SIGINT, and returns whether it needs a restart."""
+    THIS_MACHINE.wall_clock.guard()
     config = NodeConfig.load(directory)
     configure_logs(config.log, config.raft_id)
     connections = max_client_connections()

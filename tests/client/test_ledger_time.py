@@ -4,6 +4,7 @@ After the nodes' clocks ran fast, log time is ahead of every client's clock. Pay
 """
 
 import asyncio
+from datetime import UTC, datetime
 
 import pytest
 from tests.client.conftest import Market
@@ -102,6 +103,17 @@ async def test_prebuilt_envelope_is_too_late_once_when_ledger_time_is_ahead(mark
     assert caught.value.retryable
     assert "UTC" in caught.value.message
     await market.client.submit(payment())
+
+
+async def test_beyond_400_days_the_error_has_a_date_and_promises_no_retry(market: Market) -> None:
+    now_ns = market.cluster.clock()
+    market.cluster.ledger.state.min_timestamp_ns = now_ns + 730 * 24 * HOUR_NS
+    resumes = datetime.fromtimestamp((now_ns + 330 * 24 * HOUR_NS) // 10**9, UTC)
+    for _ in range(2):
+        with pytest.raises(errors.TooLate, match=f"wrong clock.*resume at {resumes:%F}") as caught:
+            await market.client.payments.transfer(market.payer_account, market.payee_account, 1)
+        assert not caught.value.retryable
+        assert "retry" not in str(caught.value).lower()
 
 
 async def test_daily_quota_error_reports_the_reset_time_immediately(market: Market) -> None:

@@ -89,7 +89,7 @@ FOLDER_LAYERS: Final = {
         * config encoding+genesis+governance+proofs+records+results+signing+state_rows
         cited_payments spec
     """,
-    "tallystick_proto": "v1 transport",
+    "tallystick_proto": "clock v1 transport",
     "tallystick_node": """
         * storage peers consensus applying admin reading writing clients
         object_store epochs archive backups salvage app process __main__
@@ -115,7 +115,7 @@ FOLDER_LAYERS: Final = {
         metrics apis asgi facts upstreams store api_keys hub routing top_up customers revocations
         calls selling monitoring setup http runtime litellm_hook demo_model log_proxy cli
     """,
-    "tallystick_gateway.store": "encryption postgresql engine migrations *",
+    "tallystick_gateway.store": "encryption postgresql directory shared_clock engine migrations *",
     "tallystick_console": "limits errors web reports console pages auditor commands __main__",
 }
 _SQL_MODULES: Final = frozenset({"psycopg", "sqlalchemy", "tallystick_gateway.store.schema"})

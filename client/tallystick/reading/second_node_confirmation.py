@@ -63,6 +63,7 @@ from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES, ENVELOPE_PREFIX_BYTES, RECORD_BYTES
 from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.time_zones import DAY_NS
 from tallystick_proto.v1 import ledger_pb2
 
 _SIGNER: Final = HEADER.slice_of("signer")
@@ -300,20 +301,25 @@ class Confirmer:
             raise
 
     def _clock_behind_error(self, stored: Sendable) -> TooLate:
-        """Returns a retryable `TooLate` error for an envelope that expired because the local clock
-        is behind log time.
+        """Returns the error for an envelope that expired because the local clock is behind log
+        time. It is retryable if the SDK follows log time that far.
         """
-        moment = datetime.fromtimestamp(self.time_ns // _NS_PER_S, UTC)
-        error = TooLate(
-            Code.TOO_LATE,
-            stored.envelope_id,
-            message=(
-                "The envelope expired because ledger time is ahead of this machine's "
-                f"clock. Ledger time is {moment:%Y-%m-%d %H:%M:%S} UTC."
-            ),
-            advice="Retry the call. The SDK will use ledger time from now on.",
+        resumes_ns = self.time_ns - limits.MAX_AHEAD_NS
+        is_followed = resumes_ns < self._clock_ns()
+        advice = "Retry the call. The SDK will use ledger time from now on."
+        if not is_followed:
+            advice = (
+                "If this machine's clock is wrong, correct it. Otherwise a wrong clock on the "
+                "nodes has moved ledger time, which never goes back. The SDK signs at most "
+                f"{limits.MAX_AHEAD_NS // DAY_NS} days ahead, so payments resume at "
+                f"{_utc_text(resumes_ns)}."
+            )
+        message = (
+            "The envelope expired because ledger time is ahead of this machine's clock. Ledger "
+            f"time is {_utc_text(self.time_ns)}."
         )
-        error.retryable = True
+        error = TooLate(Code.TOO_LATE, stored.envelope_id, message=message, advice=advice)
+        error.retryable = is_followed
         return error
 
     def _read_keys(self, whose: PrincipalId | None, own: SigningKey | None) -> list[SigningKey]:
@@ -392,6 +398,10 @@ class Confirmer:
         except TallystickError:
             return 0
         return answer.log_time_ns
+
+
+def _utc_text(time_ns: int) -> str:
+    return f"{datetime.fromtimestamp(time_ns // _NS_PER_S, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def _is_consistent(denied: AccessDenied, verdict: Verdict) -> bool:

@@ -26,6 +26,8 @@ import mmap, os, time
 with open(os.path.join(os.path.dirname(__file__), "{_CLOCK_FILE}"), "r+b") as file:
     behind_ns = memoryview(mmap.mmap(file.fileno(), 8)).cast("q")
 time.time_ns = lambda real_ns=time.time_ns: real_ns() - behind_ns[0]
+# The time since boot moves too, or a node would ignore each step as a jump.
+time.clock_gettime_ns = lambda clock, real_ns=time.clock_gettime_ns: real_ns(clock) - behind_ns[0]
 """
 
 

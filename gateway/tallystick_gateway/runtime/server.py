@@ -48,6 +48,7 @@ from tallystick_gateway.runtime.supervisor import (
     run_child,
 )
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store import shared_clock
 from tallystick_gateway.upstreams.client import Upstreams
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -163,11 +164,14 @@ def run(
     Raises:
         ConfigurationError, TallystickError: It cannot start; see `Gateway`.
     """
-    if workers > 1:
-        supervisor = Supervisor(settings, workers, releases_strangers=releases_strangers)
-        asyncio.run(_until_signal(partial(supervisor.run, ready)))
-    else:
-        _run_in_process(partial(Gateway, settings, releases_strangers=releases_strangers), ready)
+    with shared_clock.publishing(settings.directory):
+        if workers > 1:
+            supervisor = Supervisor(settings, workers, releases_strangers=releases_strangers)
+            asyncio.run(_until_signal(partial(supervisor.run, ready)))
+        else:
+            _run_in_process(
+                partial(Gateway, settings, releases_strangers=releases_strangers), ready
+            )
 
 
 def run_worker() -> None:

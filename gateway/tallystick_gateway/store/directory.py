@@ -34,8 +34,12 @@ def other_journals(directory: Path) -> list[Path]:
 
 def is_in_use(directory: Path) -> bool:
     """Whether a gateway has locked a directory."""
+    return is_locked(directory / _LOCK)
+
+
+def is_locked(path: Path) -> bool:
     try:
-        with (directory / _LOCK).open("rb") as file:
+        with path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:
         return isinstance(error, BlockingIOError)

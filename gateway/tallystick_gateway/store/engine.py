@@ -33,7 +33,7 @@ from tallystick.texts.text_files import locked, read_text, read_toml
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME
-from tallystick_gateway.store import encryption
+from tallystick_gateway.store import encryption, shared_clock
 from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher
 
 if TYPE_CHECKING:
@@ -82,6 +82,7 @@ class DatabaseEngine:
             ConfigurationError: The URL or the file is invalid.
         """
         url = None if file else os.environ.get(URL_VARIABLE) or url or _configured_url(directory)
+        shared_clock.follow(directory)
         self.directory = directory
         self.path = file or directory / SQLITE_FILE
         self.now_ns = now_ns

@@ -6,7 +6,6 @@ nettings; accounts that an envelope's records name or post to; and the owners of
 A search for a principal therefore finds reads of any of its accounts.
 """
 
-import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
@@ -27,6 +26,7 @@ from tallystick_ledger.limits import (
 from tallystick_ledger.records import decode
 from tallystick_ledger.results import decode_effects
 from tallystick_ledger.state_rows import AccountRow, MemberRow, Table
+from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.limits import (
     MAX_ASKED_CHARACTERS,
     MAX_CONCERNED_IDS,
@@ -77,7 +77,7 @@ class AuditedCalls:
         ids, has_more = self._accessed_ids(request, answer)
         self.note(
             AuditRead(
-                time.time_ns(),
+                THIS_MACHINE.clock_ns(),
                 key,
                 method.rpartition("/")[2],
                 " ".join(_format_fields(request))[:MAX_ASKED_CHARACTERS],

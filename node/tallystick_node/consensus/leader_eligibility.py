@@ -5,6 +5,7 @@ Once per second, a node probes its peers (peers/health_probes.py) and evaluates 
     condition                                        alarm           consequence
     its clock differs from its peers' clocks         wrong_clock     it is reluctant to lead
     ... and its log has a block that they reject     wrong_clock     it does not lead
+    its machine's clock has just jumped ahead        wrong_clock     it uses elapsed time
     its disk is slow, and its peers' disks are not   slow_disk       it is reluctant to lead
     its clock is over a year past the last block     clock_leap      it does not lead
     as leader: log time is ahead of the clocks       log_time_ahead  none: payments continue
@@ -15,7 +16,8 @@ Once per second, a node probes its peers (peers/health_probes.py) and evaluates 
 A reluctant node transfers leadership and lets others campaign first for a few seconds. A transfer
 needs a target with the leader's whole log. If the peers reject one of its blocks, no such target
 exists, so the leader goes silent instead. It still votes and follows. `lead_with_any_clock`
-disables the clock checks. A fit leader gives way only to a preferred node (preferred_leader.py).
+lets a node lead despite its clock. A fit leader gives way only to a preferred node
+(preferred_leader.py).
 
 All checks use the current membership (`change_members`). A removed node also learns here when its
 vote can no longer be needed (`may_leave`). Each alarm names the node concerned and repeats while
@@ -24,7 +26,6 @@ the condition lasts.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -33,6 +34,7 @@ import structlog
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_ledger.records import NodeRole
+from tallystick_node.consensus import clock_messages
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.membership import RemovalTracker
@@ -63,9 +65,9 @@ from tallystick_node.peers.health_probes import (
     PeerHealth,
 )
 from tallystick_node.peers.wire import Refusal
+from tallystick_proto.clock import GuardedClock
 
 _NS_PER_S: Final = 1_000_000_000
-_MAX_PRINTED_NS: Final = 253_402_300_799 * _NS_PER_S  # the end of year 9999
 
 _log = structlog.get_logger(__name__)
 
@@ -154,6 +156,7 @@ class LeaderEligibility:
         preferred_leader: int = 0,
         is_disk_low: Callable[[], bool] = lambda: False,
         pending_sync_ns: Callable[[], int] = lambda: 0,
+        guarded_clock: GuardedClock | None = None,
     ) -> None:
         """Creates the monitor, and restricts the node in elections if it may have started from an
         old copy of its directory.
@@ -164,11 +167,12 @@ class LeaderEligibility:
         to which the membership can be proved. `lost` peers have permanently lost their data, and
         `companions` accepted this node's recovery, if there was one. `preferred_leader` is the
         Raft id in this node's setting, or 0. `pending_sync_ns` returns the age of a running fsync.
+        `guarded_clock` is the source of `clock_ns`.
         """
         self._raft_id = raft_id
         self._candidate = candidate
         self._clocks = clocks
-        self._clock_ns = clock_ns
+        self._clock_ns, self._guarded_clock = clock_ns, guarded_clock
         self._monotonic_s = monotonic_s
         self._sync_ns = sync_ns
         self._pending_sync_ns = pending_sync_ns
@@ -503,12 +507,13 @@ class LeaderEligibility:
         """Evaluates this node's log, clock and disk, and steps down if it is unfit."""
         self._check_staleness()
         self._check_isolation()
+        self._check_jump()
         own, now = self.health_probe(), self.now()
         leap_ns = own.clock_ns - own.log_time_ns if own.log_time_ns else 0
         off_ns = 0 if self._any_clock else self._clocks.clock_skew_ns(now, own.log_time_ns)
         is_slow = self._clocks.is_disk_slow(self._sync_ns(), now, self._pending_sync_ns())
         if off_ns:
-            self._raise_alarm(AlarmKind.WRONG_CLOCK, _clock_skew_message(off_ns))
+            self._raise_alarm(AlarmKind.WRONG_CLOCK, clock_messages.skew(off_ns))
         if is_slow:
             detail = (
                 f"a log fsync takes {own.sync_ns // 1000000} ms on this node, much "
@@ -520,15 +525,32 @@ class LeaderEligibility:
         has_settled = now.monotonic_ns - self._began_ns >= LISTEN_NS  # so peers see each restart
         self._is_fit = has_settled and not is_reluctant
         self._candidate.defer_campaigns(is_reluctant)
-        if leap_ns > CLOCK_LEAP_NS and not self._any_clock:
-            self._raise_alarm(AlarmKind.CLOCK_LEAP, _clock_jump_message(own))
-            self._act(self._candidate.step_down)
-        elif is_leader and off_ns > 0 and self._is_blocked_by_future_block(own, now):
+        if self.step_down_if_leap(own.clock_ns):
+            return
+        if is_leader and off_ns > 0 and self._is_blocked_by_future_block(own, now):
             self._act(self._candidate.step_down)
         elif is_leader and is_reluctant:
             self._act(self._transfer_leadership)
         elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._clocks.majority_agrees(now):
-            self._raise_alarm(AlarmKind.LOG_TIME_AHEAD, _log_ahead_message(own))
+            detail = clock_messages.log_ahead(own.clock_ns, own.log_time_ns)
+            self._raise_alarm(AlarmKind.LOG_TIME_AHEAD, detail)
+
+    def step_down_if_leap(self, time_ns: int) -> bool:
+        """Steps down and returns True if `time_ns` is over a year past the last block."""
+        log_time_ns = self._candidate.tip.min_next_timestamp_ns
+        if self._any_clock or not 0 < log_time_ns < time_ns - CLOCK_LEAP_NS:
+            return False
+        self._raise_alarm(AlarmKind.CLOCK_LEAP, clock_messages.leap(time_ns, log_time_ns))
+        self._act(self._candidate.step_down)
+        return True
+
+    def _check_jump(self) -> None:
+        """Raises an alarm for a jump of the clock, unless the log or the peers confirm it."""
+        if (clock := self._guarded_clock) and clock.jump_ns():
+            clock.confirm(self._candidate.tip.min_next_timestamp_ns)
+            clock.confirm(self.max_accepted_time_ns())
+            if ahead_ns := clock.jump_ns():
+                self._raise_alarm(AlarmKind.WRONG_CLOCK, clock_messages.jump(ahead_ns))
 
     def _is_blocked_by_future_block(self, own: HealthProbe, now: ClockReading) -> bool:
         """Returns whether uncommitted blocks are dated too far ahead for peers to accept."""
@@ -553,35 +575,3 @@ class LeaderEligibility:
             self._alarm(Alarm(kind, about, self._candidate.term, detail))
             return True
         return False
-
-
-def _clock_skew_message(off_ns: int) -> str:
-    side = "ahead of" if off_ns > 0 else "behind"
-    return (
-        f"this node's clock is {abs(off_ns) / _NS_PER_S:.1f} s {side} the other nodes' clocks: "
-        "this node avoids leadership"
-    )
-
-
-def _clock_jump_message(own: HealthProbe) -> str:
-    return (
-        f"this node's clock reads {_rfc3339(own.clock_ns)}, more than a year after the last block "
-        f"({_rfc3339(own.log_time_ns)}). The node will not lead, because a block would advance "
-        "log time irreversibly. Correct the clock; if it is right, set lead_with_any_clock in "
-        "[raft]"
-    )
-
-
-def _log_ahead_message(own: HealthProbe) -> str:
-    ahead_s = (own.log_time_ns - own.clock_ns) // _NS_PER_S
-    return (
-        f"log time is {ahead_s} s ahead of the clocks, because they were wrong earlier, and is "
-        f"frozen until {_rfc3339(own.log_time_ns)}: nothing expires until then, and clients that "
-        "do not use log time are rejected with TOO_LATE"
-    )
-
-
-def _rfc3339(time_ns: int) -> str:
-    """Formats a timestamp as RFC 3339 in UTC, clamped to the year 9999."""
-    moment = datetime.fromtimestamp(min(time_ns, _MAX_PRINTED_NS) // _NS_PER_S, UTC)
-    return moment.strftime("%Y-%m-%dT%H:%M:%SZ")

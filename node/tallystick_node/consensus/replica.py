@@ -194,6 +194,7 @@ class Replica:
             self._consensus,
             PeerHealth(membership.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
             clock_ns=self._machine.clock_ns,
+            guarded_clock=self._machine.wall_clock,
             monotonic_s=self._machine.monotonic_s,
             sync_ns=lambda: self._persist.median_fsync_ns,
             pending_sync_ns=lambda: self._persist.pending_fsync_ns,
@@ -299,7 +300,7 @@ class Replica:
             NotLeaderError: This node is not the leader, or has not applied its term's first entry.
             ProposalRefusedError: Too much is uncommitted, or a leadership transfer is in progress.
         """
-        if self._halted:
+        if self._halted or self.fitness.step_down_if_leap(tip.min_next_timestamp_ns):
             raise NotLeaderError(0)
         if not self.fitness.may_timestamp_blocks():
             self.fitness.evaluate()

@@ -14,7 +14,6 @@ Queries run on the same worker, so they see every entry queued before them.
 
 import asyncio
 import sqlite3
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -151,7 +150,7 @@ class AuditLog:
         """
         try:
             if self._file is None:
-                self._file = AuditLogFile(self._path, time.time_ns())
+                self._file = AuditLogFile(self._path, THIS_MACHINE.clock_ns())
             return work(self._file)
         except Exception as error:  # any that reached the worker would stop the node
             # corruption, not a subclass such as a full disk

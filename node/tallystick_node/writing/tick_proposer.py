@@ -12,7 +12,7 @@ A tick is needed when the wall clock has passed one of these times and log time 
   replaced after a restart (peers/restore_epochs.py).
 
 A new leader does not know what its predecessors admitted, and assumes the maximum envelope
-lifetime. There are no other ticks, so an idle ledger with nothing pending does not grow.
+lifetime. An idle ledger with nothing pending gets only one tick in `IDLE_TICK_NS`.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from tallystick_ledger.ids import EnvelopeId, LedgerId, TimestampNs, new_envelop
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS, NONCE_BYTES
 from tallystick_ledger.records import Members, Tick
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.limits import TICK_CHECK_S, TICK_LIFETIME_NS
+from tallystick_node.limits import IDLE_TICK_NS, TICK_CHECK_S, TICK_LIFETIME_NS
 from tallystick_node.writing.pipeline import Pipeline
 
 RANDOM_ID_BYTES = 10
@@ -70,6 +70,8 @@ class Ticker:
         if log_time_ns <= undecided_ns < now_ns or (
             0 < asked_ns < now_ns and log_time_ns <= asked_ns
         ):
+            return True
+        if 0 < max(log_time_ns, undecided_ns) < now_ns - IDLE_TICK_NS:
             return True
         return 0 < status.next_expiry_ns <= now_ns
 

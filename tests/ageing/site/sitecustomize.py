@@ -22,6 +22,7 @@ shifted = sys.modules["time"] = ModuleType("time")
 vars(shifted).update(vars(time))
 shifted.offset_ns, shifted.wake_count = offset_ns, wake_count
 shifted.time_ns = lambda: time.time_ns() + offset_ns[0]
+shifted.clock_gettime_ns = lambda clock: time.clock_gettime_ns(clock) + offset_ns[0]  # no jump
 shifted.time = lambda: shifted.time_ns() / 1e9
 
 

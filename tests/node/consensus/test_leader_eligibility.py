@@ -12,6 +12,7 @@ from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy, mark_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS
 from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
+from tallystick_proto.clock import GuardedClock
 
 SECOND_NS = 1_000_000_000
 DAY_NS = 86_400 * SECOND_NS
@@ -262,6 +263,20 @@ def test_huge_clock_leap_blocks_leadership_unless_operator_allows() -> None:
     node = Judged(heard(off_s, off_s), off_s, any_clock=True)
     node.fitness.evaluate()
     assert (node.done, node.kinds) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("peers_s", "log_days", "is_confirmed"),
+    [((), -9, False), ((0,), -9, False), ((0, 0), -9, True), ((), 0, True)],
+)
+def test_only_the_log_or_most_peers_confirm_a_jump(peers_s, log_days, is_confirmed) -> None:
+    clock, node = GuardedClock(lambda: NOW_NS, lambda: 0), Judged(heard(*peers_s))
+    clock.guard(NOW_NS - 9 * DAY_NS)
+    node.fitness._guarded_clock, node.fitness._clock_ns = clock, clock.now_ns
+    node.tip = ChainTip(9, NOW_NS + log_days * DAY_NS)
+    node.fitness.evaluate()
+    assert (clock.now_ns() == NOW_NS) == is_confirmed
+    assert ["jumped 9.0 days" in x.detail for x in node.alarms] == [True] * (not is_confirmed)
 
 
 def test_log_time_ahead_alarm_reports_end_time() -> None:
