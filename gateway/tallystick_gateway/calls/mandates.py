@@ -9,14 +9,24 @@ import logging
 import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from tallystick import AccountId, AsyncClient, MandateId, MandateRow, TallystickError, TimestampNs
+from tallystick import (
+    AccountId,
+    AsyncClient,
+    HistoryFilter,
+    Kind,
+    MandateId,
+    MandateRow,
+    Outcome,
+    TallystickError,
+    TimestampNs,
+)
 from tallystick.statements._renewals import replaces
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKeys
@@ -29,6 +39,7 @@ from tallystick_gateway.store.key_scan import KnownMandates, mandate_uses
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _RENEWABLE: Final = {"MANDATE_ENDED", "MANDATE_NOT_FOUND", "EXPIRY_INVALID"}
+_ENDED_MANDATE: Final = slice(8, 24)  # in a MANDATE_END
 # The pause after listing a provider's mandates, which bounds what refused calls can cost.
 _PAUSE_S: Final = 0.1
 _PAUSE_PER_ROW_S: Final = 0.0002
@@ -58,6 +69,27 @@ def find_repeat(
     later = [x for x in later if x.mandate not in uses]
     taken = [find_renewal(each, given) for each in uses] if later else []
     return sorted((x for x in later if x not in taken), key=lambda row: row.created_at_ns)
+
+
+async def read_final_row(client: AsyncClient, payee: Payee, old: MandateRow) -> MandateRow | None:
+    """Returns a pruned mandate with the end that the log shows, or None if that cannot be read."""
+    wanted = HistoryFilter(
+        (Kind.MANDATE, Kind.MANDATE_END),
+        Outcome.EXECUTED,
+        since_ns=old.created_at_ns,
+        until_ns=old.expires_at_ns,
+    )
+    # Newest first, so that reaching the MANDATE proves that no page was withheld. A node that does
+    # not show these records to a payee returns an empty last page.
+    history = client.history(old.payer_account, wanted=wanted, signer=payee.signer)
+    with suppress(TallystickError):
+        async with aclosing(history):
+            async for each in history:
+                if each.made == old.mandate:
+                    return replace(old, ended_at_ns=TimestampNs(0))
+                if each.kind is Kind.MANDATE_END and each.data[_ENDED_MANDATE] == old.mandate:
+                    return replace(old, ended_at_ns=each.timestamp_ns)
+    return None
 
 
 class _ReceivedMandates:
@@ -138,7 +170,8 @@ class MandateRenewals:
         given = await self._received[payee.account].read(client, payee, payer.account, since)
         mandate = await run(partial(known.latest, first))
         (row,) = await client.rows.get(MandateRow, [mandate], signer=payee.signer)
-
+        if row is None:
+            row = await self._recover_row(payee, mandate, given)
         current, latest = await run(
             partial(self._choose_successor, payer, payee, mandate, row, given)
         )
@@ -147,6 +180,15 @@ class MandateRenewals:
             await run(partial(self._keys.replace_payer, payer, move))
             _LOG.info("The mandate %s has replaced %s.", current.hex(), first.hex())
         return payer.under(current, payee), latest
+
+    async def _recover_row(
+        self, payee: Payee, mandate: MandateId, given: list[MandateRow]
+    ) -> MandateRow | None:
+        """Reads the end of a mandate that was pruned unseen, if its keys could move to another."""
+        old = await self._database.run(partial(self._known.with_unknown_end, mandate))
+        if old and find_repeat(old, given, {}, self._client.now_ns()):
+            return await read_final_row(self._client, payee, old)
+        return None
 
     def _choose_successor(
         self,
@@ -161,7 +203,7 @@ class MandateRenewals:
         if row and row.is_over(now_ns) and not row.ended_at_ns:
             known.note_expiry(mandate)
         if old and not row:
-            # It was pruned or lost. Unless it was seen to expire, it may have been cancelled.
+            # It was pruned or lost. Unless it is known to have expired, it counts as cancelled.
             if not (old.ended_at_ns or known.has_expired(mandate)):
                 known.sync(mandate, old := replace(old, ended_at_ns=TimestampNs(now_ns)))
             for each in (x for x in given if replaces(old, x.mandate)):  # only after a restore

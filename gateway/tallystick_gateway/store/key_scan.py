@@ -1,6 +1,8 @@
 """The queries with which the gateway watches what pays for its API keys. All of them block."""
 
-from tallystick import InvalidArgument, MandateId, MandateRow
+from dataclasses import replace
+
+from tallystick import InvalidArgument, MandateId, MandateRow, TimestampNs
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.store import key_rows
 from tallystick_gateway.store.database import Database
@@ -50,6 +52,16 @@ class KnownMandates:
 
     def has_expired(self, mandate: MandateId) -> bool:
         return bool(self._read(mandate, "has_expired"))
+
+    def with_unknown_end(self, mandate: MandateId) -> MandateRow | None:
+        """Returns the remembered row without an end, unless it is known how the mandate ended.
+
+        A cancellation comes before the expiry, so a later end is only the gateway's assumption.
+        """
+        row = self.sync(mandate, None)
+        if row is None or 0 < row.ended_at_ns < row.expires_at_ns or self.has_expired(mandate):
+            return None
+        return replace(row, ended_at_ns=TimestampNs(0))
 
     def unknown(self, rows: list[MandateRow]) -> list[MandateRow]:
         """Returns those that no API key is known to have had."""

@@ -104,7 +104,7 @@ RULES: Final[dict[str, AccessRule]] = {
     _LEDGER + "GetDisputes": AccessRule("the requested principal; AUDIT"),
     _LEDGER + "GetGrants": AccessRule("the requested principal; AUDIT"),
     _LEDGER + "GetEnvelope": AccessRule("the signer's principal; AUDIT"),
-    _LEDGER + "ListRecords": AccessRule("the account's owner; AUDIT"),
+    _LEDGER + "ListRecords": AccessRule("the account's owner; AUDIT; a payee, for its mandate"),
     _LEDGER + "Watch": AccessRule("the account's owner; AUDIT"),
     _LEDGER + "GetStatus": AccessRule(
         "anybody; with the digest: any active key", TokenRequirement.ON_DEMAND

@@ -1,8 +1,8 @@
 """The ListRecords and Watch RPCs, which read an account's history.
 
 Both require permission to read the account. Other callers see an empty history, as for a
-nonexistent account. Status codes are as in `ledger_service`; a page token from a different listing
-is INVALID_ARGUMENT.
+nonexistent account, except for what `mandate_history` shows. Status codes are as in
+`ledger_service`; a page token from a different listing is INVALID_ARGUMENT.
 
 A watch searches its accounts only when the dispatcher reports new records for them, and checks the
 key's access before every response. It runs until the client cancels, an error occurs, the node
@@ -34,6 +34,7 @@ from tallystick_node.reading.history_pages import (
     HistoryReads,
     Page,
 )
+from tallystick_node.reading.mandate_history import payee_page, selects_mandate
 from tallystick_node.reading.watch_dispatcher import Change, TooManyWatchesError, WatchDispatcher
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -76,7 +77,11 @@ class HistoryService(ReadService):
             high = min(position, end)
         elif position is not None:
             low = position
-        page = await self._read_page(caller, listing, (low, high), limit)
+        if selects_mandate(listing) and not self._is_visible(caller, listing):
+            payee = caller.reader().principal
+            page = await payee_page(self.history, listing, (low, high), end, payee)
+        else:
+            page = await self._read_page(caller, listing, (low, high), limit)
         token = b"" if page.position is None else listing.token(page.position)
         return pb.ListRecordsResponse(
             records=page.records,
@@ -147,10 +152,12 @@ class HistoryService(ReadService):
         Raises:
             UnauthenticatedError, DeniedError: The caller may not read any account.
         """
-        reader = caller.reader()
-        if not access.ReaderView(self.kernel, reader).has_account(listing.account):
+        if not self._is_visible(caller, listing):
             return Page()
-        return await self.history.page(listing, *within, limit, reader.principal)
+        return await self.history.page(listing, *within, limit, caller.reader().principal)
+
+    def _is_visible(self, caller: Caller, listing: HistoryQuery) -> bool:
+        return access.ReaderView(self.kernel, caller.reader()).has_account(listing.account)
 
 
 async def _read_change(change: Change, position: int, caller: Caller, read: ReadPage) -> Page:

@@ -17,7 +17,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from tallystick_core import (
     HistorySearch,
@@ -537,6 +537,21 @@ def shows_record(page: Page) -> bool:
     reader.
     """
     return not _is_hidden(page.records[: _ROW.size])
+
+
+class BareRow(NamedTuple):
+    """A row of a page. `encoded` is its wire format, without any trace of its effects."""
+
+    sequence: int
+    record: bytes
+    made: bytes
+    encoded: bytes
+
+
+def bare_rows(page: Page) -> Iterator[BareRow]:
+    for sequence, time_ns, first, _, _, _, *middle, record, made in _ROW.iter_unpack(page.records):
+        encoded = _ROW.pack(sequence, time_ns, first, 0, 0, 0, *middle, record, made)
+        yield BareRow(sequence, record, made, encoded)
 
 
 def _is_hidden(row: bytes) -> bool:
