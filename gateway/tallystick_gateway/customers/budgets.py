@@ -82,6 +82,15 @@ def parse_budget(given: Mapping[str, str | None], read: Callable[[str, str], int
     }
 
 
+def lowest(budgets: Collection[Budget]) -> Budget:
+    """Returns the lowest amount of each period that any of the budgets limits."""
+    amounts = {
+        period: [amount for each in budgets if (amount := each.get(period)) is not None]
+        for period in WINDOWS
+    }
+    return {period: min(found) for period, found in amounts.items() if found}
+
+
 def describe(amounts: AmountFormat, budget: Budget) -> dict[str, str]:
     return {name: "none" if x is None else amounts.decimal(x) for name, x in budget.items()}
 

@@ -21,9 +21,10 @@ from tallystick import (
     MandateRow,
     PrincipalId,
     Signer,
+    UnitId,
 )
-from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.customers import rules
+from tallystick_gateway.billing.payer import UNLIMITED, Payer
+from tallystick_gateway.customers import budgets, ledger_reads, rules
 from tallystick_gateway.customers.budgets import LIFTED, Budget
 from tallystick_gateway.customers.plan import Request, Restores
 from tallystick_gateway.customers.plan.periods import is_wider_than
@@ -43,11 +44,15 @@ from tallystick_gateway.store.terms import Restrictions
 
 @dataclass(frozen=True, slots=True)
 class Applicant:
-    """A request to add a member, with the member that it means and the key that it replaces."""
+    """A request to add a member, with the member that it means and the key that it replaces.
+
+    `namesake` is another member's revoked key whose name it takes, and whose limits it inherits.
+    """
 
     request: NewMember
     member: Member
     previous: StoredKey | None = None
+    namesake: LoadedKey | None = None
 
     @property
     def is_returning(self) -> bool:
@@ -62,6 +67,13 @@ class Applicant:
             return {}
         default: Budget = json.loads(team.default_budget or "{}")
         return default
+
+    def admit(
+        self, team: Customer, member: Member, lead: LoadedKey | None
+    ) -> tuple[Member, StoredKey]:
+        """Applies `rules.admit` to the latest row of its member."""
+        member = rules.with_restrictions_of(member, self.namesake)
+        return rules.admit(team, member, self.previous, self.request, lead)
 
 
 def new_applicant(team: Customer, request: NewMember) -> Applicant:
@@ -78,10 +90,13 @@ def identify(
     keys = [x for x in key_rows.select(database, account=team.account) if not x.key.parent]
     by_name = {each.key.name: each for each in keys}
     by_tag = {each.key.tag: each.stored for each in keys}
+    main_keys = [each for each in keys if each.key.member == MAIN]
     found: dict[str, Applicant] = {}
     now_s = database.now_s()
     for request in requests:
         old = None if request.identity else by_name.get(request.name)
+        if old and not by and rules.restores_main_key(old.key, [x.key for x in main_keys], request):
+            old = main_keys[-1]
         if old and rules.is_created_again(old.key, request):
             renewed = request if by else rules.without_past_expiry(request, old, keys, now_s)
             applicant = Applicant(renewed, old.member, by_tag[old.key.tag])
@@ -90,15 +105,41 @@ def identify(
             identity = MAIN if is_main else rules.normalize(request.identity or request.name)
             new = new_applicant(team, replace(request, identity=identity))
             member = known.setdefault(identity, new.member)
-            applicant = Applicant(request, member, by_tag.get(member.id))
+            applicant = Applicant(request, member, by_tag.get(member.id), namesake=old)
         if not rules.may_manage(by, applicant.member):
             raise NotFound(f"Customer {team.name} not found.")
         if found.setdefault(applicant.member.id, applicant) is not applicant:
             raise rules.already_member_error(applicant.member.identity)
     lead = load_actor(database, by)
-    admitted = [rules.admit(team, x.member, x.previous, x.request, lead) for x in found.values()]
+    admitted = [each.admit(team, each.member, lead) for each in found.values()]
     key_changes.require_free(database, [key.name for _, key in admitted])
     return [*found.values()]
+
+
+async def with_inherited_budget(
+    client: AsyncClient, team: Customer, owner: Signer, unit: UnitId, applicant: Applicant
+) -> Applicant:
+    """Lowers the periods that a request does not mention to the budget of its namesake."""
+    request, namesake = applicant.request, applicant.namesake
+    if namesake is None:
+        return applicant
+    if namesake.member.has_mandates and not request.budget:
+        raise InvalidArgument(
+            f"{request.name} paid under a mandate, whose caps a new member cannot keep.",
+            advice="Give the member a budget, or create a copy with like.",
+        )
+    sources = [namesake.member, applicant.member] if applicant.is_returning else [namesake.member]
+    chains = await ledger_reads.read_chains(client, {x.id: x.signer() for x in sources if x.seed})
+    keys = {each.first_key for each in sources}.union(*chains.values()) - {team.team_key}
+    rows = [row for row in await client.limits(signer=owner) if row.amount < UNLIMITED]
+    in_force = [
+        {period: row.amount for period, row in limits.items()}
+        for key, limits in budgets.by_key(rows, unit).items()
+        if key in keys
+    ]
+    stored = [each.wanted.amounts for each in sources]  # the ledger may have lost or ended them
+    inherited = budgets.lowest([applicant.budget(team), *in_force, *stored])
+    return replace(applicant, request=replace(request, budget={**inherited, **request.budget}))
 
 
 def request_for(team: Customer, applicants: Sequence[Applicant], limit: Budget) -> Request:
@@ -128,7 +169,7 @@ def issue(
         keys = []
         for each in applicants:
             old = current[each.member.id]
-            member, key = rules.admit(team, old, each.previous, each.request, lead)
+            member, key = each.admit(team, old, lead)
             admitted.append(
                 replace(
                     member,

@@ -13,10 +13,14 @@ _MAX_NAMED: Final = 10
 def after_adding(keys: ApiKeys, name: str) -> str | None:
     *earlier, key = keys.select(name=name)
     found = _unusable(keys, [key])
-    if earlier and key.member == name and (old := earlier[-1]).account == key.account:
-        if old.member == MAIN:
-            found.append(f"{name} is an ordinary member. For a new main key, ask for a lead.")
-        elif not (old.is_members_own or old.parent):
+    earlier = [each for each in earlier if each.account == key.account]
+    if earlier and key.member == name:
+        if _was_revoked_main_key(keys, earlier):
+            found.append(
+                f"{name} is an ordinary member. For a new main key, revoke {name}, and create it "
+                "again as a lead (`--lead` or `is_lead`)."
+            )
+        elif not (earlier[-1].is_members_own or earlier[-1].parent):
             found.append(f"{name} is a new member, and not a copy as before. For a copy, use like.")
     return " ".join(found) or None
 
@@ -34,6 +38,11 @@ def after_change(keys: ApiKeys, key: ApiKey, restrictions: Restrictions) -> str 
     if copies and any(terms.given(restrictions).values()):
         found.append(f"The restrictions also apply to its copies: {_listed(copies)}.")
     return " ".join(found) or None
+
+
+def _was_revoked_main_key(keys: ApiKeys, earlier: Iterable[ApiKey]) -> bool:
+    main = next((each for each in earlier if each.member == MAIN), None)
+    return main is not None and not keys.select(tag=main.tag, revoked_at=0)
 
 
 def _unusable(keys: ApiKeys, candidates: Iterable[ApiKey]) -> list[str]:

@@ -127,6 +127,27 @@ def with_leads_terms(team: Customer, member: Member, given: Terms) -> Member:
     return replace(member, lead_terms={**member.lead_terms, **given})
 
 
+def restores_main_key(latest: ApiKey, main_keys: Sequence[ApiKey], request: NewMember) -> bool:
+    """Whether a request asks for the revoked main key, whose name has since made an ordinary
+    member. `latest` is the last key with the request's name.
+    """
+    if not request.is_lead or latest.member != latest.name:
+        return False
+    had_name = any(each.name == request.name for each in main_keys)
+    return had_name and all(each.revoked_at for each in main_keys)
+
+
+def with_restrictions_of(member: Member, namesake: LoadedKey | None) -> Member:
+    """Narrows a member's terms to those of the revoked key whose name it takes."""
+    if namesake is None:
+        return member
+    return replace(
+        member,
+        terms=terms.narrowed(member.terms, namesake.sellers_terms),
+        lead_terms=terms.narrowed(member.lead_terms, namesake.member.lead_terms),
+    )
+
+
 def is_created_again(old: ApiKey, request: NewMember) -> bool:
     """Whether a request with the name of an earlier key means that key's member. A name alone
     grants no role: neither another member's budget, nor the main key's rights.
@@ -175,9 +196,7 @@ def admit(
         key = replace(key, kept_terms=terms.without(previous.kept_terms, given))
     member = replace(member, label=clean(new.label, "name") or member.label)
     if lead:
-        passed_on = _passed_on(lead)
-        narrowed = terms.combine(member.terms, passed_on)
-        member = replace(member, terms={**member.terms, **{x: narrowed[x] for x in passed_on}})
+        member = replace(member, terms=terms.narrowed(member.terms, _passed_on(lead)))
         return with_leads_terms(team, member, given), key
     if not (member.identity and key.is_members_own):
         return member, replace(key, terms={**(previous.terms if previous else {}), **given})

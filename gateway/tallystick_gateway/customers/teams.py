@@ -152,6 +152,11 @@ class Teams:
         async with self.reconciler(team) as reconciler:
             team = reconciler.team
             applicants = await to_thread(enrolment.identify, self.database, team, new, by)
+            owner, unit = await self.owner(team), await self.unit()
+            applicants = [
+                await enrolment.with_inherited_budget(self.client, team, owner, unit, each)
+                for each in applicants
+            ]
             for each in applicants:
                 if each.request.budget:
                     _require_spend_key(each.member, each.request.name)
@@ -171,7 +176,7 @@ class Teams:
             raise Rejected("This key does not belong to %(name)s.", name=team.name)
         is_adopted = team_key and team_key != team.team_key and not await self.limit(team)
         budget = await self._budget_of(team, spender.public_key.hex())
-        # The SPEND key brings its own budget, so the request can never mean a revoked copy.
+        # The SPEND key brings its own budget, so the member inherits none from a revoked key.
         new = replace(new, budget={**budgets.LIFTED, **budget})
 
         def store() -> tuple[Member, str]:

@@ -65,6 +65,12 @@ def combine(*layers: Terms) -> dict[str, Any]:
     }
 
 
+def narrowed(terms: Terms, by: Terms) -> dict[str, Any]:
+    """Adds the restrictions of `by`, but not its discount."""
+    combined = combine(terms, by)
+    return {**terms, **{x: combined[x] for x in Restrictions.model_fields if by.get(x)}}
+
+
 def without(terms: Terms, names: Collection[str]) -> dict[str, Any]:
     return {name: value for name, value in terms.items() if name not in names}
 
