@@ -159,6 +159,8 @@ CUSTOMER_LEASE_POLL_S: Final = 0.1
 FINISH_EVERY_S: Final = 10  # how often a gateway looks for interrupted changes to keys and budgets
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120
+# This many consistency proofs of one request are fetched together, and count as one such read.
+PROOFS_PER_READ: Final = 8
 # Records that one page of calls searches, and how many are read at a time.
 MAX_SEARCHED_RECORDS: Final = 4_000
 HISTORY_PAGE_RECORDS: Final = 200

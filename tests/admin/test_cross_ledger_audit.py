@@ -181,6 +181,13 @@ def test_verify_finds_the_remote_ledger_in_the_address_book(story, run, tmp_path
     assert (" to shop@north (" in ran.out, "mine" in ran.out) == (True, False)
     ran = run("verify", "transfer", "--profile", str(tmp_path))
     assert ran.out.endswith("Verified, on ledger north.\n")
+    for second in ("transfer", "another"):
+        unrelated = "verify", "transfer", second, "--profile"
+        ran = run(*unrelated, str(tmp_path))
+        assert (ran.exit_code, "--genesis" in ran.err) == (1, True)
+        assert run(*unrelated, str(tmp_path), "--genesis", "b.bin").exit_code == 0
+        assert run(*unrelated, str(tmp_path), "--consistency", "a.json").exit_code == 0
+        assert run(*unrelated, "b").exit_code == 0
 
 
 def test_verify_does_not_apply_local_names_to_another_ledger(story, run, tmp_path):

@@ -44,7 +44,7 @@ def test_one_log_never_conflicts_and_the_advised_proof_settles_it():
         trees = [tree_of(log_of(size), leaf=draw(size)) for size in (old, new)]
         trees.append(tree_of(log_of(new), since=advised(old)))
         assert not forks.find_conflicts(trees)
-        assert forks.are_consistent(*trees[:2], trees), (old, new)
+        assert forks.are_of_one_log(trees[:2], trees), (old, new)
 
 
 def test_the_advised_proof_exposes_every_fork_whichever_log_it_is_from():

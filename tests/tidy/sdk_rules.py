@@ -36,6 +36,7 @@ EXCEPTIONS: Final = {
     ),
     "statements._expiries": ("monitoring/*", "`status` and the gateway announce the same renewals"),
     "statements._renewals": ("calls/mandates hub/joining", "recognizes what `mandate renew` did"),
+    "tallystick_ledger.proofs.consistency": ("http/customer", "serves what `verify` asks for"),
     "reading.price_comparison.WITHDRAWN": ("selling/*", "no model may have this reserved name"),
     "cross_ledger.route_offers.sign_offers": ("http_server", "signs what the payer's SDK verifies"),
     # These extend the projection's tables, whose layout must stay free to change.

@@ -43,9 +43,12 @@ class Exchange:
             ApiError: It is something else, or above `most`.
         """
         text = self.query(name)
-        if text and not (re.fullmatch("[0-9]{1,20}", text) and 0 < int(text) <= most):
-            raise invalid_request(name, f"Invalid {name}. Expected a number from 1 to {most}.")
-        return int(text or default)
+        return _parse_number(name, text, most) if text else default
+
+    def numbers(self, name: str, most: int) -> list[int]:
+        """Like `number`, for a comma-separated list, which may be empty."""
+        text = self.query(name)
+        return [_parse_number(name, each, most) for each in text.split(",")] if text else []
 
     def keep_open(self, *, is_call: bool = True) -> AbstractContextManager[None]:
         """Returns a context manager that exempts the connection from the limits on idle
@@ -93,3 +96,9 @@ class Exchange:
             yield
         finally:
             connection.on_lost.discard(callback)
+
+
+def _parse_number(name: str, text: str, most: int) -> int:
+    if not (re.fullmatch("[0-9]{1,20}", text) and 0 < int(text) <= most):
+        raise invalid_request(name, f"Invalid {name}. Expected a number from 1 to {most}.")
+    return int(text)

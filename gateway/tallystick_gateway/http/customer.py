@@ -1,8 +1,10 @@
 """What a customer can read with only its API key: its balance, calls, payments and proofs."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from math import ceil
 from typing import Final
 
 from tallystick import (
@@ -29,6 +31,8 @@ from tallystick_gateway.hub.registry import ProviderRegistry
 from tallystick_gateway.isolation.fairness import CallSlots, RateLimit
 from tallystick_gateway.store.async_database import AsyncDatabase
 from tallystick_gateway.store.members import MAIN
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.consistency import MAX_PROOFS_PER_REQUEST, ConsistencyProof
 
 _NS_PER_S: Final = 1_000_000_000
 
@@ -102,17 +106,34 @@ class CustomerApi:
             await _send_file(exchange, f"{sequence}.tlog-proof", receipt.encode())
 
     async def consistency(self, exchange: Exchange) -> None:
-        async with self._payer(exchange):
-            old_size, size = (exchange.number(name, 0, 2**63) for name in ("from", "to"))
-            if not old_size:
+        proof_count = min(exchange.query("from").count(",") + 1, MAX_PROOFS_PER_REQUEST)
+        async with self._payer(exchange, reads=ceil(proof_count / limits.PROOFS_PER_READ)):
+            old_sizes, size = exchange.numbers("from", 2**63), exchange.number("to", 0, 2**63)
+            if not old_sizes:
                 raise invalid_request("from", "Missing from. Expected a receipt's log size.")
+            if len(old_sizes) > MAX_PROOFS_PER_REQUEST:
+                message = f"Too many sizes in from. Expected at most {MAX_PROOFS_PER_REQUEST}."
+                raise invalid_request("from", message)
             try:
-                proof = await self._client.proofs.consistency(old_size, size or None)
+                proofs = await self._consistency_proofs(old_sizes, size or None)
             except InvalidArgument as error:
-                cure = "one proof for each receipt: omit to" if size else "from=1 instead"
-                message = f"{error.details} If a receipt names that size, request {cure}."
+                cure = f"add {size} to from, and omit to" if size else "request from=1 instead"
+                message = f"{error.details} If a receipt names that size, {cure}."
                 raise invalid_request("to" if size else "from", message) from error
-            await _send_file(exchange, "log.consistency", proof.encode())
+            await _send_file(exchange, "log.consistency", "".join(x.encode() for x in proofs))
+
+    async def _consistency_proofs(
+        self, old_sizes: list[int], size: int | None
+    ) -> list[ConsistencyProof]:
+        """Returns proofs that all lead to one checkpoint."""
+        prove = self._client.proofs.consistency
+        largest, *others = sorted({*old_sizes}, reverse=True)
+        proofs = [await prove(largest, size)]
+        size = Checkpoint.parse(proofs[0].checkpoint.text).size
+        for start in range(0, len(others), limits.PROOFS_PER_READ):
+            batch = others[start : start + limits.PROOFS_PER_READ]
+            proofs += await asyncio.gather(*(prove(each, size) for each in batch))
+        return proofs
 
     async def restores(self, exchange: Exchange) -> None:
         async with self._payer(exchange):
@@ -125,7 +146,9 @@ class CustomerApi:
         )
 
     @asynccontextmanager
-    async def _payer(self, exchange: Exchange, *, must_lead: bool = False) -> AsyncIterator[Payer]:
+    async def _payer(
+        self, exchange: Exchange, *, must_lead: bool = False, reads: int = 1
+    ) -> AsyncIterator[Payer]:
         """Yields who pays for the request's API key, and turns the ledger's errors into HTTP's."""
         caller = await self._authenticator.authenticate(exchange.headers)
         if caller.payer is None:
@@ -136,7 +159,8 @@ class CustomerApi:
         if wait_s := self._reads.wait_s(caller.family):
             message = "Too many requests for the balance, calls, payments and proofs. Retry later."
             raise refusals.rate_limited(message, wait_s)
-        self._reads.add(caller.family)
+        for _ in range(reads):
+            self._reads.add(caller.family)
         with self._slots.slot(caller.family), exchange.keep_open():
             exchange.responder.headers["cache-control"] = "no-store"
             try:

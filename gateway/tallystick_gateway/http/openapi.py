@@ -18,7 +18,12 @@ _PARAMETERS: Final[dict[str, Json]] = {
     "name": {"type": "string", "pattern": "^[A-Za-z0-9_.-]{1,64}$"},
     "receipt": {"type": "integer", "minimum": 1},
     "limit": {"type": "integer", "minimum": 1},
-    "from": {"type": "integer", "minimum": 1},
+    "from": {
+        "anyOf": [
+            {"type": "integer", "minimum": 1},
+            {"type": "string", "pattern": "^[1-9][0-9]*(,[1-9][0-9]*)+$"},
+        ]
+    },
     "to": {"type": "integer", "minimum": 1},
 }
 _ABOUT: Final = (
@@ -144,7 +149,7 @@ def operations() -> list[Operation]:
         Operation(
             "/v1/log/consistency",
             "get_consistency_proof",
-            "Returns a proof that the log has only grown.",
+            "Returns a proof that the log has only grown, for each size in `from`.",
             None,
             ("from", "to"),
         ),

@@ -7,10 +7,13 @@ empty line, and the checkpoint. Source: https://c2sp.org/tlog-witness.
 import base64
 import re
 from dataclasses import dataclass
-from typing import Self
+from typing import Final, Self
 
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.proofs.signed_notes import Note, to_base64
+
+# In one response of a gateway. Their sizes then fit into a URL that proxies accept.
+MAX_PROOFS_PER_REQUEST: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,3 +40,8 @@ class ConsistencyProof:
         except ValueError as error:
             raise ProofError(f"invalid consistency proof: {error}") from error
         return cls(int(size[1]), hashes, Note.parse(note))
+
+
+def split_proofs(text: str) -> list[str]:
+    """Splits a text of concatenated proofs."""
+    return re.split(r"(?<=\n)(?=old [0-9]+\n)", text)

@@ -158,6 +158,10 @@ def explaining_restore(
     return None
 
 
-def are_consistent(one: SignedTree, other: SignedTree, trees: Iterable[SignedTree]) -> bool:
-    """Returns whether one of `trees` is known to extend both. Call `find_conflicts` first."""
-    return any(each.extends(one) and each.extends(other) for each in trees)
+def are_of_one_log(compared: Iterable[SignedTree], trees: Sequence[SignedTree]) -> bool:
+    """Returns whether each pair of `compared` is known to be extended by one of `trees`.
+
+    Call `find_conflicts` first.
+    """
+    extended_by = [{i for i, tree in enumerate(trees) if tree.extends(each)} for each in compared]
+    return not any(one.isdisjoint(other) for one, other in combinations(extended_by, 2))

@@ -83,6 +83,23 @@ async def test_only_the_main_key_and_leads_read_their_customers_payments(shop: S
             assert (await get(member, f"/v1/log/consistency{query}"))[0] == 400
 
 
+async def test_one_request_returns_all_missing_proofs(shop: Shop, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    team, key = await shop.customers.create(CustomerDetails("acme"), shop.client.signer)
+    async with serving(shop) as get:
+        receipts = []
+        for number in range(14):
+            for _ in range(2):
+                await shop.account()
+            receipts.append(await top_up(shop, get, team, key, f"r{number}", USD))
+        (request,) = re.findall(r"GET (\S+),", (await verify(shop, *receipts)).out)
+        assert "," in request
+        ran = await verify(shop, *receipts, "--consistency", await save(get, key, request, "all"))
+        assert ran.out.endswith("They are from one log.\n")
+        for sizes in ("3,", "3,x", f"3,{10**9}", "3," * 500 + "3"):
+            assert (await get(key, f"/v1/log/consistency?from={sizes}"))[0] == 400
+
+
 async def test_a_size_inside_a_block_gets_advice(shop: Shop):
     team, key = await shop.customers.create(CustomerDetails("acme"), shop.client.signer)
     drafts = [shop.client.draft(shop.issuer) for _ in range(8)]

@@ -67,7 +67,7 @@ _RestoredOption = Annotated[
 ]
 _ConsistencyOption = Annotated[
     list[Path] | None,
-    typer.Option(help="Consistency proof from a gateway's /v1/log/consistency. Repeatable."),
+    typer.Option(help="Consistency proofs from a gateway's /v1/log/consistency. Repeatable."),
 ]
 
 
@@ -154,7 +154,7 @@ def verify(
 
     Only the genesis file is needed. The nodes sign the unit and the names of the model and meters.
     Account names come from your address book. Exits with code 1 if a receipt is invalid, if the
-    files prove a fork, or if receipts of two ledgers do not form one payment.
+    files prove a fork, or if two receipts do not form one payment although two ledgers are known.
     """
     trusted = TrustedLedgers(genesis or (), profile)
     files = [file, *(other or ())]
@@ -181,9 +181,8 @@ def verify(
         report = _verify_receipt_pair(*_require_pair(checked, consistency))
     elif other or consistency:
         report = _comparison_report(checked, consistency or (), restorations, quorum)
-        is_cross_ledger = len(trusted.given) > 1 or any(each.destination for each in checked)
-        if is_cross_ledger and len(checked) == _PAIR:
-            report = _verify_receipt_pair(*checked)  # which says why this is not the other half
+        if _expects_payment(checked, trusted, has_proofs=bool(consistency)):
+            report = _verify_receipt_pair(*checked)  # fails, and names the missing half
     else:
         report = _single_receipt_report(*checked)
     report.print(as_json=as_json)
@@ -299,6 +298,19 @@ def _comparison_report(
     return Report(data, f"Each receipt is valid. {compared.summary}", facts)
 
 
+def _expects_payment(
+    checked: Sequence[_VerifiedReceipt], trusted: TrustedLedgers, *, has_proofs: bool
+) -> bool:
+    """Whether the caller may read exit code 0 as "paid end to end", for receipts of one ledger."""
+    if len(checked) != _PAIR:
+        return False
+    if len(trusted.given) > 1 or any(each.destination for each in checked):
+        return True
+    if trusted.given or has_proofs:
+        return False
+    return trusted.knows_other_than(checked[0].history.genesis)
+
+
 def _require_pair(
     checked: Sequence[_VerifiedReceipt], proof_files: Sequence[Path] | None
 ) -> Sequence[_VerifiedReceipt]:
@@ -321,7 +333,8 @@ def _verify_receipt_pair(one: _VerifiedReceipt, other: _VerifiedReceipt) -> Repo
     if capture.destination is None:
         raise CommandFailed(
             f"{both}: neither is the capture of a cross-ledger hold.",
-            advice="Verify each receipt separately.",
+            advice="Verify each receipt separately. To compare receipts of one ledger, pass only "
+            "that ledger's genesis file with --genesis.",
         )
     try:
         crossing = check_crossing(capture.receipt, transfer.receipt)

@@ -66,8 +66,7 @@ class TrustedLedgers:
         """
         known = {origin_of(each): each for each in self.given}
         if not known or any(origin in known for _, origin in origins):
-            others = (self._own, *(each.genesis for each in self._introduced.values()))
-            known |= {origin_of(each): each for each in others if each is not None}
+            known = {origin_of(each): each for each in self._all()}
         for file, origin in origins:
             if origin not in known:
                 raise CommandFailed(
@@ -78,13 +77,19 @@ class TrustedLedgers:
                 )
         return [known[origin] for _, origin in origins]
 
+    def knows_other_than(self, genesis: Genesis) -> bool:
+        return any(each != genesis for each in self._all())
+
+    def _all(self) -> list[Genesis]:
+        introduced = (each.genesis for each in self._introduced.values())
+        return [each for each in (*self.given, self._own, *introduced) if each is not None]
+
     def require_one(self, destination: Destination) -> None:
         """Raises `CommandFailed` if a destination matches more than one known ledger.
 
         A destination holds only the first four bytes of a ledger ID.
         """
-        known = (*self.given, self._own, *(each.genesis for each in self._introduced.values()))
-        fitting = {origin_of(each) for each in known if each and destination.is_on(each.ledger_id)}
+        fitting = {origin_of(each) for each in self._all() if destination.is_on(each.ledger_id)}
         if len(fitting) > 1:
             raise CommandFailed(
                 "The payment's destination ledger is ambiguous: it could be "
