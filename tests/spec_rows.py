@@ -25,6 +25,7 @@ _NAMED: Final = {
 }
 LISTS: Final = {
     (Table.ACCOUNT, Table.UNIT),
+    (Table.HOLD, Table.ACCOUNT),
     *(
         (table, Table.PRINCIPAL)
         for table in (
@@ -97,8 +98,10 @@ class SpecRows:
     ) -> tuple[bytes, bytes]:
         if (table, of) not in LISTS:
             raise ValueError("no such list")
-        is_own = of == Table.PRINCIPAL
-        if is_own and reader not in (None, id):
+        is_own, owner = of != Table.UNIT, id
+        if of == Table.ACCOUNT:
+            owner = getattr(self._rows(Table.ACCOUNT).get(id), "owner", b"")
+        if is_own and reader not in (None, owner):
             return b"", b""
         rows = self._rows(Table(table))
         unit = self._rows(Table.UNIT).get(id) if of == Table.UNIT else None
@@ -129,6 +132,8 @@ class SpecRows:
     def _belongs(self, row: Row, of: Table, owner: bytes) -> bool:
         if isinstance(row, LimitRow):
             return owner == self._limited(row)
+        if of is Table.ACCOUNT:
+            return row.is_open and owner in (row.payer_account, row.payee_account)
         if of is Table.UNIT:
             return bool(getattr(row, "unit") == owner)  # noqa: B009 - not of every row
         return owner in self._ends(row, READERS[row.TABLE].parties)

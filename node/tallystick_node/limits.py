@@ -250,7 +250,7 @@ FULL_LEADER_S: Final = 60.0
 # The retry delay suggested to clients while the disk is full.
 FULL_RETRY_MS: Final = 1_000
 # Snapshots are written in chunks, so that hashing and writing overlap with other threads.
-CHECKPOINT_CHUNK_BYTES: Final = 4 * _MIB
+CHECKPOINT_CHUNK_BYTES: Final = _MIB
 CHECKPOINT_SYNC_BYTES: Final = 16 * _MIB
 # Keep the previous snapshot too, in case the latest is corrupt.
 CHECKPOINTS_KEPT: Final = 2

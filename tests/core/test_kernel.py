@@ -198,13 +198,27 @@ def test_snapshot_is_unaffected_by_later_blocks(kernel: Kernel) -> None:
     )
     assert kernel.state_digest() != digest
     assert hashed.state_digest() == digest
-    pieces = written.checkpoint(7)
-    assert len(pieces) == len(checkpoint)
-    assert b"".join(pieces) == checkpoint
+    stream, chunks = written.checkpoint(7), []
+    assert len(stream) == len(checkpoint)
+    stream.write_to(chunks.append, 50)
+    assert chunks == [checkpoint[at : at + 50] for at in range(0, len(checkpoint), 50)]
     assert written.status.next_sequence == status.next_sequence
     for snapshot in (hashed, written):
         with pytest.raises(ValueError, match="was already consumed"):
             snapshot.state_digest()
+
+
+def test_a_failed_write_ends_a_snapshot(kernel: Kernel) -> None:
+    chunks = []
+
+    def write(chunk: bytes) -> None:
+        chunks.append(chunk)
+        if len(chunks) == 2:
+            raise OSError("full")
+
+    with pytest.raises(OSError, match="full"):
+        kernel.snapshot().checkpoint().write_to(write, 50)
+    assert len(chunks) == 2
 
 
 def test_invalid_kernel_inputs_raise_specific_errors(kernel: Kernel) -> None:

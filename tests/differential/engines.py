@@ -361,7 +361,9 @@ class KernelEngine:
 
     def restarted(self) -> Self:
         """Returns a copy of the engine, restored from a snapshot."""
-        kernel = Kernel.restore(self._genesis, b"".join(self.kernel.snapshot().checkpoint()))
+        chunks: list[bytes] = []
+        self.kernel.snapshot().checkpoint().write_to(chunks.append, 4_096)
+        kernel = Kernel.restore(self._genesis, b"".join(chunks))
         restarted = type(self)(self._genesis, kernel, self.postings)
         restarted._keeps_postings = self._keeps_postings
         return restarted

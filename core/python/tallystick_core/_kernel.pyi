@@ -18,7 +18,8 @@ Errors:
       KernelBroken      the kernel panicked earlier
 """
 
-from typing import Self, final
+from collections.abc import Callable
+from typing import final
 
 from tallystick_core._admission import Admission
 
@@ -104,6 +105,24 @@ class Kernel:
         """
 
     def status(self) -> KernelStatus: ...
+    def table_sizes(self) -> list[tuple[int, int]]:
+        """Returns the number and row count of each table that can grow."""
+
+    def quota_limits(self) -> list[int]:
+        """Returns each principal's limits on recent envelopes, idempotency keys and open holds.
+
+        The first excludes the part that is reserved for keys that can revoke others.
+        """
+
+    def quota_usage(self, principal: bytes) -> tuple[list[int], int]:
+        """Returns a principal's usage of `quota_limits`, and its number of open holds as payee."""
+
+    def highest_quota_usage(self) -> list[tuple[int, bytes]]:
+        """Scans all principals, and returns the highest usage of each quota with its principal."""
+
+    def would_free_quota(self, node_key: bytes, now_ns: int) -> bool:
+        """Returns whether a block signed by `node_key` would prune rows that may fill a quota."""
+
     @property
     def ledger_id(self) -> bytes: ...
     def row(self, table: int, key: bytes) -> bytes | None:
@@ -150,7 +169,8 @@ class Kernel:
 
         Args:
             table: The table to list.
-            of: The parent row's table. Use 2 to list the rows that involve a principal.
+            of: The parent row's table. Use 2 to list the rows that involve a principal, and
+                6 to list an account's open holds, which only its owner sees.
             id: The parent row's ID.
             after: Return only rows after this key. Empty starts at the beginning.
             limit: Maximum number of rows to scan.
@@ -447,7 +467,7 @@ class Snapshot:
         """
 
     def checkpoint(self, applied_index: int = 0) -> Checkpoint:
-        """Returns an iterator that serializes the snapshot in chunks.
+        """Prepares the snapshot for writing.
 
         Raises:
             ValueError: The snapshot was already consumed.
@@ -455,11 +475,15 @@ class Snapshot:
 
 @final
 class Checkpoint:
-    """A one-shot iterator over a serialized snapshot's chunks. `len` is the total size."""
+    """A snapshot that is serialized while it is written. `len` is the total size."""
 
     def __len__(self) -> int: ...
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> bytes: ...
+    def write_to(self, write: Callable[[bytes], object], chunk_bytes: int) -> None:
+        """Calls `write` with each chunk, until it raises. Only the last chunk may be shorter.
+
+        Raises:
+            ValueError: The snapshot was already consumed.
+        """
 
 def checkpoint_info(checkpoint: bytes) -> CheckpointInfo:
     """Parses a snapshot's header and verifies its checksum without loading the state.
@@ -502,6 +526,9 @@ class WriteUsage:
         """
 
     def used_bytes(self, principal: bytes, now_ns: int) -> int: ...
+    def highest(self, now_ns: int) -> tuple[int, bytes]:
+        """Returns the bytes in the fullest bucket and its principal, or zeros."""
+
     def payers_over_quota(
         self, admission: Admission, m: int, now_ns: int
     ) -> list[tuple[bytes, int]]:

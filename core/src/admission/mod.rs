@@ -18,7 +18,7 @@ mod prechecks;
 #[cfg(feature = "python")]
 mod python;
 
-pub use prechecks::{AdmissionState, Seen, Signer};
+pub use prechecks::{AdmissionState, Seen, Signer, REVOKER_RESERVE_DIVISOR};
 #[cfg(feature = "python")]
 pub use python::{register, signed_bytes, PyAdmission};
 

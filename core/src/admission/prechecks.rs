@@ -37,7 +37,7 @@ use crate::tree;
 /// keys.
 ///
 /// This lets the owner revoke a stolen key that is flooding the ledger.
-const REVOKER_RESERVE_DIVISOR: u32 = 16;
+pub const REVOKER_RESERVE_DIVISOR: u32 = 16;
 
 /// The applied ledger state that admission reads. Implemented by the kernel.
 pub trait AdmissionState {

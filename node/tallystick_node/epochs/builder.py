@@ -5,6 +5,7 @@ produces the same files as one that starts from the genesis. The archive's write
 and a node computes only their names, which it signs.
 """
 
+import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -215,9 +216,13 @@ class EpochBuilder:
         self, number: int, rest: Callable[[], None]
     ) -> tuple[bytes, IO[bytes] | None]:
         table, size = TableWriter(keep=self._keep), self._tree_size
-        for at, piece in enumerate(_cut(self.kernel.checkpoint(0), limits.EPOCH_CHUNK_BYTES)):
-            table.add(SnapshotRows.STATE, index_key(at), piece)
+        positions = itertools.count()
+
+        def add_chunk(chunk: bytes) -> None:
+            table.add(SnapshotRows.STATE, index_key(next(positions)), chunk)
             rest()
+
+        self.kernel.snapshot().checkpoint().write_to(add_chunk, limits.EPOCH_CHUNK_BYTES)
         firsts = {
             0: (size - 1) // LEVEL_WIDTH * LEVEL_WIDTH,
             1: size // LEVEL_WIDTH**2 * LEVEL_WIDTH,

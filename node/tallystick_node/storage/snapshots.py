@@ -18,7 +18,6 @@ written and read once sequentially, and plain file writes release the GIL.
 import hashlib
 import os
 import struct
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -50,19 +49,14 @@ class Snapshots:
             self._directory.mkdir(mode=0o700)
             sync_directory(self._directory.parent)
         unfinished = self._directory / _UNFINISHED
-        digest = hashlib.sha256()
         with unfinished.open("wb", buffering=0) as file:
-            unsynced_bytes = 0
-            for piece in _iter_chunks(_HEAD.pack(_MAGIC, 0, index, len(state)), state):
-                digest.update(piece)
-                _write_all(file.fileno(), piece)
-                unsynced_bytes += len(piece)
-                # limits the dirty data that a log sync may wait for
-                if unsynced_bytes >= CHECKPOINT_SYNC_BYTES:
-                    os.fsync(file.fileno())
-                    unsynced_bytes = 0
-            _write_all(file.fileno(), memoryview(digest.digest()))
-            os.fsync(file.fileno())
+            writer = _HashingWriter(file.fileno())
+            writer.write(_HEAD.pack(_MAGIC, 0, index, len(state)))
+            if isinstance(state, Checkpoint):
+                state.write_to(writer.write, CHECKPOINT_CHUNK_BYTES)
+            else:
+                writer.write(state)
+            writer.finish()
         unfinished.rename(self._directory / f"{index:020}{_SUFFIX}")
         sync_directory(self._directory)
         for path in self._paths()[CHECKPOINTS_KEPT:]:
@@ -88,31 +82,38 @@ class Snapshots:
         return sorted(self._directory.glob(f"*{_SUFFIX}"), reverse=True)
 
 
-def _iter_chunks(head: bytes, state: bytes | Checkpoint) -> Iterator[memoryview]:
-    yield memoryview(head)
-    if isinstance(state, Checkpoint):
-        for piece in state:
-            yield memoryview(piece)
-        return
-    view = memoryview(state)
-    for start in range(0, len(view), CHECKPOINT_CHUNK_BYTES):
-        yield view[start : start + CHECKPOINT_CHUNK_BYTES]
+class _HashingWriter:
+    """Writes a file that ends with its SHA-256."""
 
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._digest = hashlib.sha256()
+        self._unsynced_bytes = 0
 
-def _write_all(descriptor: int, piece: memoryview) -> None:
-    while piece:
-        piece = piece[os.write(descriptor, piece) :]
+    def write(self, chunk: bytes) -> None:
+        self._digest.update(chunk)
+        rest = memoryview(chunk)
+        while rest:
+            rest = rest[os.write(self._descriptor, rest) :]
+        self._unsynced_bytes += len(chunk)
+        # limits the dirty data that a log sync may wait for
+        if self._unsynced_bytes >= CHECKPOINT_SYNC_BYTES:
+            os.fsync(self._descriptor)
+            self._unsynced_bytes = 0
+
+    def finish(self) -> None:
+        self.write(self._digest.digest())
+        os.fsync(self._descriptor)
 
 
 def _read(path: Path) -> tuple[int, bytes] | None:
-    content = path.read_bytes()
-    if len(content) < _HEAD.size + _DIGEST_BYTES:
-        return None
-    magic, _, index, length = _HEAD.unpack_from(content)
-    end = _HEAD.size + length
-    view = memoryview(content)
-    if magic != _MAGIC or len(content) != end + _DIGEST_BYTES:
-        return None
-    if hashlib.sha256(view[:end]).digest() != content[end:]:
-        return None
-    return index, content[_HEAD.size : end]
+    with path.open("rb") as file:
+        head = file.read(_HEAD.size)
+        if len(head) < _HEAD.size:
+            return None
+        magic, _, index, length = _HEAD.unpack(head)
+        if magic != _MAGIC or path.stat().st_size != _HEAD.size + length + _DIGEST_BYTES:
+            return None
+        state, digest = file.read(length), hashlib.sha256(head)
+        digest.update(state)
+        return (index, state) if digest.digest() == file.read() else None

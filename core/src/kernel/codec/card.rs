@@ -4,7 +4,7 @@ use super::row::{require, write_row, Decoded};
 use crate::format::limits::MAX_LENGTH_METERS;
 use crate::format::records::Price;
 use crate::format::rows::{CardRow, MandatedHoldRow, PriceLineRow, TermsRow};
-use crate::format::{flag, table, CardStatus, Head, Id16, Overrun, RowError, ZERO_ID};
+use crate::format::{flag, table, CardStatus, Head, Overrun, RowError, ZERO_ID};
 use crate::kernel::rows::card::Window;
 use crate::kernel::rows::{is_ascending, Card, CardLife, PriceLine, Slot, Terms};
 use crate::kernel::state::State;
@@ -162,16 +162,27 @@ impl State {
         Ok(())
     }
 
-    /// Decodes a hold's pricing terms and removes the hold from `priced`, the list of holds still
-    /// missing terms.
+    /// Decodes a hold's pricing terms.
     ///
-    /// `priced` lists the holds that still need terms, sorted by ID.
-    pub(super) fn decode_terms(&mut self, row: &[u8], priced: &mut Vec<(Id16, bool)>) -> Decoded {
+    /// Holds and terms are both sorted by hold ID, so the row must belong to `next_priced`: the
+    /// slot of the first priced hold without terms, and whether a quote prices that hold.
+    pub(super) fn decode_terms(
+        &mut self,
+        row: &[u8],
+        next_priced: Option<(Slot, bool)>,
+    ) -> Decoded {
         let row = TermsRow::decode(row)?;
+        let (hold, is_quote) = next_priced
+            .filter(|&(slot, _)| self.holds.get(slot).id <= row.hold)
+            .ok_or_else(|| RowError("priced hold not found for terms row".to_owned()))?;
+        require(
+            self.holds.get(hold).id == row.hold,
+            "priced hold is missing its terms",
+        )?;
         let terms = Terms {
             hold: row.hold,
             card: row.card,
-            is_quote: false,
+            is_quote,
             model: row.model,
             tiers: row.tiers,
             regions: row.regions,
@@ -193,14 +204,7 @@ impl State {
             are_lists,
             "tiers or regions in hold terms are not ascending",
         )?;
-        let at = priced.binary_search_by_key(&terms.hold, |(hold, _)| *hold);
-        let at = at.map_err(|_| RowError("priced hold not found for terms row".to_owned()))?;
-        let (_, is_quote) = priced.remove(at);
-        let terms = Terms { is_quote, ..terms };
-        let slot = self.insert_terms(terms);
-        let hold: Option<Slot> = self.holds.find(terms.hold);
-        let hold = hold.ok_or_else(|| RowError("hold not found for terms row".to_owned()))?;
-        self.holds.get_mut(hold).terms = slot;
+        self.holds.get_mut(hold).terms = self.insert_terms(terms);
         self.require_card_of(hold, &terms)
     }
 

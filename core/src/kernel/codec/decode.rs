@@ -4,7 +4,7 @@
 //! is validated, and order and lengths must match `encode.rs` exactly. Derived data such as
 //! counters and indexes is rebuilt. No input can cause a panic.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::grant::is_list_length;
 use super::row::{require, Decoded, ROW_PREFIX_BYTES};
@@ -13,12 +13,12 @@ use crate::format::rows::{
     LedgerRow, LiveIdRow, MandateRow, NameRow, PrincipalRow, ReferenceRow, UnitRow, ROW_BYTES,
 };
 use crate::format::{
-    account_flag, table, u16_at, u32_at, Genesis, HoldStatus, Id16, KeyStatus, ReserveMode,
-    RowError, Rules, Scope, ZERO_ID,
+    account_flag, table, u16_at, u32_at, Genesis, HoldStatus, KeyStatus, ReserveMode, RowError,
+    Rules, Scope, ZERO_ID,
 };
 use crate::kernel::rows::{
     is_destination, Account, CardRetention, Channel, Citation, Correction, Dispute, Hold, Key,
-    LiveId, Mandate, Name, PriceLine, Reference, Slot, Unit,
+    LiveId, Mandate, Name, PriceLine, Reference, Slot, Table, Unit,
 };
 use crate::kernel::state::State;
 
@@ -28,11 +28,11 @@ const UNKNOWN: Slot = Slot::MAX;
 /// Data that can only be processed after later rows have been decoded.
 #[derive(Default)]
 struct Pending {
-    /// Slots of the ended holds.
-    ended: Vec<Slot>,
+    /// The end time, expiry and slot of each ended hold. Slots ascend with the holds' IDs.
+    ended: Vec<(u64, u64, Slot)>,
     lines: Vec<PriceLine>,
     /// Holds that still need a terms row, and whether a quote prices each one.
-    priced: Vec<(Id16, bool)>,
+    priced: VecDeque<(Slot, bool)>,
     /// The disputes that were rolled over to a later netting window, by the payment's sequence
     /// number.
     rolled: BTreeSet<u64>,
@@ -57,6 +57,9 @@ pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
             last_table != 0 || number == table::LEDGER,
             "the first row must be the ledger row",
         )?;
+        if number != last_table {
+            state.reserve_rows(number, rows);
+        }
         (last_table, last_key) = (number, key);
         state.decode_row(number, content, &mut pending, genesis)?;
     }
@@ -84,6 +87,17 @@ fn split_row<'a>(rows: &mut &'a [u8]) -> Result<(u16, &'a [u8]), RowError> {
 }
 
 impl State {
+    /// Sizes the index of a table that grows with calls, given the rows after its first.
+    fn reserve_rows(&mut self, number: u16, rest: &[u8]) {
+        let rows = rest.chunks_exact(ROW_PREFIX_BYTES + ROW_BYTES[usize::from(number)]);
+        let own = rows.take_while(|row| u16_at(row, 0) == number);
+        match number {
+            table::HOLD => self.holds = Table::with_capacity(1 + own.count()),
+            table::TERMS => self.terms = Table::with_capacity(1 + own.count()),
+            _ => {}
+        }
+    }
+
     fn decode_row(
         &mut self,
         number: u16,
@@ -105,7 +119,7 @@ impl State {
             table::CARD => self.decode_card(row),
             table::PRICE_LINE => self.decode_price_line(row, &mut pending.lines),
             table::QUOTE => self.decode_quote(row),
-            table::TERMS => self.decode_terms(row, &mut pending.priced),
+            table::TERMS => self.decode_terms(row, pending.priced.pop_front()),
             table::CORRECTION => self.decode_correction(row),
             table::DISPUTE => self.decode_dispute(row, &mut pending.rolled),
             table::MANDATE => self.decode_mandate(row),
@@ -280,14 +294,17 @@ impl State {
             is_open == (hold.ended_at_ns == 0),
             "hold status is inconsistent with its end time",
         )?;
+        let slot = self.holds.insert(hold);
         if is_open {
-            self.insert_hold(hold);
+            self.enter_open_hold(slot);
         } else {
-            pending.ended.push(self.holds.insert(hold));
+            pending
+                .ended
+                .push((hold.ended_at_ns, hold.expires_at_ns, slot));
         }
         if row.mode != ReserveMode::Flat {
             let is_quote = row.mode == ReserveMode::Quote;
-            pending.priced.push((hold.id, is_quote));
+            pending.priced.push_back((slot, is_quote));
         }
         Ok(())
     }
@@ -461,11 +478,8 @@ impl State {
         require(priced.is_empty(), "priced hold is missing its terms")?;
         let without_account = self.units.rows().any(|unit| unit.account == UNKNOWN);
         require(!without_account, "unit is missing its issuance account")?;
-        ended.sort_unstable_by_key(|&slot| {
-            let hold = self.holds.get(slot);
-            (hold.ended_at_ns, hold.expires_at_ns, hold.id)
-        });
-        self.ended = ended.into();
+        ended.sort_unstable();
+        self.ended = ended.iter().map(|&(_, _, slot)| slot).collect();
         self.finish_netting(&rolled)?;
         let problems = self.verify_invariants();
         match problems.into_iter().next() {

@@ -307,54 +307,60 @@ impl State {
         keys
     }
 
+    /// Returns the number and row count of each growing table that can be counted without a scan.
+    pub fn table_sizes(&self) -> Vec<(u16, usize)> {
+        let mut sizes = vec![
+            (table::PRINCIPAL, self.principals.len()),
+            (table::KEY, self.keys.len()),
+            (table::NAME, self.names.len()),
+            (table::UNIT, self.units.len()),
+            (table::ACCOUNT, self.accounts.len()),
+            (table::HOLD, self.holds.len()),
+            (table::LIVE_ID, self.live_ids.len()),
+            (table::REFERENCE, self.references.len()),
+            (table::CHANNEL, self.channels.len()),
+            (table::CARD, self.cards.len()),
+            (table::PRICE_LINE, self.price_lines.len()),
+            (table::QUOTE, self.quotes.len()),
+            (table::TERMS, self.terms.len()),
+            (table::CORRECTION, self.corrections.len()),
+            (table::DISPUTE, self.disputes.len()),
+            (table::MANDATE, self.mandates.len()),
+            (table::GRANT, self.grants.len()),
+            (table::SHARES, self.shares.len()),
+            (table::LIMIT, self.limits.len()),
+            (table::MARK, self.marks.len()),
+            (table::ZONE, self.zones.len()),
+            (table::LIST, self.lists.len()),
+            (table::RELATION, self.relations.len()),
+            (table::CLAIM, self.claims.len()),
+            (table::RECOVERY, self.recoveries.len()),
+            (table::EXCHANGE, self.exchanges.len()),
+            (table::ORDER, self.awaited.len()),
+            (table::ADMISSION, self.admissions.len()),
+            (table::FORGOTTEN_KEY, self.forgotten_keys.len()),
+            (table::DESTINATION, self.destinations.len()),
+        ];
+        sizes.extend((table::DEFERRED_UNIT..).zip(self.netting_counts()));
+        sizes
+    }
+
     /// Returns the number of bytes that [`Self::write_rows`] writes.
     pub fn rows_bytes(&self) -> usize {
-        let counts = [
-            0,
-            1,
-            self.principals.len(),
-            self.keys.len(),
-            self.names.len(),
-            self.units.len(),
-            self.accounts.len(),
-            self.holds.len(),
-            self.live_ids.len(),
-            self.references.len(),
-            self.channels.len(),
-            self.cards.len(),
-            self.price_lines.len(),
-            self.quotes.len(),
-            self.terms.len(),
-            self.corrections.len(),
-            self.disputes.len(),
-            self.mandates.len(),
-            self.grants.len(),
-            self.shares.len(),
-            self.limits.len(),
-            self.line_count(),
-            self.marks.len(),
-            self.zones.len(),
-            self.lists.len(),
-            self.relations.len(),
-        ];
-        let counts = counts.into_iter().chain(self.netting_counts());
-        let counts = counts.chain([
-            self.claims.len(),
-            self.recoveries.len(),
-            self.exchanges.len(),
-            self.rules_count(),
-            self.awaited.len(),
-            self.admissions.len(),
+        let mut sizes = self.table_sizes();
+        sizes.extend([
+            (table::LEDGER, 1),
+            (table::LINE, self.line_count()),
+            (table::RULES, self.rules_count()),
+            (table::QUOTE_KEY, self.quote_key_count()),
+            (table::REFERENCE_WINDOW, self.reference_window.iter().len()),
+            (table::CHANGE_OVER, self.third_version.iter().len()),
+            (table::MANDATED_HOLD, self.mandated_count()),
         ]);
-        let counts = counts
-            .chain(self.quote_and_pruned_key_counts())
-            .chain([usize::from(self.reference_window.is_some())])
-            .chain([usize::from(self.third_version.is_some())])
-            .chain(self.node_counts())
-            .chain([self.mandated_count(), self.destinations.len()]);
+        sizes.extend((table::NODE..).zip(self.node_counts()));
         let listed: usize = self.lists.rows().map(|list| 16 * list.ids.len()).sum();
-        let sizes = ROW_BYTES.iter().zip(counts);
-        let heads = sizes.map(|(row, count)| (row + ROW_PREFIX_BYTES) * count);
+        let row_bytes = |table: u16| ROW_BYTES[usize::from(table)] + ROW_PREFIX_BYTES;
+        let heads = sizes.iter().map(|&(table, count)| row_bytes(table) * count);
         listed + heads.sum::<usize>()
     }
 

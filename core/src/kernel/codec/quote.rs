@@ -69,9 +69,8 @@ impl State {
         self.quotes.rows().filter(|row| row.key != NO_KEY)
     }
 
-    /// Returns the row counts of the `QUOTE_KEY` and `FORGOTTEN_KEY` tables.
-    pub fn quote_and_pruned_key_counts(&self) -> [usize; 2] {
-        [self.signed_quotes().count(), self.forgotten_keys.len()]
+    pub fn quote_key_count(&self) -> usize {
+        self.signed_quotes().count()
     }
 
     /// Writes the rows of the `QUOTE_KEY` and `FORGOTTEN_KEY` tables.

@@ -131,6 +131,12 @@ impl Kernel {
         out
     }
 
+    /// Returns the size of the serialized snapshot.
+    pub fn checkpoint_bytes(&self) -> usize {
+        let roots_bytes = HASH_BYTES * self.frontier.roots().len();
+        FIXED_BYTES + roots_bytes + size_of::<u64>() + self.state.rows_bytes() + HASH_BYTES
+    }
+
     /// Streams the serialized snapshot to `sink`.
     pub fn write_checkpoint(&self, applied_index: u64, sink: &mut impl FnMut(&[u8])) {
         let mut hash = Sha256::new();

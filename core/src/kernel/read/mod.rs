@@ -8,6 +8,7 @@ pub mod packed_results;
 #[cfg(feature = "python")]
 pub mod python;
 pub mod query;
+pub mod quotas;
 pub mod rate_cards;
 pub mod rows;
 #[cfg(any(test, feature = "python"))]

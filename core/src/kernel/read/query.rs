@@ -72,6 +72,11 @@ impl Kernel {
         }
     }
 
+    /// Returns the number and row count of each table that can grow.
+    pub fn table_sizes(&self) -> Vec<(u16, usize)> {
+        self.state.table_sizes()
+    }
+
     /// Returns the principal ID of each operator, concatenated.
     pub fn operators(&self) -> Vec<u8> {
         let principals = &self.state.principals;

@@ -165,16 +165,35 @@ impl Kernel {
                 let own = rest.take_while(move |(key, _)| key[0] == registrar);
                 Box::new(own.map(|(key, _)| key.concat()))
             }
+            (table::HOLD, table::ACCOUNT) => {
+                let account = state.accounts.find(list.id).unwrap_or(Slot::MAX);
+                self.keys_of_party(table::HOLD, account, after)
+            }
             (table, table::PRINCIPAL) if LISTED.contains(&table) => {
-                let own = |id| ((table, party), id);
-                let start = Bound::Excluded(own(id16_at(after, 0)));
-                let ids = state
-                    .parties
-                    .range((start, Bound::Included(own([0xFF; 16]))));
-                Box::new(ids.map(|(_, id)| id.to_vec()))
+                self.keys_of_party(table, party, after)
             }
             _ => return None,
         })
+    }
+
+    fn keys_of_party(&self, table: u16, party: Slot, after: &[u8]) -> Keys<'_> {
+        let own = |id| ((table, party), id);
+        let start = Bound::Excluded(own(id16_at(after, 0)));
+        let ids = self
+            .state
+            .parties
+            .range((start, Bound::Included(own([0xFF; 16]))));
+        Box::new(ids.map(|(_, id)| id.to_vec()))
+    }
+
+    /// Returns whether a list is of `principal` itself or of one of its accounts.
+    fn owns(&self, principal: Id16, list: &List) -> bool {
+        if list.of == table::ACCOUNT {
+            let account = self.state.accounts.find_row(list.id);
+            account.is_some_and(|row| self.state.principals.get(row.owner).id == principal)
+        } else {
+            list.id == principal
+        }
     }
 
     /// Returns the row for each key. Missing or unreadable rows are all zeros.
@@ -202,8 +221,8 @@ impl Kernel {
     ///
     /// Scans up to `limit` rows after the key `after` (empty for the first page). Unreadable rows
     /// are omitted but count towards `limit`. A principal's list is visible only to that principal,
-    /// and a unit's list only to its issuer. Other readers page through their own accounts in the
-    /// unit, because `next` would otherwise leak other account IDs.
+    /// an account's list to its owner, and a unit's list to its issuer. Other readers page through
+    /// their own accounts in the unit, because `next` would otherwise leak other account IDs.
     pub fn page(&self, list: &List, after: &[u8], limit: usize, sight: Sight) -> Option<Page> {
         let key_bytes = *KEY_BYTES.get(usize::from(list.table))?;
         let zero = vec![0; key_bytes];
@@ -220,14 +239,18 @@ impl Kernel {
             ..*list
         });
         let keys = self.list(&source, after, limit)?;
-        let is_own = list.of == table::PRINCIPAL;
+        let is_own = matches!(list.of, table::PRINCIPAL | table::ACCOUNT);
         let unit = self.state.units.find(list.id);
         let is_of_unit = |key: &[u8]| {
             let account = self.state.accounts.find_row(id16_at(key, 0));
             account.map(|account| account.unit) == unit
         };
         let mut page = Page::default();
-        if is_own && sight.principal.is_some_and(|reader| reader != list.id) {
+        if is_own
+            && sight
+                .principal
+                .is_some_and(|reader| !self.owns(reader, list))
+        {
             return Some(page);
         }
         let sight = if is_own { Sight::ALL } else { sight };

@@ -14,6 +14,8 @@ pub struct Principal {
     pub account_count: u32,
     /// Number of open holds and channels as payer.
     pub pin_count: u32,
+    /// Number of open holds as payee. No rule depends on it.
+    pub incoming_hold_count: u32,
     pub name_count: u32,
     pub reference_count: u32,
     pub live_id_count: u32,

@@ -16,6 +16,7 @@
 
 use std::hash::BuildHasher;
 use std::iter::repeat_n;
+use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
@@ -105,6 +106,15 @@ impl<R: Row> Default for Table<R> {
 }
 
 impl<R: Row> Table<R> {
+    /// Returns an empty table whose index takes about `row_count` rows without resizing.
+    pub fn with_capacity(row_count: usize) -> Self {
+        let shard = |_| HashTable::with_capacity(row_count / SHARD_COUNT);
+        Self {
+            shards: (0..SHARD_COUNT).map(shard).collect(),
+            ..Self::default()
+        }
+    }
+
     pub fn len(&self) -> usize {
         self.slots - self.free.len()
     }
@@ -173,9 +183,27 @@ impl<R: Row> Table<R> {
         }
     }
 
-    /// Iterates over the used slots in arbitrary order.
+    /// Iterates over the used slots in storage order, which keeps a scan of a large table in cache.
     pub fn slots(&self) -> impl Iterator<Item = Slot> + '_ {
-        self.shards.iter().flatten().copied()
+        self.slots_in(0..self.slots)
+    }
+
+    /// Returns the number of slots, including free ones.
+    pub fn slot_count(&self) -> usize {
+        self.slots
+    }
+
+    /// Iterates over the used slots within `range`.
+    pub fn slots_in(&self, range: Range<usize>) -> impl Iterator<Item = Slot> {
+        let range = range.start..range.end.min(self.slots);
+        let mut is_used = vec![true; range.len()];
+        let free = self.free.iter().map(|&slot| slot as usize);
+        for slot in free.filter(|slot| range.contains(slot)) {
+            is_used[slot - range.start] = false;
+        }
+        range
+            .zip(is_used)
+            .filter_map(|(slot, is_used)| is_used.then_some(slot as Slot))
     }
 
     /// Iterates over the rows in arbitrary order.

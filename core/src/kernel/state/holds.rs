@@ -2,16 +2,35 @@
 
 use super::tables::State;
 use super::undo_journal::Undo;
-use crate::format::{ChannelStatus, HoldStatus};
+use crate::format::{table, ChannelStatus, HoldStatus};
 use crate::kernel::rows::{broken, Channel, Hold, Slot};
 
 impl State {
     /// Inserts an open hold. The caller updates the balances.
     pub fn insert_hold(&mut self, hold: Hold) {
         let slot = self.holds.insert(hold);
-        self.expiries.insert(hold.expires_at_ns, hold.id, slot);
-        self.payer_principal(hold.payer).pin_count += 1;
+        self.enter_open_hold(slot);
         self.journal.note(|| Undo::HoldInserted(slot));
+    }
+
+    /// Adds a hold to the indexes and counters of open holds.
+    pub fn enter_open_hold(&mut self, slot: Slot) {
+        let hold = *self.holds.get(slot);
+        self.expiries.insert(hold.expires_at_ns, hold.id, slot);
+        self.enter_parties(table::HOLD, hold.id, [hold.payer, hold.payee]);
+        self.payer_principal(hold.payer).pin_count += 1;
+        let payee = self.accounts.get(hold.payee).owner;
+        self.principals.get_mut(payee).incoming_hold_count += 1;
+    }
+
+    /// Removes a hold from the indexes and counters of open holds.
+    pub fn leave_open_hold(&mut self, slot: Slot) {
+        let hold = *self.holds.get(slot);
+        self.expiries.remove(hold.expires_at_ns, hold.id);
+        self.leave_parties(table::HOLD, hold.id, [hold.payer, hold.payee]);
+        self.payer_principal(hold.payer).pin_count -= 1;
+        let payee = self.accounts.get(hold.payee).owner;
+        self.principals.get_mut(payee).incoming_hold_count -= 1;
     }
 
     /// Removes a hold with its pricing terms, grant shares and destination. Does not remove it from
@@ -72,9 +91,8 @@ impl State {
         hold.status = status;
         hold.ended_at_ns = t;
         let hold = *hold;
-        self.expiries.remove(hold.expires_at_ns, hold.id);
+        self.leave_open_hold(slot);
         self.ended.push_back(slot);
-        self.payer_principal(hold.payer).pin_count -= 1;
         let rules = self.rules_at(hold.expires_at_ns);
         if hold.allows_late_capture(self.terms_of(&hold), &rules) {
             self.begin_grace(slot);

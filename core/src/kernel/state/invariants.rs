@@ -26,8 +26,7 @@ impl Total {
 
 /// Returns a vector of default values, indexed by the table's slots.
 fn by_slot<R: Row, T: Clone + Default>(table: &Table<R>) -> Vec<T> {
-    let slots = table.slots().max().map_or(0, |slot| slot as usize + 1);
-    vec![T::default(); slots]
+    vec![T::default(); table.slot_count()]
 }
 
 impl State {
@@ -211,6 +210,7 @@ impl State {
             if hold.status == HoldStatus::Open {
                 let owner = self.accounts.get(hold.payer).owner;
                 counted[owner as usize].pin_count += 1;
+                counted[self.accounts.get(hold.payee).owner as usize].incoming_hold_count += 1;
             }
         }
         for channel in self.channels.rows() {
@@ -388,6 +388,7 @@ fn same_counts(a: &Principal, b: &Principal) -> bool {
         let counters = [
             p.account_count,
             p.pin_count,
+            p.incoming_hold_count,
             p.name_count,
             p.reference_count,
             p.live_id_count,

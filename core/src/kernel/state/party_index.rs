@@ -1,7 +1,7 @@
-//! Query-only indexes: rows by principal, and accounts by owner and unit.
+//! Query-only indexes: rows by principal, open holds by account, and accounts by owner and unit.
 
 use super::tables::State;
-use crate::format::{table, Id16};
+use crate::format::{table, HoldStatus, Id16};
 use crate::kernel::rows::Slot;
 
 impl State {
@@ -21,6 +21,13 @@ impl State {
     /// Checks the party and account indexes by rebuilding them.
     pub fn verify_lists(&self, problems: &mut Vec<String>) {
         let mut twin = Self::default();
+        for row in self
+            .holds
+            .rows()
+            .filter(|row| row.status == HoldStatus::Open)
+        {
+            twin.enter_parties(table::HOLD, row.id, [row.payer, row.payee]);
+        }
         for row in self.mandates.rows() {
             twin.enter_parties(table::MANDATE, row.id, self.mandate_parties_of(row));
         }

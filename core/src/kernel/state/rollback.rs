@@ -34,9 +34,7 @@ impl State {
             }
             Undo::AccountChanged(slot, old) => *self.accounts.get_mut(slot) = old,
             Undo::HoldInserted(slot) => {
-                let hold = *self.holds.get(slot);
-                self.expiries.remove(hold.expires_at_ns, hold.id);
-                self.payer_principal(hold.payer).pin_count -= 1;
+                self.leave_open_hold(slot);
                 self.remove_hold(slot);
             }
             Undo::HoldChanged(slot, old) => self.undo_hold_change(slot, old),
@@ -166,16 +164,12 @@ impl State {
     }
 
     fn undo_hold_change(&mut self, slot: Slot, old: Hold) {
-        let now = *self.holds.get(slot);
-        *self.holds.get_mut(slot) = old;
-        if now.status == HoldStatus::Open {
-            self.expiries.remove(now.expires_at_ns, now.id);
-        } else {
-            if self.ended.pop_back() != Some(slot) {
-                broken("hold to roll back is not the one that ended last");
-            }
-            self.payer_principal(old.payer).pin_count += 1;
+        if self.holds.get(slot).status == HoldStatus::Open {
+            self.leave_open_hold(slot);
+        } else if self.ended.pop_back() != Some(slot) {
+            broken("hold to roll back is not the one that ended last");
         }
-        self.expiries.insert(old.expires_at_ns, old.id, slot);
+        *self.holds.get_mut(slot) = old;
+        self.enter_open_hold(slot);
     }
 }

@@ -110,7 +110,8 @@ pub struct State {
     pub grant_expiries: Schedule,
     /// Ended grants with no funds left on hold, ordered by when they reached that state.
     pub settled: Schedule,
-    /// Query-only index of mandate, claim, grant, list and quote IDs by (table, principal).
+    /// Query-only index of mandate, claim, grant, list and quote IDs by (table, principal), and
+    /// of open holds by (table, account).
     pub parties: BTreeSet<((u16, Slot), Id16)>,
     /// Query-only index of account IDs by owner.
     pub accounts_of_owners: Roll,

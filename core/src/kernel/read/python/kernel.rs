@@ -12,6 +12,7 @@ use crate::admission::PyAdmission;
 use crate::format::rows::KEY_BYTES;
 use crate::format::{Genesis, Group, Id16};
 use crate::kernel::read::query::KernelStatus;
+use crate::kernel::read::quotas::PerQuota;
 use crate::kernel::read::rate_cards::CardList;
 use crate::kernel::read::rows::{List, Sight};
 use crate::kernel::read::shared_kernel::{Broken, Cell};
@@ -187,6 +188,39 @@ impl PyKernel {
 
     fn status(&self, py: Python<'_>) -> PyResult<KernelStatus> {
         Ok(py.detach(|| self.cell.read(Kernel::status))?)
+    }
+
+    fn table_sizes(&self, py: Python<'_>) -> PyResult<Vec<(u16, usize)>> {
+        Ok(py.detach(|| self.cell.read(Kernel::table_sizes))?)
+    }
+
+    fn quota_limits(&self, py: Python<'_>) -> PyResult<PerQuota<u32>> {
+        Ok(py.detach(|| self.cell.read(Kernel::quota_limits))?)
+    }
+
+    fn quota_usage(&self, py: Python<'_>, principal: &[u8]) -> PyResult<(PerQuota<u32>, u32)> {
+        let principal = array(principal, "a principal ID")?;
+        Ok(py.detach(|| self.cell.read(|kernel| kernel.quota_usage(principal)))?)
+    }
+
+    fn highest_quota_usage(&self, py: Python<'_>) -> PyResult<PerQuota<(u32, Id16)>> {
+        py.detach(|| {
+            let (mut highest, mut step) = (PerQuota::default(), 0);
+            // Release the lock between steps, so that the writer waits for at most one.
+            while self
+                .cell
+                .read(|kernel| kernel.search_quotas(step, &mut highest))?
+            {
+                step += 1;
+            }
+            Ok(highest)
+        })
+    }
+
+    fn would_free_quota(&self, py: Python<'_>, node_key: &[u8], now_ns: u64) -> PyResult<bool> {
+        let node_key = array(node_key, "a public key")?;
+        let read = |kernel: &Kernel| kernel.would_free_quota(node_key, now_ns);
+        Ok(py.detach(|| self.cell.read(read))?)
     }
 
     #[getter]

@@ -1,6 +1,6 @@
 //! The Python classes `Snapshot` and `Checkpoint`.
 
-use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 
 use parking_lot::Mutex;
 use pyo3::exceptions::PyValueError;
@@ -9,9 +9,6 @@ use pyo3::types::PyBytes;
 
 use crate::kernel::read::query::KernelStatus;
 use crate::kernel::rules::kernel::Kernel;
-
-/// Size of each chunk of a serialized snapshot. Copying a chunk holds the GIL for under 1 ms.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// A frozen copy of the kernel's state. It can be hashed or serialized only once.
 ///
@@ -29,18 +26,11 @@ impl PySnapshot {
             status,
         }
     }
+}
 
-    fn used<T: Send>(
-        &self,
-        py: Python<'_>,
-        use_up: impl FnOnce(&Kernel) -> T + Send,
-    ) -> PyResult<T> {
-        py.detach(|| {
-            let kernel = self.kernel.lock().take()?;
-            Some(use_up(&kernel))
-        })
-        .ok_or_else(|| PyValueError::new_err("the snapshot was already consumed"))
-    }
+fn take(kernel: &Mutex<Option<Kernel>>) -> PyResult<Kernel> {
+    let kernel = kernel.lock().take();
+    kernel.ok_or_else(|| PyValueError::new_err("the snapshot was already consumed"))
 }
 
 #[pymethods]
@@ -51,49 +41,28 @@ impl PySnapshot {
     }
 
     fn state_digest<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        let digest = self.used(py, Kernel::state_digest)?;
+        let kernel = take(&self.kernel)?;
+        let digest = py.detach(move || kernel.state_digest());
         Ok(PyBytes::new(py, &digest))
     }
 
     #[pyo3(signature = (applied_index = 0))]
     fn checkpoint(&self, py: Python<'_>, applied_index: u64) -> PyResult<PyCheckpoint> {
-        let pieces = self.used(py, |kernel| {
-            let mut pieces = Pieces::default();
-            kernel.write_checkpoint(applied_index, &mut |bytes| pieces.push(bytes));
-            pieces
-        })?;
+        let kernel = take(&self.kernel)?;
         Ok(PyCheckpoint {
-            size: pieces.size,
-            pieces: Mutex::new(pieces.pieces),
+            applied_index,
+            size: py.detach(|| kernel.checkpoint_bytes()),
+            kernel: Mutex::new(Some(kernel)),
         })
     }
 }
 
-/// A byte buffer stored as a queue of chunks.
-#[derive(Default)]
-struct Pieces {
-    pieces: VecDeque<Vec<u8>>,
-    size: usize,
-}
-
-impl Pieces {
-    fn push(&mut self, bytes: &[u8]) {
-        self.size += bytes.len();
-        match self.pieces.back_mut() {
-            Some(last) if last.len() + bytes.len() <= PIECE_BYTES => last.extend_from_slice(bytes),
-            _ => {
-                let mut piece = Vec::with_capacity(PIECE_BYTES.max(bytes.len()));
-                piece.extend_from_slice(bytes);
-                self.pieces.push_back(piece);
-            }
-        }
-    }
-}
-
+/// A snapshot that is serialized while it is written, so that it is never in memory as a whole.
 #[pyclass(name = "Checkpoint", module = "tallystick_core", frozen)]
 pub struct PyCheckpoint {
+    applied_index: u64,
     size: usize,
-    pieces: Mutex<VecDeque<Vec<u8>>>,
+    kernel: Mutex<Option<Kernel>>,
 }
 
 #[pymethods]
@@ -102,13 +71,29 @@ impl PyCheckpoint {
         self.size
     }
 
-    fn __iter__(itself: PyRef<'_, Self>) -> PyRef<'_, Self> {
-        itself
-    }
-
-    fn __next__<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyBytes>> {
-        let piece = self.pieces.lock().pop_front()?;
-        Some(PyBytes::new(py, &piece))
+    fn write_to(
+        &self,
+        py: Python<'_>,
+        write: Py<PyAny>,
+        chunk_bytes: NonZeroUsize,
+    ) -> PyResult<()> {
+        let (kernel, chunk_bytes) = (take(&self.kernel)?, chunk_bytes.get());
+        let send = |chunk: &[u8]| {
+            Python::attach(|py| write.call1(py, (PyBytes::new(py, chunk),)).map(drop))
+        };
+        py.detach(move || {
+            let (mut buffer, mut outcome) = (Vec::new(), Ok(()));
+            kernel.write_checkpoint(self.applied_index, &mut |bytes| {
+                buffer.extend_from_slice(bytes);
+                while buffer.len() > chunk_bytes {
+                    if outcome.is_ok() {
+                        outcome = send(&buffer[..chunk_bytes]);
+                    }
+                    buffer.drain(..chunk_bytes);
+                }
+            });
+            outcome.and_then(|()| send(&buffer))
+        })
     }
 }
 

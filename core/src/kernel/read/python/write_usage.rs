@@ -80,6 +80,16 @@ impl WriteUsage {
         Ok(self.used(&array(principal, "a principal ID")?, now_ns))
     }
 
+    fn highest(&self, now_ns: u64) -> (u128, Id16) {
+        let drained_bytes = self.drained_bytes(now_ns);
+        let buckets = self.buckets.lock();
+        let filled = buckets
+            .iter()
+            .filter(|(_, &empty_at)| empty_at > drained_bytes);
+        let usage = filled.map(|(&id, empty_at)| (empty_at - drained_bytes, id));
+        usage.max().unwrap_or_default()
+    }
+
     fn payers_over_quota<'py>(
         &self,
         py: Python<'py>,
