@@ -1,24 +1,37 @@
-"""Finds an account's open holds by scanning its history.
+"""Finds an account's open holds.
 
-Nodes return holds only by ID, and each RESERVE record in the history carries its hold's ID. The
-scan starts at the newest RESERVE. It stops when no older hold can still be open, or when the holds
-found add up to the account's pending amounts.
+Nodes list them from an index, in pages that are sorted by ID. Nodes of earlier releases return
+holds only by ID, so `find` scans the account's history, in which each RESERVE record carries its
+hold's ID. The scan starts at the newest RESERVE. It stops when no older hold can still be open, or
+when the holds found add up to the account's pending amounts.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
+from tallystick import limits
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
-from tallystick_ledger.ids import HoldId
+from tallystick_ledger.ids import AccountId, HoldId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
-from tallystick_ledger.state_rows import AccountRow, HoldRow
+from tallystick_ledger.state_rows import AccountRow, HoldRow, Table
+from tallystick_proto.v1.ledger_pb2 import GetRowsRequest
 
 # The number of holds per lookup.
 BATCH: Final = 500
 RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
 
 ReadHolds = Callable[[list[HoldId]], Awaitable[list[HoldRow | None]]]
+
+
+def list_request(account: AccountId) -> GetRowsRequest:
+    return GetRowsRequest(
+        table=Table.HOLD, of=Table.ACCOUNT, id=account, limit=limits.MAX_PAGE_RECORDS
+    )
+
+
+def oldest_first(holds: list[HoldRow]) -> list[HoldRow]:
+    return sorted(holds, key=lambda row: (row.created_at_ns, row.hold))
 
 
 async def find(
@@ -46,7 +59,7 @@ async def find(
             break
     if waiting:
         found += _open(await read(waiting))
-    return sorted(found, key=lambda row: (row.created_at_ns, row.hold))
+    return oldest_first(found)
 
 
 def _open(rows: list[HoldRow | None]) -> list[HoldRow]:

@@ -20,7 +20,7 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -31,7 +31,13 @@ from tallystick.base.rate_card_reader import CardReader
 from tallystick.base.repeated_requests import check_replay
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
-from tallystick.errors import InsufficientFunds, InvalidArgument, LookupFailed, ReferenceUsed
+from tallystick.errors import (
+    InsufficientFunds,
+    InvalidArgument,
+    LookupFailed,
+    ProtocolError,
+    ReferenceUsed,
+)
 from tallystick.holding.pricing import Priced, mandated, tariff_of
 from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing, WorstCase
@@ -44,6 +50,7 @@ from tallystick.resources._replayed_holds import HoldRequest
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History
+from tallystick.resources.rows import read_pages
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import (
@@ -522,7 +529,7 @@ class Holds(Resource):
         """Lists the open holds in which an account is payer or payee, oldest first.
 
         Requires a key of the account's owner. An expired hold stays listed until log time passes
-        its expiry.
+        its expiry. Every hold that is open throughout the call is listed.
 
         Args:
             account: The payer's or the payee's account.
@@ -537,6 +544,11 @@ class Holds(Resource):
         row = await Accounts(self._connection).get(account, signer=signer, deadline_s=deadline_s)
         if row is None:
             raise LookupFailed(f"Account {account.hex()} not found, or not visible to this key.")
+        request = open_holds.list_request(account)
+        asking = self._connection.read_context(signer, deadline_s)
+        with suppress(ProtocolError):  # a node of an earlier release has no index of open holds
+            pages = read_pages(self._connection.reader, HoldRow, request, asking)
+            return open_holds.oldest_first([hold async for page in pages for hold in page])
         since_ns = 0
         if self._connection.genesis is not None:
             longest_ns = self._connection.genesis.hold_max_lifetime_ns + _CLOCK_MARGIN_NS

@@ -16,6 +16,7 @@ from tallystick import limits
 from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.pagination import Paged
+from tallystick.reading.read_requests import Reader
 from tallystick.resources.base import Resource
 from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import GET_ROWS
@@ -68,17 +69,8 @@ class Rows(Resource):
             limit=limits.MAX_PAGE_RECORDS,
             options=ledger_pb2.ReadOptions(stale=stale),
         )
-        return Paged(self._pages(kind, request, self._connection.read_context(signer, deadline_s)))
-
-    async def _pages(
-        self, kind: type[_Row], request: ledger_pb2.GetRowsRequest, asking: tuple[SigningKey, float]
-    ) -> AsyncGenerator[list[_Row], None]:
-        while True:
-            answer = await self._connection.reader.ask(GET_ROWS, request, *asking)
-            yield [row for row in decode_rows(kind, answer) if row is not None]
-            request.after = answer.next
-            if not answer.next:
-                return
+        asking = self._connection.read_context(signer, deadline_s)
+        return Paged(read_pages(self._connection.reader, kind, request, asking))
 
     async def get(
         self,
@@ -114,6 +106,21 @@ class Rows(Resource):
             answer = await self._connection.ask(GET_ROWS, request, signer, deadline_s)
             found += decode_rows(kind, answer)
         return found
+
+
+async def read_pages(
+    reader: Reader,
+    kind: type[_Row],
+    request: ledger_pb2.GetRowsRequest,
+    asking: tuple[SigningKey, float],
+) -> AsyncGenerator[list[_Row], None]:
+    """Yields the pages of a list. `asking` is the signing key and the timeout for each page."""
+    while True:
+        answer = await reader.ask(GET_ROWS, request, *asking)
+        yield [row for row in decode_rows(kind, answer) if row is not None]
+        request.after = answer.next
+        if not answer.next:
+            return
 
 
 def pages_of_keys(kind: type[Row], keys: Sequence[bytes | int]) -> list[bytes]:
