@@ -158,6 +158,7 @@ from tallystick.reading.history import Outcome as Outcome
 from tallystick.reading.history import RecordPage as RecordPage
 from tallystick.reading.netting_state import NettingState as NettingState
 from tallystick.reading.node_health import HealthDetails as HealthDetails
+from tallystick.reading.node_health import NodeCapacity as NodeCapacity
 from tallystick.reading.node_health import NodeHealth as NodeHealth
 from tallystick.reading.node_status import NodeStatus as NodeStatus
 from tallystick.reading.posting import Posting as Posting
@@ -166,6 +167,8 @@ from tallystick.reading.price_comparison import ListedCard as ListedCard
 from tallystick.reading.price_comparison import Listing as Listing
 from tallystick.reading.price_comparison import Offer as Offer
 from tallystick.reading.price_comparison import RegisteredName as RegisteredName
+from tallystick.reading.quotas import Quota as Quota
+from tallystick.reading.quotas import Quotas as Quotas
 from tallystick.reading.reused_references import ReferenceUse as ReferenceUse
 from tallystick.reading.reused_references import RepeatedReference as RepeatedReference
 from tallystick.resources.channels import Channel as Channel

@@ -50,6 +50,7 @@ class BlockingPrincipals(Blocking[Principals]):
     """`client.principals` of a `Client`."""
 
     register = waits(Principals.register)
+    quotas = waits(Principals.quotas)
     take_over = waits(Principals.take_over)
     onboard = waits(Principals.onboard)
 

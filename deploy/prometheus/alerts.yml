@@ -34,6 +34,39 @@ groups:
         annotations:
           summary: A node rejects writes because its disk is full.
           runbook: docs/operations/monitoring.md#disk-nearly-full
+      - alert: TallystickDiskFilling
+        expr: avg_over_time(tallystick_disk_filling[5m]) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A node's disk will be full within three days.
+          runbook: docs/operations/monitoring.md#disk-nearly-full
+      - alert: TallystickMemoryNearlyFull
+        expr: tallystick_memory_bytes + tallystick_state_bytes >= 0.8 * (tallystick_memory_limit_bytes > 0)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A node will soon lack the memory to restart.
+          runbook: docs/operations/monitoring.md#memory-nearly-full
+      - alert: TallystickQuotaNearlyFull
+        expr: |
+          max by (job, quota) (
+            tallystick_quota_used_ratio >= 0.8 or tallystick_quota_used_ratio{quota="open_holds"} >= 0.4
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: A principal has nearly used up a quota.
+          runbook: docs/operations/monitoring.md#quota-nearly-full
+      - alert: TallystickQuotaFilling
+        expr: |
+          max by (job, quota) (
+            predict_linear(tallystick_quota_used_ratio{quota=~"idempotency_keys|daily_log_bytes"}[1h], 3 * 86400)
+          ) > 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: A principal will reach a quota within three days.
+          runbook: docs/operations/monitoring.md#quota-nearly-full
       - alert: TallystickAlarm
         expr: increase(tallystick_alarms_total[10m]) > 0
         labels: {severity: warning}

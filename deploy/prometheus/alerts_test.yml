@@ -70,6 +70,70 @@ tests:
             exp_annotations:
               summary: A node rejects writes because its disk is full.
               runbook: docs/operations/monitoring.md#disk-nearly-full
+  - name: TallystickDiskFilling
+    interval: 30s
+    input_series:
+      - series: 'tallystick_disk_filling{job="tallystick-node", instance="a"}'
+        values: 0x10 1x20
+      - series: 'tallystick_disk_filling{job="tallystick-node", instance="b"}'
+        values: 0x20 1 1 0x8
+    alert_rule_test:
+      - {alertname: TallystickDiskFilling, eval_time: 6m}
+      - alertname: TallystickDiskFilling
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a}
+            exp_annotations:
+              summary: A node's disk will be full within three days.
+              runbook: docs/operations/monitoring.md#disk-nearly-full
+  - name: TallystickMemoryNearlyFull
+    interval: 30s
+    input_series:
+      - series: 'tallystick_memory_bytes{job="tallystick-node", instance="a"}'
+        values: 40x10 50x10
+      - series: 'tallystick_state_bytes{job="tallystick-node", instance="a"}'
+        values: 35x20
+      - series: 'tallystick_memory_limit_bytes{job="tallystick-node", instance="a"}'
+        values: 100x20
+    alert_rule_test:
+      - {alertname: TallystickMemoryNearlyFull, eval_time: 5m}
+      - alertname: TallystickMemoryNearlyFull
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a}
+            exp_annotations:
+              summary: A node will soon lack the memory to restart.
+              runbook: docs/operations/monitoring.md#memory-nearly-full
+  - name: TallystickQuotaNearlyFull
+    interval: 30s
+    input_series:
+      - series: 'tallystick_quota_used_ratio{job="tallystick-node", instance="a", quota="recent_envelopes"}'
+        values: 0.7 0.79 0.81
+    alert_rule_test:
+      - {alertname: TallystickQuotaNearlyFull, eval_time: 30s}
+      - alertname: TallystickQuotaNearlyFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-node, quota: recent_envelopes}
+            exp_annotations:
+              summary: A principal has nearly used up a quota.
+              runbook: docs/operations/monitoring.md#quota-nearly-full
+  - name: TallystickQuotaFilling
+    interval: 1m
+    input_series:
+      - series: 'tallystick_quota_used_ratio{job="tallystick-node", instance="a", quota="idempotency_keys"}'
+        values: 0+0.0005x90
+      - series: 'tallystick_quota_used_ratio{job="tallystick-node", instance="a", quota="daily_log_bytes"}'
+        values: 0.5x90
+    alert_rule_test:
+      - {alertname: TallystickQuotaFilling, eval_time: 30m}
+      - alertname: TallystickQuotaFilling
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, quota: idempotency_keys}
+            exp_annotations:
+              summary: A principal will reach a quota within three days.
+              runbook: docs/operations/monitoring.md#quota-nearly-full
   - name: TallystickAlarm
     interval: 30s
     input_series:

@@ -33,6 +33,7 @@ from tallystick_node.archive.old_log import attach
 from tallystick_node.archive_jobs import ArchiveJob
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
+from tallystick_node.clients.capacity import Capacity
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.clients.changes_service import ChangesService
 from tallystick_node.clients.direct_connections import DirectConnections
@@ -391,6 +392,7 @@ class Node:
         )
         common = (self.reads, self.authenticator, self.kernel)
         restorations = encode_all(self.identity.restorations).encode()
+        capacity = Capacity(self.kernel, self.budget, self.disk, self.metrics)
         services = (
             LedgerService(
                 *common,
@@ -432,7 +434,7 @@ class Node:
                 lost_nodes=self.lost_nodes,
             ),
             LogService(*common, store=self.store, lookups=self.lookups, sign=self._sign_epoch),
-            MonitoringService(*common, health=self.health),
+            MonitoringService(*common, health=self.health, capacity=capacity),
         )
         self.server.add_generic_rpc_handlers(tuple(each.handler() for each in services))
         health_pb2_grpc.add_HealthServicer_to_server(self.health, cast("Any", self.server))

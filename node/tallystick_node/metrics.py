@@ -8,7 +8,7 @@ import errno
 import math
 import socket
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from itertools import accumulate
 from socketserver import ThreadingMixIn
 from threading import Thread
@@ -54,6 +54,14 @@ GAUGES: Final = {
     "disk_free_bytes": "Free bytes on the disk that holds the store",
     "disk_low": "1 while the disk is nearly full",
     "disk_full": "1 while the node rejects new writes because its disk is full",
+    "disk_seconds_left": (
+        "Seconds until the node rejects writes, if free space keeps falling as it has. +Inf if it "
+        "is not falling"
+    ),
+    "disk_filling": "1 while a lasting trend will fill the disk within three days",
+    "memory_bytes": "Resident memory of the node",
+    "memory_limit_bytes": "Resident memory, plus what the machine and the cgroup still have free",
+    "state_bytes": "Approximate size of a snapshot. A start needs this much additional memory",
     "certificate_seconds_left": "Seconds until the node's TLS certificate expires",
     "ca_seconds_left": "Seconds until the CA that signed the node's certificate expires",
     "last_backup_timestamp_seconds": (
@@ -118,17 +126,18 @@ class _SyncCountCollector(Collector):
         return [CounterMetricFamily(name, text, self._syncs.count)]
 
 
-class PeerGauge(Collector):
-    """A gauge for each peer. Replace `values` as a whole, because another thread scrapes it."""
+class LabeledGauge(Collector):
+    """A gauge with one label. The scraping thread calls `read` for the value of each label."""
 
-    def __init__(self, name: str, text: str) -> None:
-        self._name, self._text = name, text
-        self.values: dict[int, int] = {}
+    def __init__(self, registry: CollectorRegistry, name: str, label: str, text: str) -> None:
+        self._name, self._label, self._text = f"tallystick_{name}", label, text
+        self.read: Callable[[], Mapping[str, float]] = dict
+        registry.register(self)
 
     def collect(self) -> list[GaugeMetricFamily]:
-        family = GaugeMetricFamily(self._name, self._text, labels=["peer"])
-        for peer, value in self.values.items():
-            family.add_metric([str(peer)], value)
+        family = GaugeMetricFamily(self._name, self._text, labels=[self._label])
+        for label, value in self.read().items():
+            family.add_metric([label], value)
         return [family]
 
 
@@ -221,12 +230,13 @@ class ReplicaMetrics:
         self.peers_connected = gauge("peers_connected", "Number of other members connected")
         self.voters = gauge("voters", "Number of voting members")
         self.learners = gauge("learners", "Number of non-voting members")
-        self.lag = PeerGauge(
-            "tallystick_follower_lag_entries",
+        self.lag = LabeledGauge(
+            registry,
+            "follower_lag_entries",
+            "peer",
             "Number of log entries that a follower or learner has not acknowledged. Only the "
             "leader reports it",
         )
-        registry.register(self.lag)
         self.elections = Counter(
             "tallystick_elections_won", "Times this node became leader", registry=registry
         )
@@ -251,6 +261,15 @@ class NodeMetrics:
         self.registry = CollectorRegistry()
         self.write_path = WritePathMetrics(self.registry)
         self.replica = ReplicaMetrics(self.registry)
+        self.state_rows = LabeledGauge(
+            self.registry, "state_rows", "table", "Number of rows in a table of the state"
+        )
+        self.quota_ratios = LabeledGauge(
+            self.registry,
+            "quota_used_ratio",
+            "quota",
+            "Highest share of a quota that any principal has used. At 1, its writes are refused",
+        )
         refused = Counter(
             "tallystick_refused_calls",
             "Number of client calls that the node ended with an error, by gRPC status. "

@@ -62,3 +62,18 @@ def process_identity(pid: int) -> str:
     fields = (PROC / f"{pid}/stat").read_text().rpartition(")")[2].split()
     boot = (PROC / "sys/kernel/random/boot_id").read_text().strip()
     return f"{boot}/{fields[_START_TICKS]}"
+
+
+def resident_bytes() -> int:
+    """Returns the resident memory of this process, or 0 on a system without /proc."""
+    return 1024 * read_counters(PROC / "self/status").get("VmRSS", 0)
+
+
+def read_counters(path: Path) -> dict[str, int]:
+    """Parses a kernel file with a name and a number on each line. A missing file has none."""
+    try:
+        lines = [line.split() for line in path.read_text(errors="replace").splitlines()]
+    except OSError:
+        return {}
+    pairs = (words[:2] for words in lines if len(words) > 1)
+    return {name.rstrip(":"): int(value) for name, value in pairs if value.isdecimal()}

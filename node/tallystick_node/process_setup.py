@@ -1,4 +1,4 @@
-"""Process setup: environment variables, CPU quota and file descriptor limits.
+"""Process setup: environment variables, and limits on CPU, memory and file descriptors.
 
 By default, glibc returns a freed megabyte to the OS, and each new one then causes 256 page faults.
 Blocks are allocated and freed hundreds of times per second, so the three malloc settings below add
@@ -17,15 +17,21 @@ import os
 import resource
 import sys
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final
 
 from tallystick_node.errors import StartRefusedError
 from tallystick_node.limits import FEWEST_FILES, MAX_CLIENT_LINKS, MAX_CONNECTIONS, OWN_FILES
-from tallystick_node.portability import usable_processor_count
+from tallystick_node.portability import PROC, read_counters, resident_bytes, usable_processor_count
 
 OWN_GROUPS_FILE: Final = Path("/proc/self/cgroup")
 GROUPS_DIRECTORY: Final = Path("/sys/fs/cgroup")
+# For cgroups v2 and v1: the file with the limit, and the counters of memory that cannot be freed.
+_MEMORY_FILES: Final = {
+    "memory.max": ("anon", "shmem"),
+    "memory.limit_in_bytes": ("total_rss", "total_shmem"),
+}
 LAUNCH_ENV: Final[Mapping[str, str]] = {
     "MALLOC_MMAP_THRESHOLD_": str(32 * 1024 * 1024),  # the maximum that glibc before 2.35 accepts
     "MALLOC_TRIM_THRESHOLD_": str(1024 * 1024 * 1024),
@@ -57,12 +63,32 @@ def reexec_process() -> None:
 
 def processor_count() -> int:
     """Returns the number of usable CPUs, given CPU affinity and cgroup quotas."""
-    quotas = [math.ceil(quota) for group in _control_groups() if (quota := _cpu_quota(group)) > 0]
+    groups = _control_groups("cpu")
+    quotas = [math.ceil(quota) for group in groups if (quota := _cpu_quota(group)) > 0]
     return min([usable_processor_count(), *quotas])
 
 
-def _control_groups() -> Iterator[Path]:
-    """Yields the directories of this process's CPU cgroups and their ancestors.
+def memory_limit_bytes() -> int:
+    """Returns how large this process can grow beside the others, or 0 if that is unknown."""
+    available_kib = read_counters(PROC / "meminfo").get("MemAvailable")
+    if available_kib is None:
+        return 0
+    in_groups = map(_free_memory_bytes, _control_groups("memory"))
+    return resident_bytes() + int(min([1024 * available_kib, *in_groups]))
+
+
+def _free_memory_bytes(group: Path) -> float:
+    """Returns what a cgroup's memory limit leaves. The page cache counts as free."""
+    usage = read_counters(group / "memory.stat")
+    for limit_file, counters in _MEMORY_FILES.items():
+        with suppress(OSError, ValueError):  # no limit: the file is missing or contains `max`
+            limit_bytes = int((group / limit_file).read_text())
+            return max(0, limit_bytes - sum(usage.get(name, 0) for name in counters))
+    return math.inf
+
+
+def _control_groups(controller: str) -> Iterator[Path]:
+    """Yields the directories of this process's cgroups for a controller, and their ancestors.
 
     A container may see its own cgroup as the root, although the listed path is the host's.
     """
@@ -72,8 +98,8 @@ def _control_groups() -> Iterator[Path]:
         lines = ["0::/"]
     for line in lines:
         _, controllers, path = line.split(":", 2)
-        if "cpu" in controllers.split(","):  # cgroup v1 has a separate tree per controller
-            root = GROUPS_DIRECTORY / "cpu"
+        if controller in controllers.split(","):  # cgroup v1 has a separate tree per controller
+            root = GROUPS_DIRECTORY / controller
         elif not controllers:
             root = GROUPS_DIRECTORY
         else:

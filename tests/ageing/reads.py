@@ -185,6 +185,12 @@ class StateReads:
             rows = self._read(name, principal=buyer).rows
             own = [x for x in self._replay.rows(table) if getattr(x, field) in {buyer, account}]
             _check_rows(name, rows, own)
+        rows = self._read("GetRows", table=Table.HOLD, of=Table.ACCOUNT, id=account).rows
+        own = [x for x in state.holds if account in {x.payer_account, x.payee_account}]
+        _check_rows("open holds", rows, [each for each in own if each.is_open])
+        used = self._read("GetQuotas", principal=buyer).idempotency_keys.used
+        keys = self._replay.rows(Table.REFERENCE)
+        assert used == sum(each.principal == buyer for each in keys), "GetQuotas"
         rows = self._read("GetLimits", principal=buyer).rows
         _check_rows("GetLimits", rows, state.limits.members(buyer))
         rows = self._read("GetGrants", principal=buyer).rows

@@ -286,6 +286,31 @@ def test_processor_count_respects_nested_cgroup_quotas(
 
 
 @pytest.mark.parametrize(
+    ("groups", "files", "free_bytes"),
+    [
+        ("0::/a", {"a/memory.max": "max"}, 4_096),
+        ("0::/a/b", {"a/memory.max": "900", "a/memory.stat": "anon 300\nfile 600"}, 600),
+        (
+            "5:memory:/a",
+            {"memory/memory.limit_in_bytes": "900", "memory/memory.stat": "total_rss 200"},
+            700,
+        ),
+    ],
+)
+def test_memory_limit_respects_machine_and_cgroups(
+    monkeypatch, tmp_path, groups, files, free_bytes
+):
+    monkeypatch.setattr(process_setup, "GROUPS_DIRECTORY", tmp_path)
+    monkeypatch.setattr(process_setup, "OWN_GROUPS_FILE", tmp_path / "groups")
+    monkeypatch.setattr(process_setup, "PROC", tmp_path)
+    monkeypatch.setattr(process_setup, "resident_bytes", lambda: 100)
+    for name, text in (files | {"groups": groups, "meminfo": "MemAvailable:  4 kB"}).items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text + "\n")
+    assert process_setup.memory_limit_bytes() == 100 + free_bytes
+
+
+@pytest.mark.parametrize(
     ("files", "connections", "links"), [(200, 50, 12), (700, 175, 43), (1_024, 256, 64)]
 )
 def test_connection_limits_scale_with_open_file_limit(

@@ -3,7 +3,31 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from tallystick.reading.quotas import Quota, decode_quota
 from tallystick_proto.v1 import monitoring_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class NodeCapacity:
+    """How full a node's state, memory and disk and the principals' quotas are.
+
+    Attributes:
+        table_rows: The number of rows in each table of the state that can grow, by name.
+        state_bytes: The approximate size of a snapshot. A start needs this much additional memory.
+        memory_bytes: The node's resident memory, or 0 if its system does not report it.
+        memory_limit_bytes: `memory_bytes`, plus what the machine and the cgroup still have free.
+        disk_left_s: The time until the node rejects writes, or None if free space is not falling.
+        disk_filling: Whether a lasting trend will fill the disk within three days.
+        fullest_quotas: The highest usage of each quota by any principal, by its name in `Quotas`.
+    """
+
+    table_rows: Mapping[str, int] = field(hash=False)
+    state_bytes: int
+    memory_bytes: int
+    memory_limit_bytes: int
+    disk_left_s: int | None
+    disk_filling: bool
+    fullest_quotas: Mapping[str, Quota] = field(hash=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +43,7 @@ class HealthDetails:
         ca_left_s: The time until the CA that signed that certificate expires.
         backup_age_s: The time since a backup was last reported to the node, or None if never.
         silent_peers: The Raft IDs of the members that have not answered recent health probes.
+        capacity: None if the node's release does not report it.
     """
 
     alarms: tuple[str, ...]
@@ -29,6 +54,7 @@ class HealthDetails:
     ca_left_s: int
     backup_age_s: int | None
     silent_peers: tuple[int, ...]
+    capacity: NodeCapacity | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +87,7 @@ def decode_health(response: monitoring_pb2.GetHealthResponse) -> NodeHealth:
         found.ca_left_s,
         found.backup_age_s if found.HasField("backup_age_s") else None,
         tuple(found.silent_peers),
+        _decode_capacity(found.capacity) if found.HasField("capacity") else None,
     )
     has_details = response.HasField("details")
     return NodeHealth(
@@ -69,4 +96,16 @@ def decode_health(response: monitoring_pb2.GetHealthResponse) -> NodeHealth:
         details if has_details else None,
         {peer: us / 1_000 for peer, us in sorted(response.round_trips_us.items())},
         response.preferred_leader or None,
+    )
+
+
+def _decode_capacity(found: monitoring_pb2.Capacity) -> NodeCapacity:
+    return NodeCapacity(
+        dict(sorted(found.table_rows.items())),
+        found.state_bytes,
+        found.memory_bytes,
+        found.memory_limit_bytes,
+        found.disk_left_s if found.HasField("disk_left_s") else None,
+        found.disk_filling,
+        {name: decode_quota(found.fullest_quotas[name]) for name in sorted(found.fullest_quotas)},
     )

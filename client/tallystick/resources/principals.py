@@ -16,12 +16,14 @@ from tallystick import limits
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.errors import AccessDenied, ConfigurationError, RecordRefused, TooLate, UnknownKey
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, read_key_file, write_key_file
+from tallystick.reading.quotas import Quotas, read_quotas
 from tallystick.reading.row_codec import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import agreed, resolve_unit
 from tallystick.resources.keys import Keys
 from tallystick.results import Created
 from tallystick.texts.address_book import require_name
+from tallystick.texts.id_resolution import Party
 from tallystick.texts.text_files import locked, read_json, sync_directory, write_text
 from tallystick.transport.nodes import GET_KEYS, GET_ROWS, LIST_CARDS, ReadMethod
 from tallystick_ledger.ids import (
@@ -105,7 +107,7 @@ class Customer:
 
 
 class Principals(Resource):
-    """Registers principals and onboards customers."""
+    """Registers principals, onboards customers and reads quotas."""
 
     async def register(
         self,
@@ -142,6 +144,30 @@ class Principals(Resource):
             return principal
 
         return Created(*await self._connection.make(fill, signer, deadline_s))
+
+    async def quotas(
+        self,
+        principal: Party | None = None,
+        *,
+        stale: bool = False,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> Quotas:
+        """Returns how much of its quotas a principal has used, and what remains.
+
+        Args:
+            principal: Defaults to the signer's principal. Only AUDIT keys can read another's.
+            stale: Whether to accept one node's possibly outdated response.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            ConnectionFailed, AccessDenied: The read failed.
+            ProtocolError: The node's release does not report quotas.
+        """
+        owner = self._connection.principal_id(principal, signer)
+        key, deadline_s = self._connection.read_context(signer, deadline_s, owner)
+        return await read_quotas(self._connection.reader, owner, key, deadline_s, stale=stale)
 
     async def take_over(
         self, throwaway: Signer, key: SigningKey, *, deadline_s: float | None = None

@@ -89,12 +89,21 @@ LIST_CHANGES: Final = _read_method(changes_pb2.ListChangesResponse, _CHANGES)
 WATCH_CHANGES: Final = ReadMethod(f"/{_CHANGES}/WatchChanges", LIST_CHANGES.decode)
 _MONITORING: Final = "tallystick.v1.Monitoring"
 GET_HEALTH: Final = _read_method(monitoring_pb2.GetHealthResponse, _MONITORING)
+GET_QUOTAS: Final = _read_method(monitoring_pb2.GetQuotasResponse, _MONITORING)
 REPORT_BACKUP: Final = _read_method(monitoring_pb2.ReportBackupResponse, _MONITORING)
 
 # Frequent reads whose responses are small, unless the request lists many IDs.
 _SMALL_READS: Final = frozenset(
     each.path
-    for each in (GET_ACCOUNTS, GET_HOLDS, GET_CHANNELS, GET_LIMITS, GET_STATUS, GET_POSITION)
+    for each in (
+        GET_ACCOUNTS,
+        GET_HOLDS,
+        GET_CHANNELS,
+        GET_LIMITS,
+        GET_STATUS,
+        GET_POSITION,
+        GET_QUOTAS,
+    )
 )
 _SMALL_REQUEST_BYTES: Final = 4_096
 _NOT_LEADER: Final = OUTCOME.pack(Code.NOT_LEADER, 0, 0, 0, 0)

@@ -132,6 +132,7 @@ RULES: Final[dict[str, AccessRule]] = {
         "anybody; with details: OPERATE, AUDIT", TokenRequirement.ON_DEMAND
     ),
     _MONITORING + "ReportBackup": AccessRule("AUDIT"),
+    _MONITORING + "GetQuotas": AccessRule("the requested principal; AUDIT"),
     _PEER + "Bulk": _PINNED_PEERS,
     _PEER + "Control": _PINNED_PEERS,
     _PEER + "Entry": _PINNED_PEERS,
@@ -186,8 +187,8 @@ class ReaderView:
     ) -> tuple[bytes, bytes]:
         """Returns a page of visible rows and the cursor for the next page.
 
-        `owner` is the id of a principal or unit, and `of` its table number. `after` is the key to
-        start after, or empty for the first page.
+        `owner` is the id of a principal, unit or account, and `of` its table number. `after` is the
+        key to start after, or empty for the first page.
 
         Raises:
             DeniedError: The key's scope does not allow this, or another principal owns the list.
@@ -277,6 +278,12 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
             "only the signing principal's keys and AUDIT keys can read an envelope; this key "
             f"belongs to {reader.principal.hex()}"
         )
+
+
+def require_quota_reader(reader: Reader, principal: bytes) -> None:
+    """Operators have quotas too, although their keys cannot read accounts."""
+    if reader.scope not in _OF_ENVELOPES or principal != reader.principal:
+        require_principal_reader(reader, principal)
 
 
 def require_operator_or_auditor(reader: Reader) -> None:

@@ -35,6 +35,7 @@ from tallystick_node.limits import (
 from tallystick_node.storage.audit_log import AuditRead
 from tallystick_proto.v1 import ledger_pb2 as pb
 from tallystick_proto.v1.idempotency_pb2 import FindRecordsResponse
+from tallystick_proto.v1.monitoring_pb2 import GetHealthResponse
 
 # Fields that control paging or consistency, not which data is requested.
 _LEFT_OUT: Final = frozenset({"options", "page_token", "after", "behind"})
@@ -111,6 +112,9 @@ class AuditedCalls:
             yield from split_ids(self.kernel.concerned(table, answer.rows, _SEARCHED_IDS))
         elif isinstance(answer, pb.GetNettingResponse):
             yield from (row[_MEMBER] for row in MemberRow.split(answer.members))
+        elif isinstance(answer, GetHealthResponse):
+            quotas = answer.details.capacity.fullest_quotas.values()
+            yield from sorted(each.principal for each in quotas if each.principal)
         elif isinstance(answer, FindRecordsResponse):
             yield from _record_accounts(each.record for each in answer.records if each.record)
         elif isinstance(answer, pb.GetEnvelopeResponse) and answer.envelope:

@@ -81,7 +81,6 @@ async def export_forever(read: Callable[[], ReplicaStatus], metrics: ReplicaMetr
         metrics.voters.set(status.voter_count)
         metrics.learners.set(status.learner_count)
         followers = status.peers if status.role is Role.LEADER else ()
-        metrics.lag.values = {
-            peer.raft_id: status.last_index - peer.match_index for peer in followers
-        }
+        lag = {str(peer.raft_id): status.last_index - peer.match_index for peer in followers}
+        metrics.lag.read = lag.copy
         await asyncio.sleep(VITALS_INTERVAL_S)

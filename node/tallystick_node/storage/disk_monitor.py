@@ -15,6 +15,7 @@ import structlog
 from tallystick_node.limits import DISK_CHECK_S, FULL_LEADER_S, RESERVE_STEP_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
+from tallystick_node.storage.disk_forecast import DiskTrend
 from tallystick_node.storage.disk_space import UsageLevel
 
 _EVENTS: Final = {
@@ -46,6 +47,9 @@ class DiskMonitor:
         self._said = UsageLevel.AMPLE
         self._handed_over_s = -FULL_LEADER_S
         self.is_full = store.room.measure() >= UsageLevel.FULL
+        self.trend = DiskTrend()
+        metrics.register_gauge("disk_seconds_left", lambda: self.trend.forecast.left_s)
+        metrics.register_gauge("disk_filling", lambda: self.trend.forecast.is_urgent)
         metrics.register_gauge("disk_free_bytes", lambda: store.room.free_bytes)
         metrics.register_gauge("disk_full", lambda: self.is_full)
 
@@ -61,6 +65,7 @@ class DiskMonitor:
         room = self._store.room
         before_bytes = room.free_bytes
         fill = room.measure()
+        self.trend.add(self._clock_s(), room.free_bytes, room.margin_bytes)
         lost_bytes = max(0, before_bytes - room.free_bytes)
         if fill >= UsageLevel.FULL and self._store.unwritten_bytes() > RESERVE_STEP_BYTES:
             fill = await self._flush_memtables(lost_bytes)

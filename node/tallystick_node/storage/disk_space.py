@@ -50,7 +50,7 @@ class DiskSpace:
         self._directory = directory
         self._name = str(directory)  # cached, as it is used on every write
         self._unwritten_bytes = unwritten_bytes
-        self._margin_bytes = 0
+        self.margin_bytes = 0
         self.fill = UsageLevel.AMPLE
         self.free_bytes = 0
 
@@ -58,13 +58,13 @@ class DiskSpace:
         disk = os.statvfs(self._directory)
         self.free_bytes = disk.f_bavail * disk.f_frsize
         share = disk.f_blocks * disk.f_frsize // MARGIN_SHARE
-        self._margin_bytes = min(share, MAX_MARGIN_BYTES) + self._unwritten_bytes()
-        if self.free_bytes < self._margin_bytes // _OUT_SHARE:
+        self.margin_bytes = min(share, MAX_MARGIN_BYTES) + self._unwritten_bytes()
+        if self.free_bytes < self.margin_bytes // _OUT_SHARE:
             self.fill = UsageLevel.OUT
-        elif self.free_bytes < self._margin_bytes:
+        elif self.free_bytes < self.margin_bytes:
             self.fill = UsageLevel.FULL
         else:
-            is_low = self.free_bytes < _LOW_MARGINS * self._margin_bytes
+            is_low = self.free_bytes < _LOW_MARGINS * self.margin_bytes
             self.fill = UsageLevel.LOW if is_low else UsageLevel.AMPLE
         return self.fill
 
@@ -72,13 +72,13 @@ class DiskSpace:
         """Returns whether `size_bytes` can be written without free space falling to the lowest
         level, `UsageLevel.OUT`.
         """
-        return _free_bytes(self._name) - size_bytes >= self._margin_bytes // _OUT_SHARE
+        return _free_bytes(self._name) - size_bytes >= self.margin_bytes // _OUT_SHARE
 
     def grow_reserve(self) -> None:
         """Grows the reserve file to cover the unflushed data, if there is room."""
         wanted = (self._unwritten_bytes() // RESERVE_STEP_BYTES + 1) * RESERVE_STEP_BYTES
         path = self._directory / RESERVE_FILE
-        if self.reserve_bytes() >= wanted or self.free_bytes - wanted < self._margin_bytes:
+        if self.reserve_bytes() >= wanted or self.free_bytes - wanted < self.margin_bytes:
             return
         # If the file system cannot preallocate, run without a reserve.
         with contextlib.suppress(OSError), path.open("ab") as file:

@@ -43,11 +43,19 @@ class DailyWriteQuota:
     clock_s: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
-        self._usage = WriteUsage(min(self.daily_bytes, _MAX_DAILY_BYTES), MAX_BUDGETS)
+        self.daily_bytes = min(self.daily_bytes, _MAX_DAILY_BYTES)
+        self._usage = WriteUsage(self.daily_bytes, MAX_BUDGETS)
 
     def charge(self, block: bytes) -> None:
         """Charges each envelope in an applied block to its signer's principal."""
         self._usage.charge(self.kernel, block, self._now_ns())
+
+    def used_bytes(self, principal: bytes) -> int:
+        return self._usage.used_bytes(principal, self._now_ns())
+
+    def highest_usage(self) -> tuple[int, bytes]:
+        """Returns the most bytes that count against any principal, and that principal."""
+        return self._usage.highest(self._now_ns())
 
     def payers_over_quota(self, admission: Admission, position: int) -> list[tuple[bytes, int]]:
         """Returns each principal whose bytes in a message exceed its quota, with those bytes."""
@@ -58,7 +66,7 @@ class DailyWriteQuota:
 
         `key` is the key that signed all of the data, or empty if there are several.
         """
-        above = self._usage.used_bytes(principal, self._now_ns()) + size_bytes - self.daily_bytes
+        above = self.used_bytes(principal) + size_bytes - self.daily_bytes
         if above > 0 and key and self._can_revoke_keys(key):
             above -= self.daily_bytes // _REVOKING_EXTRA_SHARE
         return max(0.0, above * _DAY_S / self.daily_bytes)

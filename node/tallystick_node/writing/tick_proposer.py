@@ -6,6 +6,8 @@ A tick is needed when the wall clock has passed one of these times and log time 
   never execute.
 - The `valid_until` of an envelope that arrived too late. Until then, its client is asked to retry.
 - The expiry of an open hold. The next block releases its funds.
+- The expiry of envelope ids or idempotency keys, if there are enough to fill much of a quota. Only
+  a block prunes them, and a principal at its limit cannot cause one.
 - The time at which a key recovery replaces a principal's OWNER keys. Until then, nodes do not know
   the new key.
 - The time of a restoration that excludes these nodes. Until then, they would consider themselves
@@ -73,7 +75,9 @@ class Ticker:
             return True
         if 0 < max(log_time_ns, undecided_ns) < now_ns - IDLE_TICK_NS:
             return True
-        return 0 < status.next_expiry_ns <= now_ns
+        if 0 < status.next_expiry_ns <= now_ns:
+            return True
+        return self.kernel.would_free_quota(self.signing_key.public_key, now_ns)
 
     def envelope(self, now_ns: int, record: Tick | Members | None = None) -> bytes:
         """Returns an envelope signed by this node, with `record` or else a TICK."""

@@ -34,7 +34,7 @@ class GetHealthResponse(_message.Message):
     def __init__(self, not_ready: _Optional[str] = ..., voters: _Optional[_Iterable[int]] = ..., details: _Optional[_Union[HealthDetails, _Mapping]] = ..., round_trips_us: _Optional[_Mapping[int, int]] = ..., preferred_leader: _Optional[int] = ...) -> None: ...
 
 class HealthDetails(_message.Message):
-    __slots__ = ("alarms", "disk_free_bytes", "disk_low", "disk_full", "certificate_left_s", "ca_left_s", "backup_age_s", "silent_peers")
+    __slots__ = ("alarms", "disk_free_bytes", "disk_low", "disk_full", "certificate_left_s", "ca_left_s", "backup_age_s", "silent_peers", "capacity")
     ALARMS_FIELD_NUMBER: _ClassVar[int]
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DISK_LOW_FIELD_NUMBER: _ClassVar[int]
@@ -43,6 +43,7 @@ class HealthDetails(_message.Message):
     CA_LEFT_S_FIELD_NUMBER: _ClassVar[int]
     BACKUP_AGE_S_FIELD_NUMBER: _ClassVar[int]
     SILENT_PEERS_FIELD_NUMBER: _ClassVar[int]
+    CAPACITY_FIELD_NUMBER: _ClassVar[int]
     alarms: _containers.RepeatedScalarFieldContainer[str]
     disk_free_bytes: int
     disk_low: bool
@@ -51,7 +52,50 @@ class HealthDetails(_message.Message):
     ca_left_s: int
     backup_age_s: int
     silent_peers: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, alarms: _Optional[_Iterable[str]] = ..., disk_free_bytes: _Optional[int] = ..., disk_low: _Optional[bool] = ..., disk_full: _Optional[bool] = ..., certificate_left_s: _Optional[int] = ..., ca_left_s: _Optional[int] = ..., backup_age_s: _Optional[int] = ..., silent_peers: _Optional[_Iterable[int]] = ...) -> None: ...
+    capacity: Capacity
+    def __init__(self, alarms: _Optional[_Iterable[str]] = ..., disk_free_bytes: _Optional[int] = ..., disk_low: _Optional[bool] = ..., disk_full: _Optional[bool] = ..., certificate_left_s: _Optional[int] = ..., ca_left_s: _Optional[int] = ..., backup_age_s: _Optional[int] = ..., silent_peers: _Optional[_Iterable[int]] = ..., capacity: _Optional[_Union[Capacity, _Mapping]] = ...) -> None: ...
+
+class Capacity(_message.Message):
+    __slots__ = ("table_rows", "state_bytes", "memory_bytes", "memory_limit_bytes", "disk_left_s", "disk_filling", "fullest_quotas")
+    class TableRowsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class FullestQuotasEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: Quota
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Quota, _Mapping]] = ...) -> None: ...
+    TABLE_ROWS_FIELD_NUMBER: _ClassVar[int]
+    STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_LIMIT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DISK_LEFT_S_FIELD_NUMBER: _ClassVar[int]
+    DISK_FILLING_FIELD_NUMBER: _ClassVar[int]
+    FULLEST_QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    table_rows: _containers.ScalarMap[str, int]
+    state_bytes: int
+    memory_bytes: int
+    memory_limit_bytes: int
+    disk_left_s: int
+    disk_filling: bool
+    fullest_quotas: _containers.MessageMap[str, Quota]
+    def __init__(self, table_rows: _Optional[_Mapping[str, int]] = ..., state_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., memory_limit_bytes: _Optional[int] = ..., disk_left_s: _Optional[int] = ..., disk_filling: _Optional[bool] = ..., fullest_quotas: _Optional[_Mapping[str, Quota]] = ...) -> None: ...
+
+class Quota(_message.Message):
+    __slots__ = ("used", "limit", "principal")
+    USED_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    used: int
+    limit: int
+    principal: bytes
+    def __init__(self, used: _Optional[int] = ..., limit: _Optional[int] = ..., principal: _Optional[bytes] = ...) -> None: ...
 
 class ReportBackupRequest(_message.Message):
     __slots__ = ()
@@ -60,3 +104,27 @@ class ReportBackupRequest(_message.Message):
 class ReportBackupResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class GetQuotasRequest(_message.Message):
+    __slots__ = ("principal", "stale")
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    principal: bytes
+    stale: bool
+    def __init__(self, principal: _Optional[bytes] = ..., stale: _Optional[bool] = ...) -> None: ...
+
+class GetQuotasResponse(_message.Message):
+    __slots__ = ("recent_envelopes", "idempotency_keys", "open_holds", "daily_log_bytes", "incoming_holds", "next_sequence")
+    RECENT_ENVELOPES_FIELD_NUMBER: _ClassVar[int]
+    IDEMPOTENCY_KEYS_FIELD_NUMBER: _ClassVar[int]
+    OPEN_HOLDS_FIELD_NUMBER: _ClassVar[int]
+    DAILY_LOG_BYTES_FIELD_NUMBER: _ClassVar[int]
+    INCOMING_HOLDS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    recent_envelopes: Quota
+    idempotency_keys: Quota
+    open_holds: Quota
+    daily_log_bytes: Quota
+    incoming_holds: int
+    next_sequence: int
+    def __init__(self, recent_envelopes: _Optional[_Union[Quota, _Mapping]] = ..., idempotency_keys: _Optional[_Union[Quota, _Mapping]] = ..., open_holds: _Optional[_Union[Quota, _Mapping]] = ..., daily_log_bytes: _Optional[_Union[Quota, _Mapping]] = ..., incoming_holds: _Optional[int] = ..., next_sequence: _Optional[int] = ...) -> None: ...

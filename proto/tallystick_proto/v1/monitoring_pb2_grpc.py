@@ -44,6 +44,11 @@ class MonitoringStub:
                 request_serializer=tallystick__proto_dot_v1_dot_monitoring__pb2.ReportBackupRequest.SerializeToString,
                 response_deserializer=tallystick__proto_dot_v1_dot_monitoring__pb2.ReportBackupResponse.FromString,
                 _registered_method=True)
+        self.GetQuotas = channel.unary_unary(
+                '/tallystick.v1.Monitoring/GetQuotas',
+                request_serializer=tallystick__proto_dot_v1_dot_monitoring__pb2.GetQuotasRequest.SerializeToString,
+                response_deserializer=tallystick__proto_dot_v1_dot_monitoring__pb2.GetQuotasResponse.FromString,
+                _registered_method=True)
 
 
 class MonitoringServicer:
@@ -63,6 +68,13 @@ class MonitoringServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetQuotas(self, request, context):
+        """Returns a principal's usage of its quotas. Requires a key of the principal, or an AUDIT key.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitoringServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -75,6 +87,11 @@ def add_MonitoringServicer_to_server(servicer, server):
                     servicer.ReportBackup,
                     request_deserializer=tallystick__proto_dot_v1_dot_monitoring__pb2.ReportBackupRequest.FromString,
                     response_serializer=tallystick__proto_dot_v1_dot_monitoring__pb2.ReportBackupResponse.SerializeToString,
+            ),
+            'GetQuotas': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetQuotas,
+                    request_deserializer=tallystick__proto_dot_v1_dot_monitoring__pb2.GetQuotasRequest.FromString,
+                    response_serializer=tallystick__proto_dot_v1_dot_monitoring__pb2.GetQuotasResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -131,6 +148,33 @@ class Monitoring:
             '/tallystick.v1.Monitoring/ReportBackup',
             tallystick__proto_dot_v1_dot_monitoring__pb2.ReportBackupRequest.SerializeToString,
             tallystick__proto_dot_v1_dot_monitoring__pb2.ReportBackupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetQuotas(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/tallystick.v1.Monitoring/GetQuotas',
+            tallystick__proto_dot_v1_dot_monitoring__pb2.GetQuotasRequest.SerializeToString,
+            tallystick__proto_dot_v1_dot_monitoring__pb2.GetQuotasResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -7,8 +7,9 @@ from tests.client.cli.command_line import Run, cluster, market, run
 
 from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe
 from tallystick.errors import ConnectionFailed
-from tallystick.reading.node_health import HealthDetails, NodeHealth
+from tallystick.reading.node_health import HealthDetails, NodeCapacity, NodeHealth
 from tallystick.reading.node_status import decode_status
+from tallystick.reading.quotas import Quota
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 __all__ = ["cluster", "market", "run"]  # fixtures
@@ -115,3 +116,23 @@ def test_preferences_that_have_no_effect_are_problems(settings, preferred, probl
     health = ClusterHealth(probes, None)
     assert health.preferred_leader == preferred
     assert [each.partition(".")[0] for each in health.problems(0)] == problems
+
+
+@pytest.mark.parametrize(
+    ("change", "problems"),
+    [
+        ({"disk_left_s": 7_200}, []),
+        ({"disk_left_s": 7_200, "disk_filling": True}, ["2 will have a full disk in 2 h 00 min"]),
+        ({"state_bytes": 4 << 30}, ["2 needs 9.0 GiB of memory to restart, and can get 10.0 GiB"]),
+        ({"memory_bytes": 0, "memory_limit_bytes": 0}, []),
+        ({"fullest_quotas": {"daily_log_bytes": Quota(80, 100)}}, ["80% of its quota of daily"]),
+        ({"fullest_quotas": {"open_holds": Quota(45, 100)}}, ["45% of its quota of open holds"]),
+        ({"fullest_quotas": {"of_a_later_release": Quota(1, 100)}}, []),
+    ],
+)
+def test_the_fullest_node_decides_about_capacity(change, problems) -> None:
+    quotas = {"daily_log_bytes": Quota(79, 100)}
+    ample = NodeCapacity({}, 2 << 30, 5 << 30, 10 << 30, None, False, quotas)
+    probes = [node(1), node(2, capacity=replace(ample, **change)), node(3, capacity=ample)]
+    for found, expected in zip(ClusterHealth(probes, None).problems(0), problems, strict=True):
+        assert expected in found

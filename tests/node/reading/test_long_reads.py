@@ -19,8 +19,9 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-# These read the log or files on their own threads.
+# These read the log or files on their own threads, or only a few counters.
 ELSEWHERE: Final = {
+    "/tallystick.v1.Monitoring/GetQuotas",
     "/tallystick.v1.Idempotency/FindRecords",
     *("GetEnvelope", "ListRecords", "Watch", "GetReceipt", "GetLabels"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),

@@ -5,12 +5,14 @@ from typing import Annotated, Any
 
 import typer
 
+from tallystick.cli.support import capacity
 from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe, probe_all
 from tallystick.cli.support.formatting import counted, format_duration
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Table, format_age, json_fields
 from tallystick.cli.support.renewals_due import renewals_due
 from tallystick.profile import find_profile
+from tallystick.reading.node_health import NodeCapacity
 from tallystick.reading.node_status import NodeStatus
 
 app = typer.Typer(help="Show the status of all nodes.")
@@ -31,10 +33,10 @@ def status(
         typer.Option(min=0, help="Age in hours above which a backup is a problem; 0 for no limit."),
     ] = 26,
 ) -> None:
-    """Show the nodes' roles, quorum, lag, round trips, alarms, disks, certificates and backup.
+    """Show the nodes' roles, quorum, lag, round trips, alarms, capacity, certificates and backup.
 
-    The last four require an OPERATE or AUDIT key. Exits with code 5 if no node is reachable, or 1
-    if a node serves a different ledger. Also shows what is due for renewal.
+    The last four require an OPERATE or AUDIT key; other keys see their own quotas. Also shows what
+    is due for renewal. Exits with code 5 if no node is reachable, or 1 for a different ledger.
     """
     with options.session() as opened:
         client = opened.client
@@ -43,11 +45,14 @@ def status(
         proved_voters = None if client.genesis is None else client.node_history.newest.voters
         health = ClusterHealth(probes, proved_voters)
         due = [*renewals_due(opened)] if health.has_quorum else []
+        name_of = opened.book.principal_name
+        if health.has_quorum and not health.details:
+            health.quotas = capacity.own_quotas(client)
     nodes = [_node_data(probe, health) for probe in probes]
     answering = [node for node in nodes if "role" in node]
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
     keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
-    problems = [*health.problems(max_backup_hours * 3_600), *due]
+    problems = [*health.problems(max_backup_hours * 3_600, name_of), *due]
     if check and (reasons := sorted({probe.unchecked for probe in probes} - {""})):
         problems.append(f"Some nodes could not be checked: {'; '.join(reasons)}.")
     data: dict[str, Any] = {
@@ -55,14 +60,7 @@ def status(
         "leader": leader,
         "preferred_leader": health.preferred_leader,
         "nodes": nodes,
-        "quorum": {
-            "ok": health.has_quorum,
-            "voters": sorted(health.voters),
-            "active": sorted(health.active),
-            "needed": health.majority,
-        },
-        "backup_age_s": health.backup_age_s,
-        "unchecked": sorted(health.unchecked),
+        **_health_data(health),
         "problems": problems,
     }
     facts, summary = [("profile", str(find_profile(options.profile) or "environment"))], ""
@@ -80,7 +78,7 @@ def status(
         data,
         f"{len(answering)} of {len(nodes)} nodes respond, "
         f"{_describe_leader(leader, answering)}.{summary}",
-        [*facts, *_health_facts(health), *(("problem", each) for each in problems)],
+        [*facts, *_health_facts(health, name_of), *(("problem", each) for each in problems)],
         Table(
             ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
             [[str(node.get(key, "-")) for key in keys] for node in nodes],
@@ -113,11 +111,30 @@ def _node_data(probe: Probe, health: ClusterHealth) -> dict[str, Any]:
         "lag_entries": health.lag[probe.status.raft_id],
         "round_trips_ms": probe.health and dict(probe.health.round_trips_ms),
         "preferred_leader": probe.health and probe.health.preferred_leader,
-        "details": details and asdict(details),
+        "details": details and asdict(details, dict_factory=_json_object),
     }
 
 
-def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
+def _health_data(health: ClusterHealth) -> dict[str, Any]:
+    quotas = health.quotas.items()
+    return {
+        "quorum": {
+            "ok": health.has_quorum,
+            "voters": sorted(health.voters),
+            "active": sorted(health.active),
+            "needed": health.majority,
+        },
+        "backup_age_s": health.backup_age_s,
+        "quotas": {name: asdict(each, dict_factory=_json_object) for name, each in quotas},
+        "unchecked": sorted(health.unchecked),
+    }
+
+
+def _json_object(fields: list[tuple[str, object]]) -> dict[str, object]:
+    return {name: value.hex() if isinstance(value, bytes) else value for name, value in fields}
+
+
+def _health_facts(health: ClusterHealth, name_of: capacity.PrincipalName) -> list[tuple[str, str]]:
     taking_part = f"{len(health.active)} of {counted(len(health.voters), 'voter')} taking part"
     quorum = f"{'yes' if health.has_quorum else 'NO'}: {taking_part}, {health.majority} needed"
     lag = {raft_id: f"{entries:,}" for raft_id, entries in health.lag.items()}
@@ -133,7 +150,7 @@ def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
         facts.append(("preferred leader", _format_per_node(named)))
     if details := health.details.items():
         alarms = {raft_id: ", ".join(each.alarms) for raft_id, each in details if each.alarms}
-        disks = {raft_id: f"{each.disk_free_bytes / 2**30:,.1f} GiB" for raft_id, each in details}
+        disks = {raft_id: capacity.format_gib(each.disk_free_bytes) for raft_id, each in details}
         days = {
             raft_id: f"{counted(min(each.certificate_left_s, each.ca_left_s) // DAY_S, 'day')} left"
             for raft_id, each in details
@@ -142,15 +159,31 @@ def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
         facts += [
             ("alarms", _format_per_node(alarms) or "none"),
             ("free disk", _format_per_node(disks)),
+            *_capacity_facts(health.capacities),
             ("certificates", _format_per_node(days)),
             (
                 "last backup",
                 "none reported" if age_s is None else f"{format_age(age_s * 10**9)} ago",
             ),
         ]
+    if health.quotas:
+        title = "fullest quotas" if health.details else "own quotas"
+        facts.append((title, capacity.describe_quotas(health.quotas, name_of)))
     if health.unchecked:
         facts.append(("no details", _format_per_node(health.unchecked)))
     return facts
+
+
+def _capacity_facts(nodes: dict[int, NodeCapacity]) -> list[tuple[str, str]]:
+    if not nodes:
+        return []
+    trends = {raft_id: capacity.describe_disk_trend(each) for raft_id, each in nodes.items()}
+    memory = {raft_id: capacity.describe_memory(each) for raft_id, each in nodes.items()}
+    return [
+        ("disk full in", _format_per_node(trends)),
+        ("memory", _format_per_node(memory)),
+        ("state", capacity.describe_state(max(nodes.values(), key=lambda each: each.state_bytes))),
+    ]
 
 
 def _format_per_node(values: dict[int, str]) -> str:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from tallystick.cli.support import capacity
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.output import format_age
 from tallystick.client import Client
@@ -24,6 +25,8 @@ from tallystick.transport.tls_failures import TlsFailure
 
 DAY_S: Final = 86_400
 _DEADLINE_S: Final = 5.0
+# A digest takes seconds for each gigabyte of state, and a node rests between two digests.
+_DIGEST_DEADLINE_S: Final = 900.0
 # The releases whose nodes do not report their health.
 _WITHOUT_HEALTH: Final = ("0.1.", "0.2.", "0.3.")
 # The same thresholds as in deploy/prometheus/alerts.yml.
@@ -76,7 +79,9 @@ def _has_unknown_ca(probe: Probe) -> bool:
 
 def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
     try:
-        status = client.status(address, with_state_digest=with_digest, deadline_s=_DEADLINE_S)
+        status = client.status(address, deadline_s=_DEADLINE_S)
+        if with_digest:  # only a node that responds is worth a long wait
+            status = client.status(address, with_state_digest=True, deadline_s=_DIGEST_DEADLINE_S)
     except TallystickError as error:
         return Probe(address, error=error)
     found = Probe(address, status)
@@ -102,6 +107,8 @@ class ClusterHealth:
 
     Attributes:
         details: The details of each node that returned them, by Raft ID.
+        capacities: The capacity of each node that reported it, by Raft ID.
+        quotas: The highest usage of each quota by any principal.
         voters: The Raft IDs of the current voters.
         active: The voters that take part.
         lag: The number of committed log entries that each node lacks, where it is known.
@@ -120,6 +127,10 @@ class ClusterHealth:
             for raft_id, each in sorted(self._probes.items())
             if each.health and each.health.details
         }
+        self.capacities = {
+            raft_id: each.capacity for raft_id, each in self.details.items() if each.capacity
+        }
+        self.quotas = capacity.fullest_quotas(self.capacities.values())
         newest = max(statuses.values(), key=lambda each: each.applied_index)
         health = self._probes[newest.raft_id].health
         self._members = {newest.raft_id, *(peer.raft_id for peer in newest.peers)}
@@ -196,7 +207,9 @@ class ClusterHealth:
             reasons[raft_id] = (probe.unchecked or is_old) if probe else "not reached"
         return reasons
 
-    def problems(self, max_backup_age_s: float) -> Iterator[str]:
+    def problems(
+        self, max_backup_age_s: float, name_of: capacity.PrincipalName = bytes.hex
+    ) -> Iterator[str]:
         """Yields a sentence for each thing that needs a person. An age of 0 allows any backup."""
         if not self.has_quorum:
             yield f"The ledger has no quorum: it needs {self.majority} voters to accept payments."
@@ -206,6 +219,7 @@ class ClusterHealth:
             for each in self._failed:
                 yield f"No status from {each.address}: {each.error and each.error.details}"
         yield from self._placement_problems()
+        yield from capacity.quota_problems(self.quotas, name_of)
         if max_backup_age_s and self.details:
             if self.backup_age_s is None:
                 yield "No backup has been reported. Run `tallystick backup`."
@@ -239,6 +253,8 @@ class ClusterHealth:
             yield f"Node {raft_id} does not take part: {why}."
         if lag > _MAX_LAG_ENTRIES:
             yield f"Node {raft_id} is {lag:,} log entries behind."
+        if raft_id in self.capacities:
+            yield from capacity.node_problems(raft_id, self.capacities[raft_id])
         if raft_id in self.details:
             yield from (
                 f"Node {raft_id} {each}." for each in _health_problems(self.details[raft_id])
