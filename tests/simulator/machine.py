@@ -52,6 +52,7 @@ class SimMachine:
         self.sync_s = 0.002
         self.apply_s = 0.0
         self.has_fast_paths = True
+        self.wall_clock = None  # the simulated clock has no guard against jumps
 
     @property
     def is_quick(self) -> bool:
