@@ -14,6 +14,7 @@ DETERMINISTIC: Final = (
     "node/tallystick_node/consensus/append_validation_queue.py",
     "node/tallystick_node/consensus/block_continuity.py",
     "node/tallystick_node/consensus/actions.py",
+    "gateway/tallystick_gateway/customers/plan/*",  # so that an interrupted plan can be repeated
 )
 
 # Modules that give access to clocks, randomness, the OS, the network, disks or threads.

@@ -4,7 +4,7 @@ import pytest
 
 from tallystick import Cursor, LimitRow, LimitTarget, LimitWindow
 from tallystick_gateway.customers.plan import Restores
-from tallystick_gateway.customers.plan.periods import Powers, settle
+from tallystick_gateway.customers.plan.periods import Powers, settle, with_logged
 from tallystick_gateway.store.wanted import LATEST, PENDING, Change, Logged, Wanted
 
 KEPT, LOST = Cursor.at(101), Cursor.at(102)
@@ -51,6 +51,24 @@ def test_one_period(changes, in_force, powers, restored_at, expected):
     confirmed = Wanted(result.periods).confirmed(Cursor.at(200, 5)).periods
     again = settle(confirmed, {"total": row(amount)} if amount else {}, restores, powers)
     assert (again.sent, again.uncertain, again.unsigned) == ([], {}, {})
+
+
+@pytest.mark.parametrize(
+    ("cursor", "rows", "exported", "expected"),
+    [
+        (LOST, {"total": row(50)}, "50", 2),
+        (KEPT, {}, "50", 2),
+        (LOST, {"total": row(50)}, "1", 1),
+        (KEPT, {"total": row(90)}, "50", 50),  # the ledger's 90 would win over the stored 2
+    ],
+)
+def test_an_export_never_widens_a_stored_budget(cursor, rows, exported, expected):
+    def read(budget):
+        return {period: int(text) for period, text in budget.items()}
+
+    logged = {"total": Logged([exported], 0, LOST)}
+    wanted = Wanted({"total": (Change(2, 50, "", 0, cursor),)}, logged=logged)
+    assert with_logged(wanted, read, rows, Restores(5, {0: 100})).amounts == {"total": expected}
 
 
 def test_a_stored_state_is_read_back_whole():

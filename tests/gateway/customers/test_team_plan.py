@@ -64,6 +64,32 @@ def test_a_lost_key_is_registered_again_but_an_evicted_key_is_not():
     assert planned(ann(KEPT), ledger()).steps == []
 
 
+def test_a_lost_key_that_was_retiring_is_replaced():
+    result = planned(ann(LOST, is_retiring=True), ledger())
+    assert result.members[0].spend_key != public(SPENDER)
+    assert_registered_with_budget(result)
+
+
+def test_an_unmanaged_member_leaves_and_returns_under_its_anchor():
+    """The example of ADR 0033."""
+    means = Means(bytes(32), Signer(OWNER, ID))
+    anchor = means.new_key("anchor ann")
+    ending = planned(ann(removed_at=1, is_retiring=True), ledger(SPENDER), UNMANAGED)
+    assert [x.records for x in ending.steps] == [[key_records.rotate_key(anchor, bytes(32), ID)]]
+
+    (member,), rows = ending.members, ledger(anchor, revoked=[SPENDER])
+    assert planned(member, rows, UNMANAGED).steps == []
+
+    needed = plan(UNMANAGED, [member], rows, Restores(), means, Request(joining={"ann"}))
+    (member,), (step,) = needed.members, needed.steps
+    assert key_records.delegate(bytes.fromhex(member.spend_key), anchor.public_key) in step.records
+    assert member.first_key == public(SPENDER)
+
+    member = replace(member, removed_at=0).with_wanted(member.wanted.confirmed(LOST))
+    lost = planned(member, rows, UNMANAGED)
+    assert (lost.steps, problems(lost)) == ([], ["PAYER_LOST"])
+
+
 def test_a_budget_for_an_evicted_key_is_refused():
     result = planned(ann(), ledger(), request=Request(budgets={"ann": {"total": 5}}))
     assert (result.steps, problems(result)) == ([], ["NO_KEY"])

@@ -10,6 +10,9 @@ It compares states, so running it again after any interruption is safe. ADR 0033
 4. Where it cannot know, the narrower value stays, and that is a problem.
 5. What no available key can sign is a problem.
 6. A lost rotation is repeated as a rotation, so that what a member has spent keeps counting.
+
+`team.py` plans the team's limit. `key_states.py` classifies each member's key, and `member.py`
+plans each state. `periods.py` applies rules 1 to 5 to the amounts.
 """
 
 from tallystick_gateway.customers.plan.inputs import LedgerRows, Means, Request, Restores

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from tallystick import Cursor, KeyRow, KeyStatus, LedgerId, Signer, SigningKey, UnitId
 from tallystick_gateway.customers.budgets import Budget, Limits
-from tallystick_gateway.store.wanted import PENDING
+from tallystick_gateway.store.wanted import LATEST, PENDING, Wanted
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +55,10 @@ class LedgerRows:
         row = self.keys.get(key)
         return bool(row and row.status is KeyStatus.ACTIVE and not 0 < row.until_ns <= self.now_ns)
 
+    def is_revoked(self, key: str) -> bool:
+        """Whether the ledger has a key that is revoked or has expired."""
+        return key in self.keys and not self.is_active(key)
+
     def active_successor(self, key: str) -> str:
         """Returns the active key that rotations have made of a key, if any. One record revokes a
         key and registers its successor.
@@ -86,6 +90,21 @@ class Restores:
         position = Cursor(cursor)
         last_kept = self.last_kept.get(position.epoch)
         return last_kept is None or position.next_sequence <= last_kept + 1
+
+    def is_confirmed(self, wanted: Wanted) -> bool:
+        """Whether the ledger had a row's key or account at an exact position that it has kept."""
+        return self.has_kept(wanted.cursor) and Cursor(wanted.cursor).next_sequence != LATEST
+
+    def is_current(self, wanted: Wanted) -> bool:
+        """Whether a row has agreed with the ledger, and the database was not restored since."""
+        return wanted.restored_at == self.restored_at
+
+    def is_outdated(self, wanted: Wanted) -> bool:
+        """Whether the database was restored, and a row has not agreed with the ledger since.
+
+        Without any restore, a row that has never been compared is neither current nor outdated.
+        """
+        return self.restored_at != 0 and not self.is_current(wanted)
 
 
 @dataclass(frozen=True, slots=True)

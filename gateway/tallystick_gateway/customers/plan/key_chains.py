@@ -77,6 +77,12 @@ def anchor_of(member: Member, ledger: LedgerRows) -> str:
     return ledger.active_successor(member.first_key)
 
 
+def has_revoked_anchor(member: Member, ledger: LedgerRows) -> bool:
+    """Whether a member's key is delegated under an anchor that has ended, and so cannot pay."""
+    is_anchored = member.first_key in ledger.chains.get(member.id, ())[1:]
+    return is_anchored and not anchor_of(member, ledger)
+
+
 def needs_anchor(member: Member, team_key: str, ledger: LedgerRows, means: Means) -> bool:
     """Whether an unmanaged member's limits must outlive its key. An anchor counts towards the
     ledger's cap on active keys, and the number of members without an identity is unbounded. So such

@@ -49,28 +49,53 @@ def settle(
     """
     result = Settlement({})
     for period in WINDOWS:
-        row, changes = rows.get(period), periods.get(period, ())
-        in_force, zone = amount_of(row), row.zone.hex() if row else ""
+        changes = periods.get(period, ())
         lost = [each for each in changes if is_moved or not restores.has_kept(each.cursor)]
-        kept = tuple(each for each in changes if each not in lost)
-        adopted = Change(in_force, kept[-1].amount if kept else None, zone, restores.restored_at)
-        new: tuple[Change, ...]
-        if not changes:
-            new = (adopted,) if row else ()
-        elif changes[-1] not in lost:
-            new = (*changes, adopted) if changes[-1].amount != in_force else _seen(changes, adopted)
-        elif (last := changes[-1]).amount == in_force and (
-            (row and last.zone in {"", zone}) or not powers.can_set
-        ):
-            new = (*kept, adopted._replace(replaces=lost[0].replaces))
-        elif _may_send(period, lost, in_force, restores, powers, result):
-            result.sent.append(period)
-            new = (*kept, Change(last.amount, in_force, last.zone or zone, restores.restored_at))
-        else:
-            new = (*kept, adopted)
-        if new:
+        history = _History(period, changes, lost, rows.get(period))
+        if new := _settle_period(history, restores, powers, result):
             result.periods[period] = new[-limits.MAX_REMEMBERED_CHANGES :]
     return result
+
+
+@dataclass(frozen=True, slots=True)
+class _History:
+    """A period's stored changes, those of them that the ledger lacks, and the ledger's limit."""
+
+    period: str
+    changes: tuple[Change, ...]
+    lost: list[Change]
+    row: LimitRow | None
+
+
+def _settle_period(
+    history: _History, restores: Restores, powers: Powers, result: Settlement
+) -> tuple[Change, ...]:
+    """Returns the changes to store for one period, and notes in `result` what to send or report."""
+    changes, lost, row = history.changes, history.lost, history.row
+    kept = tuple(each for each in changes if each not in lost)
+    in_force = amount_of(row)
+    zone = row.zone.hex() if row else ""
+    adopted = Change(in_force, kept[-1].amount if kept else None, zone, restores.restored_at)
+    if not changes:
+        return (adopted,) if row else ()
+    last = changes[-1]
+    if last not in lost:  # the ledger wins (rule 2)
+        return _seen(changes, adopted) if last.amount == in_force else (*changes, adopted)
+    if _is_in_force(last, row, powers):
+        return (*kept, adopted._replace(replaces=lost[0].replaces))
+    if not _may_send(history, restores, powers, result):
+        return (*kept, adopted)
+    result.sent.append(history.period)
+    return (*kept, Change(last.amount, in_force, last.zone or zone, restores.restored_at))
+
+
+def _is_in_force(change: Change, row: LimitRow | None, powers: Powers) -> bool:
+    """Whether the ledger has all of an unconfirmed change that the available keys could send."""
+    if change.amount != amount_of(row):
+        return False
+    if not powers.can_set:  # only the OWNER key changes a zone, or starts to count a period
+        return True
+    return row is not None and change.zone in {"", row.zone.hex()}
 
 
 def _seen(changes: tuple[Change, ...], adopted: Change) -> tuple[Change, ...]:
@@ -85,22 +110,13 @@ def _is_approximate(change: Change) -> bool:
     return change.cursor != PENDING and Cursor(change.cursor).next_sequence == LATEST
 
 
-def _may_send(
-    period: str,
-    lost: list[Change],
-    in_force: int | None,
-    restores: Restores,
-    powers: Powers,
-    result: Settlement,
-) -> bool:
+def _may_send(history: _History, restores: Restores, powers: Powers, result: Settlement) -> bool:
     """Decides whether to send the last of the lost changes, and notes any problem."""
+    period, lost, in_force = history.period, history.lost, amount_of(history.row)
     last = lost[-1]
     is_wider = is_wider_than(last.amount, in_force)
     is_expected = in_force == last.amount or any(each.replaces == in_force for each in lost)
-    # An amount from an audit log may be older than a change that the team's owner has signed.
-    is_latest = is_expected and not _is_approximate(last)
-    can_lower = powers.can_lower and (is_latest or powers.is_revived)
-    if not (powers.can_set or (can_lower and not is_wider)):
+    if not _can_sign(last, powers, is_wider=is_wider, is_expected=is_expected):
         result.unsigned[period] = last.amount
         return False
     if is_wider and not (is_expected and last.restored_at == restores.restored_at):
@@ -109,6 +125,18 @@ def _may_send(
     if not is_expected:
         result.uncertain[period] = last.amount
     return True
+
+
+def _can_sign(change: Change, powers: Powers, *, is_wider: bool, is_expected: bool) -> bool:
+    """Whether a key may send a lost change. `is_expected` if nobody has changed the limit since."""
+    if powers.can_set:
+        return True
+    if is_wider or not powers.can_lower:
+        return False
+    if powers.is_revived:
+        return True
+    # An amount from an audit log may be older than a change that the team's owner has signed.
+    return is_expected and not _is_approximate(change)
 
 
 def request(
@@ -165,6 +193,17 @@ def with_logged(
             for replaces, amount in zip([None, *amounts], amounts, strict=False)
         )[-limits.MAX_REMEMBERED_CHANGES :]
     return replace(wanted, periods=periods, logged={})
+
+
+def limits_of(wanted: Wanted) -> Budget:
+    """Returns the stored amounts of the periods that have a limit."""
+    return {period: amount for period, amount in wanted.amounts.items() if amount is not None}
+
+
+def unsent(wanted: Wanted) -> Budget:
+    """Returns the stored amounts that the ledger has not confirmed."""
+    latest = {period: changes[-1] for period, changes in wanted.periods.items()}
+    return {period: last.amount for period, last in latest.items() if last.cursor == PENDING}
 
 
 def amount_of(row: LimitRow | None) -> int | None:

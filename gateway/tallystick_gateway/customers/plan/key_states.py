@@ -1,0 +1,72 @@
+"""Classifies a member's SPEND key. `member.py` has one function for each state.
+
+The first row that applies gives the state. ADR 0033 defines the terms, and has an example.
+
+| on the ledger   | condition                                                  | state      |
+|-----------------|------------------------------------------------------------|------------|
+| an active key   | its anchor is revoked, and the plan can restart the member | UNANCHORED |
+|                 | it is not due for retirement                               | LIVE       |
+|                 | the team is unmanaged, and the member is inactive          | ENDING     |
+|                 | otherwise                                                  | RETIRING   |
+| no active key   | the member is joining                                      | NEEDED     |
+|                 | the member is inactive                                     | UNUSED     |
+|                 | the ledger has the key, revoked or expired                 | REVOKED    |
+|                 | its registration was confirmed, and survived all restores  | EVICTED    |
+|                 | otherwise                                                  | LOST       |
+"""
+
+from enum import Enum, auto
+
+from tallystick import SigningKey
+from tallystick_gateway.customers.plan import key_chains
+from tallystick_gateway.customers.plan.builder import PlanBuilder
+from tallystick_gateway.store.members import Member
+
+
+class Standing(Enum):
+    """Whether a member should be able to pay."""
+
+    JOINING = auto()  # the request gives it an API key
+    ACTIVE = auto()  # it has an API key
+    INACTIVE = auto()  # it was removed, or adding it was interrupted
+
+
+class KeyState(Enum):
+    UNANCHORED = auto()
+    LIVE = auto()
+    ENDING = auto()
+    RETIRING = auto()
+    NEEDED = auto()
+    UNUSED = auto()
+    REVOKED = auto()
+    EVICTED = auto()  # also if no key of the gateway may read the team's keys
+    LOST = auto()
+
+
+def classify(
+    builder: PlanBuilder, member: Member, standing: Standing, live: SigningKey | None
+) -> KeyState:
+    """Returns the state of a member's key. `live` is its active key on the ledger, if any."""
+    if live is not None:
+        return _classify_active_key(builder, member, standing)
+    if standing is Standing.JOINING:
+        return KeyState.NEEDED
+    if standing is Standing.INACTIVE:
+        return KeyState.UNUSED
+    if member.spend_key in builder.ledger.keys:
+        return KeyState.REVOKED
+    if builder.restores.has_kept(member.wanted.cursor):
+        return KeyState.EVICTED
+    return KeyState.LOST
+
+
+def _classify_active_key(builder: PlanBuilder, member: Member, standing: Standing) -> KeyState:
+    is_managed, is_inactive = builder.team.is_managed, standing is Standing.INACTIVE
+    can_restart = is_managed and builder.owner is not None and not is_inactive
+    if can_restart and key_chains.has_revoked_anchor(member, builder.ledger):
+        return KeyState.UNANCHORED
+    if not (member.is_retiring or member.wanted.is_retired):
+        return KeyState.LIVE
+    if is_inactive and not is_managed:
+        return KeyState.ENDING
+    return KeyState.RETIRING
