@@ -39,7 +39,7 @@ def reference_number(reference: Reference) -> int:
         InvalidArgument: The reference is empty or spells a negative number.
     """
     if isinstance(reference, UUID):
-        reference = str(reference)
+        return _hash(str(reference).encode())
     if isinstance(reference, bytes):
         if not reference:
             raise InvalidArgument("Invalid reference: b''.", advice="Use at least one byte.")

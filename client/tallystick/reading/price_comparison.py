@@ -20,7 +20,7 @@ Two facts are encoded as names, because a card has no field for them:
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick.errors import InvalidArgument
@@ -77,6 +77,16 @@ def provider_names(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, 
 
 
 @dataclass(frozen=True, slots=True)
+class _ModelIndex:
+    """One model's price lines, and the IDs that each name of a meter, tier or region stands for."""
+
+    lines: list[PriceLineRow]
+    meters: Mapping[str, list[NameId]]
+    tiers: Mapping[str, list[NameId]]
+    regions: Mapping[str, list[NameId]]
+
+
+@dataclass(frozen=True, slots=True)
 class ListedCard:
     """A rate card with its price lines and the names that they refer to.
 
@@ -89,6 +99,13 @@ class ListedCard:
     row: CardRow
     lines: tuple[PriceLineRow, ...]
     names: Mapping[NameId, RegisteredName]
+    # A service uses one card for thousands of calls, so these are computed once for each model.
+    _indexes: dict[NameId, _ModelIndex] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+    _model_ids: dict[str, NameId] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
 
     def text(self, name: NameId) -> str:
         """Returns the text of a name ID: `*` for the wildcard, or hex if it is unknown."""
@@ -153,26 +170,16 @@ class ListedCard:
             Unpriced: A meter, tier or region is not on the card, or is ambiguous.
         """
         model = self._model_id(model)
-        lines = [line for line in self.lines if line.model == model]
-        meters = {line.meter for line in lines} | set(self.row.length_meters)
-        if usage.is_split_by(line.above for line in lines):  # the ledger sees only the total
+        index = self._index(model)
+        if usage.is_split_by(line.above for line in index.lines):  # the ledger sees only the total
             raise self._unpriced_error(model, "input", UnpricedReason.SEVERAL_BANDS)
         no_line = UnpricedReason.NO_LINE
         counted = {
-            self._tier_or_region_id(model, meters, meter.label, no_line, optional=False): count
+            self._name_id(model, index.meters, meter.label, no_line, optional=False): count
             for meter, count in usage
         }
-        tiers = {line.tier for line in lines} - {ANY_NAME}
-        regions = {line.region for line in lines} - {ANY_NAME}
-        return ServedUsage(
-            self._tier_or_region_id(
-                model, tiers, tier, UnpricedReason.NO_TIER, optional=tier == STANDARD
-            ),
-            self._tier_or_region_id(
-                model, regions, region, UnpricedReason.NO_REGION, optional=not region
-            ),
-            tuple(sorted(counted.items())),
-        )
+        lines = tuple(sorted(counted.items()))
+        return ServedUsage(self._tier_id(model, tier), self._region_id(model, region), lines)
 
     def price(self, model: NameId | str, usage: ServedUsage, at_ns: int) -> int:
         """Returns the cost of `usage` in minor units, as the ledger computes it.
@@ -188,7 +195,7 @@ class ListedCard:
         """
         model = self._model_id(model)
         served = pricing.Served(model, usage.tier, usage.region, at_ns)
-        lines = [line for line in self.lines if line.model == model]
+        lines = self._index(model).lines
         counts = dict(usage.lines)
         try:
             return pricing.price(lines, self.row.length_meters, counts, served)
@@ -212,7 +219,7 @@ class ListedCard:
         """
         model = self._model_id(model)
         served = pricing.Served(model, usage.tier, usage.region, at_ns)
-        lines = [line for line in self.lines if line.model == model]
+        lines = self._index(model).lines
         counts = dict(usage.lines)
         length = sum(counts.get(meter, 0) for meter in self.row.length_meters)
         found: dict[NameId, int | None] = {}
@@ -252,12 +259,10 @@ class ListedCard:
             InvalidArgument: The model is not on the card.
             Unpriced: A tier or region is not on the card.
         """
-        model, nothing = self._model_id(model), Usage({})
+        model = self._model_id(model)
         wanted = each_text(tiers) or ([] if usage is not None else [STANDARD])
-        by_tier = [self.served(model, nothing, tier).tier for tier in wanted]
-        by_region = [
-            self.served(model, nothing, STANDARD, each).region for each in each_text(regions)
-        ]
+        by_tier = [self._tier_id(model, tier) for tier in wanted]
+        by_region = [self._region_id(model, each) for each in each_text(regions)]
         if usage is not None:
             by_tier.append(usage.tier)
             by_region.append(usage.region)
@@ -272,21 +277,48 @@ class ListedCard:
         )
 
     def _model_id(self, model: NameId | str) -> NameId:
-        return self.model(model) if isinstance(model, str) else model
+        if not isinstance(model, str):
+            return model
+        if model not in self._model_ids:
+            self._model_ids[model] = self.model(model)
+        return self._model_ids[model]
 
-    def _tier_or_region_id(
+    def _index(self, model: NameId) -> _ModelIndex:
+        if model not in self._indexes:
+            lines = [line for line in self.lines if line.model == model]
+            self._indexes[model] = _ModelIndex(
+                lines,
+                self._ids_by_text({line.meter for line in lines} | set(self.row.length_meters)),
+                self._ids_by_text({line.tier for line in lines} - {ANY_NAME}),
+                self._ids_by_text({line.region for line in lines} - {ANY_NAME}),
+            )
+        return self._indexes[model]
+
+    def _ids_by_text(self, names: Iterable[NameId]) -> dict[str, list[NameId]]:
+        found: dict[str, list[NameId]] = {}
+        for name in names:
+            found.setdefault(self.text(name), []).append(name)
+        return found
+
+    def _tier_id(self, model: NameId, tier: str) -> NameId:
+        tiers = self._index(model).tiers
+        return self._name_id(model, tiers, tier, UnpricedReason.NO_TIER, optional=tier == STANDARD)
+
+    def _region_id(self, model: NameId, region: str) -> NameId:
+        regions = self._index(model).regions
+        return self._name_id(model, regions, region, UnpricedReason.NO_REGION, optional=not region)
+
+    def _name_id(
         self,
         model: NameId,
-        known: Iterable[NameId],
+        known: Mapping[str, list[NameId]],
         text: str,
         missing: UnpricedReason,
         *,
         optional: bool,
     ) -> NameId:
-        """Returns the ID of the tier or region named `text` in `known`, or the wildcard ID if the
-        name is optional.
-        """
-        found = [each for each in known if self.text(each) == text]
+        """Returns the ID that `text` has in `known`, or else the wildcard if it is optional."""
+        found = known.get(text, [])
         if len(found) > 1:
             raise self._unpriced_error(model, text, UnpricedReason.AMBIGUOUS)
         if not found and not optional:
