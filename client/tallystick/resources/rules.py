@@ -23,15 +23,16 @@ from tallystick.errors import (
 )
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.node_status import NodeStatus
+from tallystick.resources._key_retention import propose_retention
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.transport.nodes import NAME_LOST
 from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
-from tallystick_ledger.genesis import Genesis, reference_cap
+from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_REFERENCE_WINDOW_NS
-from tallystick_ledger.records import Approval, ReferenceWindow, Upgrade
+from tallystick_ledger.records import Approval, Upgrade
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
@@ -255,7 +256,8 @@ class Rules(Resource):
 
         Args:
             days: The retention period, from 1 to 400.
-            cap: The maximum number of keys per principal. Defaults to one million per day.
+            cap: The maximum number of keys per principal. Defaults to one million for each day,
+                or the cap in force if that is higher, because existing keys still count.
             signer: An operator's signer.
             deadline_s: Timeout in seconds.
 
@@ -271,8 +273,8 @@ class Rules(Resource):
             raise InvalidArgument(
                 "The retention period for idempotency keys (references) must be from 1 to 400 days."
             )
-        record = build(ReferenceWindow, window_ns, reference_cap(window_ns) if cap is None else cap)
-        return await self._connection.send(record, signer, deadline_s)
+        operator = self._connection.signers.get(signer)
+        return await propose_retention(self._connection, window_ns, cap, operator, deadline_s)
 
     def _genesis(self) -> Genesis:
         if self._connection.genesis is None:

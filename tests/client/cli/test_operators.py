@@ -401,3 +401,31 @@ def test_one_node_cannot_block_a_proposal_or_its_warning_by_denying_reads(
 def _only_proposal(run: Run) -> str:
     (order,) = run("proposal", "list", "--json").json["orders"]
     return f"{order['number']}-{order['fingerprint']}"
+
+
+@pytest.fixture
+def long_retention(run: Run, cluster: FakeCluster) -> None:
+    run("rules", "references", "100")
+    run("rules", "references", "100", "-k", "second")
+    assert cluster.ledger.state.reference_retention().cap == 100_000_000
+
+
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+@pytest.mark.usefixtures("long_retention")
+def test_a_shorter_retention_keeps_the_cap(run: Run, cluster: FakeCluster) -> None:
+    run("rules", "references", "2")
+    assert "now kept for 2 days" in run("rules", "references", "2", "-k", "second").out
+    assert cluster.ledger.state.reference_retention().cap == 100_000_000
+
+
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+@pytest.mark.usefixtures("long_retention")
+def test_a_proposal_with_a_lower_cap_is_completed_only_by_name(
+    run: Run, cluster: FakeCluster
+) -> None:
+    with Client.from_profile() as client:
+        client.rules.remember_references(2, cap=2_000_000)  # as release 0.7.0 proposes it
+        (lower,) = client.orders()
+    assert "Not in force yet" in run("rules", "references", "2", "-k", "second").out
+    run("proposal", "sign", lower.name, "-k", "second")
+    assert cluster.ledger.state.reference_retention().cap == 2_000_000

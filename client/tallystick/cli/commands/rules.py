@@ -103,7 +103,8 @@ def references(
     """Set how many days the ledger remembers idempotency keys.
 
     Requires the operators' approval and rules version 3. Keys that are already in use do not expire
-    any earlier.
+    any earlier, so a shorter period keeps the cap on keys, and frees memory only after the former
+    period.
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.rules.remember_references(days)
