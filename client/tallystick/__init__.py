@@ -33,22 +33,22 @@ _NAMES: Final = {
     "tallystick.building.envelopes": "Stored",
     "tallystick.environment": "Environment",
     "tallystick.errors": """
-        ArchiveUnavailable
-        AccessDenied AccountNotFound AccountRefused AlreadyExists AtomicAborted BadVoucher
-        CapExceeded CardNotFound CardRefused ChannelClosing ChannelEnded ChannelExhausted
-        ChannelNotFound ChannelRefused CitationsFull CitedNotFound ClaimNotFound ClaimOpen
-        ClaimRefused ConfigurationError ConnectionFailed CorrectionExceeds CorrectionRefused
-        CorrectionTooLate CreditInUse DelegationInvalid DisputeNotFound DisputeRefused FundsHeld
-        FundsRefused GrantNotFound GrantRefused HoldExhausted HoldExpired HoldNotFound HoldRefused
-        IdConflict InsufficientFunds InvalidArgument InvalidEnvelope InvalidQuote InvalidRecord
-        InvalidVoucher KeyNotFound KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused
-        LimitWidened ListNotFound MakerCannotPay MandateNotFound MandateRefused NameNotFound
-        NettingRefused NoRoute PaymentError PaymentExpired PaymentReturned PaymentUnderWay
-        PaymentUnproved ReferenceTaken AmbiguousKey BatchInterrupted LookupFailed ReferenceConflict
-        NoLeader NotFound NotPriced OutcomeUnknown Overloaded PriceRefused PrincipalNotFound
-        ProtocolError QuoteNotFound QuoteRefused RecordRefused RecoveryRefused ReferenceUsed
-        Refused RelationNotFound RepriceRefused StorageFull TallystickError TooLate UnitNotFound
-        UnknownKey VoucherLowered WrongSide ZoneRefused
+        AccessDenied AccountNotFound AccountRefused AlreadyExists AmbiguousKey ArchiveUnavailable
+        AtomicAborted BadVoucher BatchInterrupted CapExceeded CardNotFound CardRefused
+        ChannelClosing ChannelEnded ChannelExhausted ChannelNotFound ChannelRefused CitationsFull
+        CitedNotFound ClaimNotFound ClaimOpen ClaimRefused ConfigurationError ConnectionFailed
+        CorrectionExceeds CorrectionRefused CorrectionTooLate CreditInUse DelegationInvalid
+        DisputeNotFound DisputeRefused FundsHeld FundsRefused GrantNotFound GrantRefused
+        HoldExhausted HoldExpired HoldNotFound HoldRefused IdConflict InsufficientFunds
+        InvalidArgument InvalidEnvelope InvalidQuote InvalidRecord InvalidVoucher KeyNotFound
+        KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused LimitWidened ListNotFound
+        LookupFailed MakerCannotPay MandateNotFound MandateRefused NameNotFound NettingRefused
+        NoLeader NoRoute NotFound NotPriced OutcomeUnknown Overloaded PayeeOverloaded PaymentError
+        PaymentExpired PaymentReturned PaymentUnderWay PaymentUnproved PriceRefused
+        PrincipalNotFound ProtocolError QuoteNotFound QuoteRefused RecordRefused RecoveryRefused
+        ReferenceConflict ReferenceTaken ReferenceUsed Refused RelationNotFound RepriceRefused
+        StorageFull TallystickError TooLate UnitNotFound UnknownKey VoucherLowered WrongSide
+        ZoneRefused
     """,
     "tallystick.errors.batches": "BatchResult RowOutcome RowStatus",
     "tallystick.errors.key_lookups": "KeyLookup",

@@ -79,6 +79,7 @@ from tallystick.errors import NotFound as NotFound
 from tallystick.errors import NotPriced as NotPriced
 from tallystick.errors import OutcomeUnknown as OutcomeUnknown
 from tallystick.errors import Overloaded as Overloaded
+from tallystick.errors import PayeeOverloaded as PayeeOverloaded
 from tallystick.errors import PaymentError as PaymentError
 from tallystick.errors import PaymentExpired as PaymentExpired
 from tallystick.errors import PaymentReturned as PaymentReturned

@@ -247,6 +247,24 @@ PAYOUT_ROWS_PER_CALL: Final = 8_000
 MAX_PAYOUT_HISTORY_RECORDS: Final = 500_000
 MAX_PAYOUT_HISTORY_S: Final = 60.0
 
+# The most captures and releases in a shared envelope. Priced captures then take about 48 KiB.
+MAX_CAPTURES_PER_ENVELOPE: Final = 128
+# The least time between a key's shared envelopes while one is in flight. A client then sends about
+# 200 a second, an eighth of what a principal sustains, however its calls are spread in time.
+CAPTURE_INTERVAL_S: Final = 0.005
+# How fast other clients are assumed to use up a payee's quota between two reads of it.
+FASTEST_ENVELOPES_PER_S: Final = 20_000
+# The timeout for reading a payee's quotas. It allows for a new connection to a distant node.
+QUOTAS_DEADLINE_S: Final = 3.5
+# The least time for which a read of the quotas is used, so that refused holds cause few reads.
+QUOTAS_MIN_VALID_S: Final = 0.1
+# When to try again after a node has declined to show the quotas. It may have been upgraded.
+QUOTAS_UNREADABLE_S: Final = 60.0
+# How long a client remembers a payee that has no open holds.
+PAYEE_IDLE_S: Final = 600.0
+# The most payee accounts of which a client remembers whether they are its own.
+MAX_PAYEE_ACCOUNTS: Final = 65_536
+
 # How long to wait for a check of the address book's units, which must not stall offline work.
 UNIT_CHECK_S: Final = 2.0
 # An honest inviter adds no key. Revoked keys count against a principal's cap under rules 1 and 2.

@@ -260,6 +260,11 @@ class Programs:
         else:
             self._claims.paid(amount, None, since)
 
+    async def shared_captures(self) -> None:
+        """Makes captures that share an envelope, with different deadlines. Some are rejected."""
+        capture = self._payers.capture_shared
+        await asyncio.gather(*(self.pay("shared capture", capture) for _ in range(5)))
+
     async def _retry(self, call):
         while True:
             try:
@@ -379,8 +384,10 @@ async def check_claims(simulation: Simulation) -> None:
                 tasks.append(simulation.start(next(turns)()))
                 await simulation.sleep(chance.uniform(0, round_trip_s / 2))
             tasks += [simulation.start(each()) for each in (programs.stream, transfer, transfer)]
+            tasks.append(simulation.start(programs.shared_captures()))
             await simulation.sleep(round_trip_s / 4)
             await outage()
+            tasks.append(simulation.start(programs.shared_captures()))
             tasks += [simulation.start(each()) for each in (next(turns), next(turns), transfer)]
             await simulation.sleep(chance.choice((0.3, 3.0, VALID_S + 1, VALID_S + 12)))
             simulation.repair()

@@ -220,7 +220,7 @@ class Simulation:
 
     # -- clients -----------------------------------------------------------------------------------
 
-    def client(self, signer: Signer | SigningKey, *nodes: SimNode) -> AsyncClient:
+    def client(self, signer: Signer | SigningKey, *nodes: SimNode, **options) -> AsyncClient:
         """Returns a real SDK client on simulated time and randomness, for these nodes or all."""
         return AsyncClient(
             [address_of(node.raft_id) for node in nodes or self.members],
@@ -233,6 +233,7 @@ class Simulation:
                 self._clients.randbytes,
                 self._clients.random,
             ),
+            **options,
         )
 
     def _at(self, address: str) -> SimNode:

@@ -43,6 +43,7 @@ class ClientCore:
         surroundings: Environment | None = None,
         address_book: Path | str | None = None,
         members: Path | str | None = None,
+        batch_captures: bool = False,
     ) -> None:
         """Creates a client without connecting to any node.
 
@@ -64,6 +65,8 @@ class ClientCore:
                 be used in place of IDs.
             members: A file that caches the ledger's membership. Without it, each new client fetches
                 the membership again.
+            batch_captures: Whether concurrent captures and releases of one key share an envelope,
+                which lets a payee serve more calls. Each call still gets its own result.
 
         Raises:
             ConfigurationError: An endpoint, the ledger or the signer is invalid.
@@ -87,6 +90,7 @@ class ClientCore:
                 attempt_timeout_s=attempt_timeout_s,
                 read_deadline_s=read_deadline_s,
                 members=None if members is None else Path(members),
+                batch_captures=batch_captures,
             )
         )
 
@@ -114,6 +118,7 @@ class ClientCore:
         attempt_timeout_s: float | None = None,
         read_deadline_s: float = limits.DEFAULT_READ_DEADLINE_S,
         surroundings: Environment | None = None,
+        batch_captures: bool = False,
     ) -> Self:
         """Creates a client from a profile file, a cluster directory or the environment.
 
@@ -128,6 +133,7 @@ class ClientCore:
                 to the profile's value.
             read_deadline_s: The default timeout for reads, in seconds.
             surroundings: The clock and source of randomness. Defaults to the system's.
+            batch_captures: Whether concurrent captures and releases of one key share an envelope.
 
         Raises:
             ConfigurationError: The profile or a file that it refers to is missing or invalid.
@@ -140,6 +146,8 @@ class ClientCore:
             signer: Signer | None = key
         else:
             signer = settings.read_signer(None if key is None else profiles.find_key(key, profile))
+        # The constructor of an existing subclass may not accept this argument.
+        batching = {"batch_captures": True} if batch_captures else {}
         return cls(
             settings.endpoints,
             ledger,
@@ -152,6 +160,7 @@ class ClientCore:
             address_book=Path() if file is None else file.parent,
             members=profiles.members_path(file, ledger),
             surroundings=surroundings,
+            **batching,
         )
 
     @property

@@ -1,15 +1,16 @@
 """The connection state shared by a client and its method groups."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Hashable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import Message
 
 from tallystick import limits
+from tallystick.base.hold_admission import HoldAdmission
 from tallystick.base.refusal_details import add_details
 from tallystick.base.repeated_requests import with_original
 from tallystick.building.draft import Draft, Encodable, unsigned_fast_path
@@ -22,15 +23,18 @@ from tallystick.reading.card_cache import CardCache
 from tallystick.reading.changes import ChangeReader
 from tallystick.reading.key_lookup import KeyFinder
 from tallystick.reading.membership import MembershipTracker
+from tallystick.reading.quotas import Quotas, read_quotas
 from tallystick.reading.read_requests import Reader
 from tallystick.reading.restore_decisions import DecisionVerifier
 from tallystick.reading.second_node_confirmation import Confirmer
+from tallystick.reading.shared_reads import SharedReads
 from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Created, Receipt
 from tallystick.texts.id_resolution import NamedIds, Party
 from tallystick.transport import fork_safety, gevent_threads
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.bulk_submit_stream import SubmitStream
+from tallystick.transport.capture_batches import CaptureBatcher
 from tallystick.transport.node_pool import NodePool
 from tallystick.transport.nodes import Answer, ReadMethod
 from tallystick.transport.retry import TimeLeft
@@ -38,7 +42,7 @@ from tallystick.transport.submitter import Submitter
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, PrincipalId, TimestampNs
-from tallystick_ledger.records import Record
+from tallystick_ledger.records import Capture, Record, Release
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
@@ -77,6 +81,7 @@ class Connection:
         attempt_timeout_s: float,
         read_deadline_s: float,
         members: Path | None = None,
+        batch_captures: bool = False,
     ) -> None:
         self.ledger_id = ledger_id
         self.genesis = genesis
@@ -88,6 +93,7 @@ class Connection:
         self.valid_for_s = valid_for_s
         self.attempt_timeout_s = attempt_timeout_s
         self.read_deadline_s = read_deadline_s
+        self.batch_captures = batch_captures
         self.kept_cards = CardCache()
         self.has_other_drafts = False
         self.finisher = BackgroundTasks()
@@ -99,7 +105,7 @@ class Connection:
             pool, self._questions, signers, environment.now_ns, attempt_timeout_s
         )
         self._queue = self._new_submitter()
-        self._changes = self._new_change_reader()
+        self._create_loop_state()
         # the loop that owns the connections and queue
         self._loop: asyncio.AbstractEventLoop | None = None
         self._process_id = 0
@@ -117,6 +123,11 @@ class Connection:
         return self._changes
 
     @property
+    def hold_admission(self) -> HoldAdmission:
+        self._bind_to_loop()
+        return self._hold_admission
+
+    @property
     def confirmer(self) -> Confirmer:
         self._bind_to_loop()
         return self._witnesses
@@ -131,6 +142,7 @@ class Connection:
     def close_readers(self) -> None:
         """Ends the change streams and the background work of reads."""
         self.changes.close()
+        self._hold_admission.close()
         self._questions.close()
 
     def stream(self) -> SubmitStream:
@@ -161,10 +173,25 @@ class Connection:
                 )
             self.pool.drop_connections()
             self.finisher.clear()
-            self._changes = self._new_change_reader()
             if not self._queue.is_closed:
                 self._queue = self._new_submitter()
+            self._create_loop_state()
         self._loop, self._process_id = loop, os.getpid()
+
+    def _create_loop_state(self) -> None:
+        """Creates the parts whose tasks and timers belong to one event loop."""
+        self._changes = self._new_change_reader()
+        self._shared_reads = SharedReads()
+        self._hold_admission = HoldAdmission(self._read_own_quotas, self._ledger_now_ns)
+        self._captures = CaptureBatcher(lambda: self.submitter, self._capture_draft)
+
+    def _capture_draft(self, signer: Signer) -> Draft:
+        return self.draft(signer, None)  # a client subclass may have replaced this method
+
+    async def _read_own_quotas(self, signer: Signer) -> Quotas:
+        return await read_quotas(
+            self.reader, signer.principal, signer.key, limits.QUOTAS_DEADLINE_S
+        )
 
     def _new_change_reader(self) -> ChangeReader:
         decisions = None if self.genesis is None else self.decisions
@@ -216,6 +243,19 @@ class Connection:
         return await self.reader.ask(
             method, request, *self.read_context(signer, deadline_s, principal)
         )
+
+    async def shared_read(
+        self,
+        request: Hashable,
+        read: Callable[[], Coroutine[Any, Any, _Made]],
+        signer: Signer | SigningKey | None,
+        deadline_s: float | None,
+        is_usable: Callable[[_Made], bool] = bool,
+    ) -> _Made:
+        """Runs `read` once for all concurrent callers with the same request and signer."""
+        self._bind_to_loop()
+        key, timeout_s = self.read_context(signer, deadline_s)
+        return await self._shared_reads.run((request, key.public_key), read, timeout_s, is_usable)
 
     def key_finder(
         self, principal: PrincipalId, signer: Signer | SigningKey | None, deadline_s: float | None
@@ -318,10 +358,35 @@ class Connection:
         else:
             if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
                 return receipt
-            alike = Draft(self.ledger_id, who, 0.0, _FIXED_RANDOMNESS)
-            alike.add(record)
-            return await self._check_receipt(receipt, alike, time)
+            return await self._check_receipt(receipt, self._draft_like(record, who), time)
         return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]
+
+    async def send_capture(
+        self, record: Capture | Release, signer: Signer | None, deadline_s: float | None
+    ) -> Receipt:
+        """Submits a record like `send`, but in a shared envelope if `batch_captures` is set."""
+        if not self.batch_captures:
+            return await self.send(record, signer, deadline_s)
+        self._bind_to_loop()
+        who, time = self.signers.get(signer), TimeLeft(deadline_s)
+        if deadline_s is None:
+            deadline_s = self.valid_for_s + limits.DECISION_MARGIN_S
+        batched = self._captures.add(record, who, deadline_s)
+        try:
+            receipt = await batched.future
+        except TooLate:
+            if time.is_over or not self.is_behind(batched.valid_until_ns):
+                raise
+            return await self.send(record, who, time.left_s)
+        if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
+            return receipt
+        return await self._check_receipt(receipt, self._draft_like(record, who), time)
+
+    def _draft_like(self, record: Encodable, signer: Signer) -> Draft:
+        """Returns a draft of one record, which only serves to explain its rejection."""
+        draft = Draft(self.ledger_id, signer, 0.0, _FIXED_RANDOMNESS)
+        draft.add(record)
+        return draft
 
     async def create(
         self,

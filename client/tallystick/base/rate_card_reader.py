@@ -4,6 +4,7 @@ Published cards are immutable, so the client caches them (card_cache.py).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import cast
 
 from tallystick.base.connection import Connection
@@ -57,6 +58,22 @@ class CardReader:
         kept = self._connection.kept_cards.get_if_fresh(card, model, now_ns)
         if kept is not None:
             return kept
+        read = partial(self._read_listing, card, model, signer, deadline_s)
+        return await self._connection.shared_read(
+            ("card", card, model),
+            read,
+            signer,
+            deadline_s,
+            lambda x: bool(x and x.row.is_published),
+        )
+
+    async def _read_listing(
+        self,
+        card: CardId,
+        model: NameId | None,
+        signer: Signer | SigningKey | None,
+        deadline_s: float | None,
+    ) -> ListedCard | None:
         (row,) = await self.rows([card], signer, deadline_s)
         if row is None:
             return None
@@ -79,7 +96,8 @@ class CardReader:
         kept = self._connection.kept_cards
         found = kept.get(card, model)
         if found is None and quote is not None:
-            found = await self._apply_quote(card, quote, signer, deadline_s)
+            read = partial(self._apply_quote, card, quote, signer, deadline_s)
+            found = await self._connection.shared_read(("quote", card), read, signer, deadline_s)
             kept.keep(found, model, self._connection.environment.now_ns())
         if found is None:
             found = await self.read(card, model, signer, deadline_s)

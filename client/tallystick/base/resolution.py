@@ -36,6 +36,7 @@ from tallystick.reading.envelope_lookup import (
     envelope_request,
     lookup_outcome,
 )
+from tallystick.results import part_of_receipt
 from tallystick.transport.unconfirmed_refusals import outcome_unknown
 from tallystick_ledger.encoding.envelope import HEADER, seal
 from tallystick_ledger.ids import (
@@ -66,6 +67,12 @@ class Resolver:
         self._slots = asyncio.Semaphore(limits.BATCH_ENVELOPES_AT_ONCE)
 
     async def resolve(self, sent: object) -> EnvelopeInfo:
+        info = await self._resolve_whole(sent)
+        if isinstance(sent, OutcomeUnknown) and sent.record_indexes is not None:
+            return _own_part(info, sent.record_indexes)
+        return info
+
+    async def _resolve_whole(self, sent: object) -> EnvelopeInfo:
         if isinstance(sent, BatchInterrupted):
             return await self._batch(sent.parts)
         if isinstance(sent, bytes) and len(sent) == ID_BYTES:
@@ -192,6 +199,18 @@ class Resolver:
             key = self._key_of(stored.principal)
             finder = self._connection.key_finder(stored.principal, key, self._deadline_s)
             return await with_repeats(decided, _records(stored), finder), info
+
+
+def _own_part(info: EnvelopeInfo, indexes: range) -> EnvelopeInfo:
+    """Narrows the receipt and the effects of a shared envelope to one caller's records."""
+    if info.receipt is None:
+        return info
+    effects = tuple(
+        replace(each, record_index=each.record_index - indexes.start)
+        for each in info.effects
+        if each.record_index in indexes
+    )
+    return replace(info, receipt=part_of_receipt(info.receipt, indexes), effects=effects)
 
 
 def _records(stored: Stored) -> bytes:

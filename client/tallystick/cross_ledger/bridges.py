@@ -17,6 +17,7 @@ import dataclasses
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from tallystick import limits
@@ -488,7 +489,8 @@ class Bridges(Resource):
         The lookup also checks, before funds are reserved, that the key can track the payment.
         """
         if account not in self._units:
-            row = await Accounts(self._connection).get(account, signer=signer)
+            read = partial(Accounts(self._connection).get, account, signer=signer)
+            row = await self._connection.shared_read(("account", account), read, signer, None)
             if row is None:
                 raise InvalidArgument(
                     f"{self._ids.account_text(account)} was not found, or is not visible to this "

@@ -20,7 +20,8 @@
     │   │   └── PaymentExpired
     │   └── PaymentUnderWay, PaymentUnproved
     ├── Refused                       the whole envelope was rejected
-    │   ├── Overloaded: StorageFull   no capacity; the nodes' disks are full
+    │   ├── Overloaded                no capacity
+    │   │   └── StorageFull, PayeeOverloaded
     │   └── NoLeader, TooLate, IdConflict, UnknownKey, InvalidEnvelope
     └── RecordRefused                 one committed record was rejected: see `index`
         ├── NotFound

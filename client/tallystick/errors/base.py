@@ -217,8 +217,12 @@ class OutcomeUnknown(TallystickError):  # noqa: N818 - a public name
         principal: The signing key's principal, which `resolve` needs along with the ID.
         valid_until_ns: The log time after which the envelope can no longer be committed.
         envelope: The envelope's bytes, which are always safe to resubmit.
+        record_indexes: The call's own records in an envelope that it shares (`batch_captures`), or
+            None. `resolve(error)` reports only on these records, but `envelope` and `envelope_id`
+            cover the other callers' records too.
     """
 
+    record_indexes: range | None = None
     code = "OUTCOME_UNKNOWN"
     summary = "The outcome of this payment is not known yet."
     default_advice = "Call resolve() with this error; do not pay again before it returns NEVER."

@@ -45,7 +45,8 @@ class RecordResult:
 class Receipt:
     """The outcome of a committed envelope, with a result for each record.
 
-    A committed envelope is on disk on a majority of the nodes.
+    A committed envelope is on disk on a majority of the nodes. With `batch_captures`, the receipt
+    of a capture or release covers only that record, as if it were alone in its envelope.
 
     Attributes:
         envelope_id: The envelope's 16-byte ID.
@@ -152,10 +153,10 @@ class RecordRefused(TallystickError):  # noqa: N818 - a public name
 
     Attributes:
         refusal: The result code (format.md section 11).
-        index: The record's index in its envelope.
+        index: The record's index in `receipt`.
         detail: The result's `detail`. For ATOMIC_ABORTED, the index of the failed record. For
             LIMIT_EXCEEDED, the encoded limit, which `LimitExceeded` decodes.
-        receipt: The receipt of the whole envelope.
+        receipt: The envelope's receipt.
         reason: The message, without the record's index.
     """
 
@@ -214,6 +215,13 @@ class Overloaded(Refused, codes="OVERLOADED"):
 
 class StorageFull(Overloaded):
     """The nodes' disks are full, so writes are rejected. Reads still work."""
+
+
+class PayeeOverloaded(Overloaded):
+    """The payee's quotas would not cover the capture of another hold. Nothing was sent."""
+
+    summary = "The provider cannot take more calls at the moment."
+    retry_after_s: float = 1.0
 
 
 class NoLeader(Refused, codes="NOT_LEADER UNAVAILABLE"):

@@ -41,6 +41,7 @@ class BlockingHolds(Blocking[Holds]):
         )
         return BlockingHold(run(as_coroutine(taken_up)))
 
+    check_capacity = waits(Holds.check_capacity)
     extend = waits(Holds.extend)
     capture = waits(Holds.capture)
     capture_usage = waits(Holds.capture_usage)

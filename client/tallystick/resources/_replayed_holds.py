@@ -31,6 +31,15 @@ class HoldRequest:
     signer: Signer | None
     note_id: Callable[[HoldId], None] | None
 
+    async def is_replay(self, connection: Connection, deadline_s: float | None) -> bool:
+        """Whether the call asks for a replay, and its idempotency key has been used."""
+        if not self.replay:
+            return False
+        signer = connection.signers.get(self.signer)
+        finder = connection.key_finder(signer.principal, signer, deadline_s)
+        (original,) = await finder.find(self.worst.GROUP, [self.worst.reference])
+        return bool(original)
+
     async def first_hold(
         self,
         connection: Connection,

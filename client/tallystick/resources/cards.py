@@ -159,6 +159,20 @@ class Cards(Resource):
         found = kept.current_card(whose, model, self._connection.environment.now_ns())
         if found is not None and found.row.is_effective(at_ns):
             return found
+        read = partial(self._read_current, whose, model, signer, deadline_s)
+        request = ("current card", whose, model)
+        return await self._connection.shared_read(
+            request, read, signer, deadline_s, lambda card: card.row.is_effective(at_ns)
+        )
+
+    async def _read_current(
+        self,
+        whose: PrincipalId,
+        model: NameId | str,
+        signer: Signer | SigningKey | None,
+        deadline_s: float | None,
+    ) -> ListedCard:
+        kept, at_ns = self._connection.kept_cards, self._connection.time_in(0)
         ids = [NameId(model)] if isinstance(model, bytes) else []
         if isinstance(model, str):
             named = await self._names.find(

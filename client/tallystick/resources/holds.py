@@ -19,7 +19,7 @@ The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) capt
 | the payee alone, with `mandate=` | payee's METER | - | extends, and captures at the end |
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -35,6 +35,7 @@ from tallystick.errors import (
     InsufficientFunds,
     InvalidArgument,
     LookupFailed,
+    PayeeOverloaded,
     ProtocolError,
     ReferenceUsed,
 )
@@ -46,6 +47,7 @@ from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading import open_holds
+from tallystick.resources._default_payee import DefaultPayee
 from tallystick.resources._replayed_holds import HoldRequest
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
@@ -93,6 +95,7 @@ class Holds(Resource):
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
         self._catalogue = CardReader(connection)
+        self._default_payee = DefaultPayee(connection)
 
     def reserve(
         self,
@@ -156,6 +159,7 @@ class Holds(Resource):
             FundsHeld: The balance is sufficient, but part of it is on hold.
             HoldRefused: The expiry is too soon or too late (EXPIRY_INVALID).
             ClaimOpen: The account has an unpaid claim from this payee. See `client.claims`.
+            PayeeOverloaded: The payee's quotas would not cover the capture. Retry later.
             CapExceeded: The payer has too many open holds.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
             CardNotFound: The card in `terms` does not exist or is not published.
@@ -194,8 +198,29 @@ class Holds(Resource):
         pin, chosen = partial(self._add_reserve, record, life_s, note_id), sizing or WorstCase()
         is_sized = not isinstance(chosen, WorstCase)
         request = HoldRequest(record, reference, replay, is_sized, signer, note_id)
-        opened = partial(self._reserve, request, pin, chosen, payee, valid_for_s, deadline_s)
-        return Reservation(opened, self._connection.finisher)
+        place = partial(self._reserve, request, pin, chosen, payee, valid_for_s)
+        return Reservation(
+            partial(self._admit, request, place, payee, deadline_s), self._connection.finisher
+        )
+
+    async def _admit(
+        self,
+        request: HoldRequest,
+        place: Callable[[TimeLeft], Awaitable[Hold]],
+        payee: Signer | None,
+        deadline_s: float | None,
+    ) -> Hold:
+        """Calls `place`, unless the payee's quotas would not cover the hold's capture."""
+        time = TimeLeft(deadline_s)
+        payee = payee or await self._default_payee.find(request, time)
+        if not isinstance(payee, Signer):
+            return await place(time)
+        try:
+            return await self._connection.hold_admission.admit(payee, partial(place, time), time)
+        except PayeeOverloaded:
+            if not await request.is_replay(self._connection, time.left_s):
+                raise
+        return await place(time)  # which returns the existing hold
 
     async def _reserve(
         self,
@@ -204,7 +229,7 @@ class Holds(Resource):
         sizing: Sizing,
         payee: Signer | None,
         valid_for_s: float | None,
-        deadline_s: float | None,
+        time: TimeLeft,
     ) -> "Hold":
         """Places the hold, retrying with smaller amounts if funds are insufficient."""
         worst, signer = request.worst, request.signer
@@ -217,7 +242,7 @@ class Holds(Resource):
             hold.sized_by(sizing, worst.maximum)
             return hold
 
-        size, time = sizing.first(worst.payee_account, worst.maximum), TimeLeft(deadline_s)
+        size = sizing.first(worst.payee_account, worst.maximum)
         while True:
             try:
                 made, receipt = await self._connection.make(
@@ -278,6 +303,7 @@ class Holds(Resource):
         Raises:
             LookupFailed: The hold does not exist, or the payee cannot read it.
             InvalidArgument: The hold is closed.
+            PayeeOverloaded: The payee's quotas would not cover the capture. Do not serve yet.
             AccessDenied, ConnectionFailed, ProtocolError: The read failed.
         """
         hold = self._ids.plain(HoldId, hold)
@@ -309,7 +335,32 @@ class Holds(Resource):
         )
         made.sized_by(sizing, max(ceiling, row.maximum))
         made.captured_before(row.captured)
-        return made
+        if row.captured:  # its work has begun
+            return made
+
+        async def existing() -> Hold:
+            return made
+
+        return await self._connection.hold_admission.admit(payee, existing, TimeLeft(deadline_s))
+
+    async def check_capacity(
+        self, *, signer: Signer | None = None, deadline_s: float | None = None
+    ) -> None:
+        """Checks that the payee's quotas cover the capture of one more hold.
+
+        `reserve` and `serve` do this themselves. Call it before you submit a hold that its payer
+        has signed, such as an x402 payment.
+
+        Args:
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            PayeeOverloaded: The quotas would not cover the capture. Retry later.
+            ConnectionFailed: The quotas could not be read.
+        """
+        payee = self._connection.signers.get(signer)
+        await self._connection.hold_admission.admit_presigned(payee, TimeLeft(deadline_s))
 
     async def extend(
         self,
@@ -349,7 +400,12 @@ class Holds(Resource):
                 _SAME_EXPIRY if expires_in_s is None else self._connection.time_in(expires_in_s)
             )
         record = build(Extend, hold, require_amount(additional), expires_at_ns, under_mandate)
-        return await self._connection.send(record, signer, deadline_s)
+        receipt = await self._connection.send(record, signer, deadline_s)
+        admission = self._connection.hold_admission
+        admission.on_extended(hold, expires_at_ns)
+        if under_mandate:
+            admission.on_payee_record(hold)
+        return receipt
 
     async def capture(
         self,
@@ -395,7 +451,7 @@ class Holds(Resource):
         record = build(
             Capture, hold, billed, source, final, occurred_at_ns, usage, destination, delivered
         )
-        work = self._connection.send(record, signer, deadline_s)
+        work = self._send_as_payee(record, signer, deadline_s)
         return await self._connection.finisher.run_shielded(work, f"Charging the hold {hold.hex()}")
 
     async def capture_usage(
@@ -472,7 +528,7 @@ class Holds(Resource):
         amount = card.price(terms.model, served, row.created_at_ns)
         source, occurred_at_ns = said
         record = build(Capture, hold, amount, source, final, occurred_at_ns, served)
-        receipt = await self._connection.send(record, signer, deadline_s)
+        receipt = await self._send_as_payee(record, signer, deadline_s)
         billed = min(amount, row.maximum) if terms.overrun is Overrun.CAP else amount
         return Priced(billed, receipt)
 
@@ -495,10 +551,20 @@ class Holds(Resource):
             HoldRefused: The hold is closed, or the signer is the payer.
         """
         hold = self._ids.plain(HoldId, hold)
-        work = self._connection.send(build(Release, hold, reason), signer, deadline_s)
+        work = self._send_as_payee(build(Release, hold, reason), signer, deadline_s)
         return await self._connection.finisher.run_shielded(
             work, f"Releasing the hold {hold.hex()}"
         )
+
+    async def _send_as_payee(
+        self, record: Capture | Release, signer: Signer | None, deadline_s: float | None
+    ) -> Receipt:
+        admission = self._connection.hold_admission
+        receipt = await self._connection.send_capture(record, signer, deadline_s)
+        admission.on_payee_record(record.hold)
+        if isinstance(record, Release) or record.final:
+            admission.on_closed(record.hold)
+        return receipt
 
     async def get(
         self,

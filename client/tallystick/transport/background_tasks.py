@@ -48,6 +48,8 @@ class BackgroundTasks:
 
     async def run_shielded(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
         """Awaits `work`, which keeps running even if the caller is cancelled."""
+        if asyncio.current_task() in self._tasks:  # no caller can cancel this task
+            return await work
         task, finished = self.spawn_shielded(work)
         try:
             await finished

@@ -21,7 +21,7 @@ after the payer pays again. An unconfirmed rejection is therefore also an `Outco
 """
 
 import asyncio
-from collections.abc import Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Final, Generic, Protocol, TypeGuard, TypeVar
@@ -89,8 +89,9 @@ _NO_ROOM: Final = (
 )
 _ID_LIMIT: Final = "The signer's principal has reached the ledger's limit on recent envelopes."
 _ID_LIMIT_ADVICE: Final = (
-    "Put more records into each envelope, or spread the load over more principals. An envelope "
-    "stops counting after the ledger's maximum envelope lifetime, by default ten minutes."
+    "Put more records into each envelope (transfer_many, batch_captures), or spread the load over "
+    "more principals. An envelope stops counting after the ledger's maximum envelope lifetime, by "
+    "default ten minutes."
 )
 _UNKNOWN_ADVICE: Final = "Use a key that is registered and active, and check this machine's clock."
 # gRPC's text for an oversized message, on either side. Another node would fail the same way.
@@ -131,6 +132,7 @@ class PendingEnvelope(Generic[Outcome]):
         is_at_id_limit: Whether the last rejection was for the limit on recent envelopes.
         suspected: An unconfirmed rejection code, pending an attempt on another node.
         is_single_node: Whether there is only one node, which is then trusted.
+        on_unconfirmed: Called with a receipt whose rejected records a second node must confirm.
     """
 
     stored: Sendable
@@ -145,6 +147,7 @@ class PendingEnvelope(Generic[Outcome]):
     suspected: Code = Code.OK
     is_single_node: bool = False
     is_at_id_limit: bool = False
+    on_unconfirmed: Callable[[Receipt], None] | None = None
 
     def succeed(self, receipt: Outcome) -> None:
         if not self.future.done():

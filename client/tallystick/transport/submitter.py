@@ -12,7 +12,7 @@ it is final (`reading/second_node_confirmation.py`), and no other envelope waits
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from itertools import chain
 from typing import Any
 
@@ -100,14 +100,18 @@ class Submitter(Delivery[Receipt]):
             return self._enqueue_later(stored, give_up_at)
         return self.enqueue(stored, give_up_at)
 
-    def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
-        """Queues an envelope even if the queue is full. `give_up_at` is the deadline, in event loop
-        time.
-        """
+    def enqueue(
+        self,
+        stored: Sendable,
+        give_up_at: float,
+        on_unconfirmed: Callable[[Receipt], None] | None = None,
+    ) -> asyncio.Future[Receipt]:
+        """Queues an envelope even if the queue is full. See `PendingEnvelope` for the arguments."""
         future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = PendingEnvelope(
             stored, future, give_up_at, is_single_node=self._pool.is_single_node
         )
+        waiting.on_unconfirmed = on_unconfirmed
         if self._closed:
             waiting.fail(connection_error("the client is closed"))
             return waiting.future
@@ -306,6 +310,8 @@ class Submitter(Delivery[Receipt]):
         self, waiting: PendingEnvelope[Receipt], verdict: Verdict | None, source: str, step: Step
     ) -> None:
         """Queries other nodes to determine the outcome of an envelope that is in doubt."""
+        if waiting.on_unconfirmed is not None and isinstance(verdict, Receipt):
+            waiting.on_unconfirmed(verdict)
         async with self._lookup_slots:
             if waiting.future.done():
                 return

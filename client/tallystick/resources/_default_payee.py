@@ -1,0 +1,48 @@
+"""Recognizes a hold that is placed without `payee=`, but whose payee is the client's own signer."""
+
+from functools import partial
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.errors import AccessDenied, ConfigurationError, TallystickError
+from tallystick.keys.keyfile import Signer
+from tallystick.resources._replayed_holds import HoldRequest
+from tallystick.resources.accounts import Accounts
+from tallystick.transport.retry import TimeLeft
+from tallystick_ledger.ids import AccountId
+
+
+class DefaultPayee:
+    """Caches which accounts belong to the default signer."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._is_own: dict[AccountId, bool] = {}
+
+    async def find(self, request: HoldRequest, time: TimeLeft) -> Signer | None:
+        """Returns the default signer if another principal places this hold for it."""
+        try:
+            default = self._connection.signers.own
+        except ConfigurationError:
+            return None
+        if not isinstance(request.signer, Signer) or request.signer.principal == default.principal:
+            return None
+        return default if await self._owns(default, request.worst.payee_account, time) else None
+
+    async def _owns(self, signer: Signer, account: AccountId, time: TimeLeft) -> bool:
+        if account in self._is_own:
+            return self._is_own[account]
+        timeout_s = limits.QUOTAS_DEADLINE_S
+        if time.left_s is not None:
+            timeout_s = min(timeout_s, time.left_s / 2)
+        read = partial(Accounts(self._connection).get, account, signer=signer, deadline_s=timeout_s)
+        try:
+            row = await self._connection.shared_read(("account", account), read, signer, timeout_s)
+        except AccessDenied:
+            row = None
+        except TallystickError:  # placing the hold reports an outage
+            return False
+        if len(self._is_own) >= limits.MAX_PAYEE_ACCOUNTS:
+            self._is_own.clear()
+        self._is_own[account] = row is not None and row.owner == signer.principal
+        return self._is_own[account]
