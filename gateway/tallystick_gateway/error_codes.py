@@ -69,6 +69,9 @@ CALL_ERRORS: Final = {
     (429, "ledger_cap_reached"): (
         "The customer has as many open holds or quotes as the ledger allows."
     ),
+    (429, "provider_quota_reached"): (
+        "The provider needs the rest of its quota on the ledger to charge its running calls."
+    ),
     (429, "gateway_overloaded"): (
         "The gateway's event loop lags by more than a second, or a response does not fit into its "
         "memory."

@@ -2,7 +2,7 @@
 
 | cause | status |
 |---|---|
-| the customer's other calls hold the money, or it has used up a quota | 429 |
+| the customer's other calls hold the money, or it or the provider has used up a quota | 429 |
 | the balance is too low, or a limit or a mandate is used up | 402 |
 | the ledger or the database is unreachable, or the journal cannot be written | 503 |
 """
@@ -22,6 +22,7 @@ from tallystick import (
     LimitExceeded,
     MandateNotFound,
     MandateRefused,
+    PayeeOverloaded,
     RecordRefused,
     TallystickError,
     TooLate,
@@ -108,6 +109,10 @@ def overloaded() -> ApiError:
     return rate_limited("The gateway is overloaded. Retry in a moment.", code="gateway_overloaded")
 
 
+def provider_quota_reached() -> ApiError:
+    return rate_limited(PayeeOverloaded.summary, code="provider_quota_reached")
+
+
 def too_many_bytes() -> ApiError:
     return rate_limited(
         "Your running requests take too much of the gateway's memory. Retry when they finish.",
@@ -177,6 +182,7 @@ def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
         return refusal
     for kind, refuse in (
         (Unpriced, no_price),
+        (PayeeOverloaded, provider_quota_reached),
         (JournalFull, journal_full),
         (DatabaseUnavailable, database_unavailable),
     ):

@@ -113,12 +113,12 @@ class Place:
 
     def sent(self, kind: type[_R]) -> list[_R]:
         """Returns all records of a kind that the ledger received, including rejected ones."""
-        found = []
-        for entry in self.market.cluster.ledger.log:
-            records = Envelope.parse(entry.envelope).records
-            if head_fields(records)[0] == kind.KIND:
-                found.append(decode(records))
-        return found
+        return [
+            decode(head.data)
+            for entry in self.market.cluster.ledger.log
+            for head in Envelope.parse(entry.envelope).heads()
+            if head_fields(head.data)[0] == kind.KIND
+        ]
 
     @property
     def charged(self) -> list[tuple[int, int, CaptureSource]]:

@@ -14,9 +14,12 @@ from tallystick import (
     AsyncClient,
     HoldId,
     MandateId,
+    Overloaded,
+    PayeeOverloaded,
     QuoteNotFound,
     Receipt,
     RecordRefused,
+    StorageFull,
     TallystickError,
     X402Payment,
 )
@@ -68,7 +71,7 @@ class Holds:
         Raises:
             FundsRefused, LimitExceeded, MandateRefused, FundsBusy: The customer cannot pay.
             Throttled: The customer has used up its quota on the ledger.
-            JournalFull, ConnectionFailed: Nothing was sent.
+            JournalFull, ConnectionFailed, PayeeOverloaded: Nothing was sent.
             TallystickError: As `client.holds.reserve`.
         """
         self.health.admit(payer.principal)
@@ -94,8 +97,11 @@ class Holds:
 
     async def _reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
         journaled: list[HoldId] = []
+        is_abandoned = False
 
         def write_ahead(hold: HoldId) -> None:
+            if is_abandoned:  # the SDK goes on after a cancellation, but nobody would end the hold
+                raise asyncio.CancelledError
             if journaled:  # the SDK retries with a new id only if the last one was not created
                 self.journal.remove(journaled.pop())
             valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * _NS_PER_S)
@@ -114,6 +120,7 @@ class Holds:
                 quote=quote,
                 expires_in_s=limits.HOLD_LIFE_S,
                 signer=payer.signer or payee.signer,
+                payee=payee.signer,
                 note_id=write_ahead,
                 valid_for_s=limits.RESERVE_VALID_S,
                 deadline_s=limits.RESERVE_DEADLINE_S,
@@ -126,9 +133,13 @@ class Holds:
             pricing.is_redeemed = False  # as after a restore from a backup
             return await self._reserve(payer, payee, pricing, amount)
         except BaseException as error:  # the ledger may have created it, or may still do so
+            is_abandoned = True
             for hold in journaled:
                 self.settlement.release_if_created(hold, payee)
-            self.health.diagnose(error, payer.principal if payer.signer else None, payee)
+            self.health.diagnose(error, payer.principal if payer.signer else None)
+            if isinstance(error, Overloaded) and not isinstance(error, StorageFull):
+                # `diagnose` has handled the customer's quota, so this is the payee's.
+                raise PayeeOverloaded(error.refusal, message=error.details) from error
             raise
         pricing.is_redeemed = True
         return self._track(

@@ -18,12 +18,12 @@ from tallystick import (
     NoLeader,
     OutcomeUnknown,
     Overloaded,
+    PayeeOverloaded,
     StorageFull,
     TallystickError,
 )
 from tallystick.profile import load_profile
 from tallystick_gateway import limits
-from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.errors import Throttled
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -99,29 +99,27 @@ class LedgerHealth:
         if left_s > 0:
             raise Throttled(left_s)
 
-    def diagnose(
-        self, error: BaseException, customer: bytes | None = None, payee: Payee | None = None
-    ) -> None:
+    def diagnose(self, error: BaseException, customer: bytes | None = None) -> None:
         """Handles a failed envelope: throttles the customer if it exceeded its own quota, or checks
         whether the ledger is available.
 
         Raises:
             Throttled: The error is about that customer's own quota.
         """
+        if isinstance(error, PayeeOverloaded):
+            return
         if isinstance(error, StorageFull):
             self._full_until_s = asyncio.get_running_loop().time() + limits.LEDGER_FULL_S
-        is_quota = isinstance(error, Overloaded) and not isinstance(error, StorageFull)
-        if isinstance(error, Overloaded) and is_quota and customer is not None:
+        elif isinstance(error, Overloaded) and customer is not None:
             if len(self._throttled) >= limits.MAX_CACHE_ENTRIES:
                 self._throttled.clear()
             self._throttled[customer] = asyncio.get_running_loop().time() + limits.THROTTLE_S
             raise Throttled(max(limits.THROTTLE_S, error.retry_after_s)) from error
-        if isinstance(error, ConnectionFailed | NoLeader | OutcomeUnknown | Overloaded):
-            # A customer or a joined provider can cause the others, so the probe judges those.
-            is_own = customer is None and (payee is None or payee.is_own)
-            if is_own or isinstance(error, ConnectionFailed | NoLeader):
-                self._mark_unreachable(error)
+        if isinstance(error, ConnectionFailed | NoLeader):
+            self._mark_unreachable(error)
             self.start_probe()
+        elif isinstance(error, OutcomeUnknown | Overloaded):
+            self.start_probe()  # one signer's quota can cause these, so the probe judges
 
     def start_probe(self) -> None:
         """Checks the ledger in the background, and refuses calls for as long as the check fails."""

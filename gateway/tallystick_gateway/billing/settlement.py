@@ -178,7 +178,7 @@ class Settlement:
                     if capture is not None:
                         self.count_uncharged(hold, error)
                     break
-                self._health.diagnose(error, payee=payee)
+                self._health.diagnose(error)
             await self._health.pause(pause_s)
             pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
         self._forget(hold)

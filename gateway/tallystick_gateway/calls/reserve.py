@@ -8,6 +8,7 @@ from tallystick import (
     CardNotFound,
     CardRefused,
     FundsRefused,
+    PayeeOverloaded,
     RecordRefused,
     TallystickError,
     UnknownKey,
@@ -177,4 +178,4 @@ def _may_differ_by_provider(error: TallystickError) -> bool:
     if isinstance(error, ApiError):
         waited = error.__cause__.__cause__ if isinstance(error.__cause__, FundsBusy) else None
         return not isinstance(waited, FundsRefused)
-    return isinstance(error, (RecordRefused, UnknownKey, *NO_PRICES))
+    return isinstance(error, (RecordRefused, UnknownKey, PayeeOverloaded, *NO_PRICES))

@@ -149,6 +149,7 @@ class X402:
         self, payment: X402Payment, payee: Payee, pricing: Pricing
     ) -> Receipt:
         self._holds.health.admit(payment.signer)  # not the principal, which is only a claim yet
+        await self._client.holds.check_capacity(signer=payee.signer)
         hold_id = payment.hold
         if hold_id in self._journal.open_holds:
             raise PaymentRefused(_IN_USE)

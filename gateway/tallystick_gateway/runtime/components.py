@@ -354,6 +354,7 @@ async def _connect(
             key=settings.file(settings.key),
             read_deadline_s=limits.RESERVE_DEADLINE_S,
             surroundings=environment,
+            batch_captures=True,
         )
     )
     follow_profile(client, settings.profile)
