@@ -41,6 +41,7 @@ from tallystick_ledger.signing.keys import SigningKey, prove_possession
 # Ten seconds below the default maximum envelope lifetime.
 LIFETIME_NS: Final = 590_000_000_000
 FUNDS: Final = 1 << 60
+_REGISTERED_AT_ONCE: Final = 2_500  # fits in one envelope
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +55,13 @@ class Party:
     principal: PrincipalId
     accounts: bytes
 
+    @property
+    def signer(self) -> Signer:
+        return Signer(SigningKey(self.seed), self.principal)
+
     def draft(self, ledger_id: LedgerId) -> Draft:
         """Starts an envelope that the party signs, valid for nearly ten minutes."""
-        signer = Signer(SigningKey(self.seed), self.principal)
-        return Draft(ledger_id, signer, LIFETIME_NS / 1e9, MACHINE)
+        return Draft(ledger_id, self.signer, LIFETIME_NS / 1e9, MACHINE)
 
     @property
     def account_ids(self) -> list[AccountId]:
@@ -175,8 +179,9 @@ def plan_population(
     operator in the genesis.
     """
     owner = Party(operator.seed, principal or operator_principal(ledger_id, 0), b"")
-    registration, making = owner.draft(ledger_id), owner.draft(ledger_id)
-    registered = [_register(registration) for _ in range(parties + 1)]
+    making = owner.draft(ledger_id)
+    registrations = [owner.draft(ledger_id) for _ in range(parties // _REGISTERED_AT_ONCE + 1)]
+    registered = [_register(registrations[x // _REGISTERED_AT_ONCE]) for x in range(parties + 1)]
     issuer = registered.pop()
     # Symbols must be unique, and a ledger may be load-tested more than once.
     record = Unit(exponent=0, issuer=issuer.principal, symbol=f"L{os.urandom(4).hex().upper()}")
@@ -200,7 +205,7 @@ def plan_population(
         issues[-1].add(Issue(unit=unit, credit_account=account, amount=Amount(funds)))
     groups = tuple(
         tuple(draft.seal().envelope for draft in group)
-        for group in ([registration], [making], openings, issues)
+        for group in (registrations, [making], openings, issues)
     )
     return Plan(Population(ledger_id, tuple(made)), groups, unit)
 

@@ -77,6 +77,7 @@ def bench(
     as lost.
 
     The profiles:
+      metered  a hold and its priced capture through the SDK; starts after a minute
       bulk     envelopes of 8,190 transfers over one stream
       packed   signed transfers of 256 payers, 2,730 per message, over one stream
       unary    one signed transfer per call, 64 calls in flight

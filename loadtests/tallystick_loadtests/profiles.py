@@ -23,6 +23,7 @@ HELD_RECORDS: Final = (MAX_ENVELOPE_BYTES - 2 * ENVELOPE_PREFIX_BYTES) // (2 * R
 # A METER of two meters takes a head and two CONTs.
 METER_RECORDS: Final = 3
 CLIENT_COUNT: Final = 64
+CONSUMERS: Final = 10_000
 # The records in a page of history.
 PAGE_RECORDS: Final = 100
 # The idle watchers, and the accounts that each of them follows.
@@ -45,6 +46,7 @@ class Profile(StrEnum):
     BALANCES = "balances"
     HISTORY = "history"
     WATCHES = "watches"
+    METERED = "metered"
 
 
 # The same load over the SDK's direct connections, gRPC streams and unary gRPC calls, and
@@ -65,7 +67,8 @@ class Shape:
 
     Attributes:
         parties: Number of principals. All pay, except the last `PAYEES` in the vouchers, holds and
-            usage profiles, and the last `WATCHERS` in the watches profile.
+            usage profiles, the last `WATCHERS` in the watches profile, and the provider in the
+            metered profile.
         accounts_each: Number of accounts per principal.
         transfers_per_message: Records per message, the unit in which latency is measured.
         window: Maximum number of messages in flight in a closed loop.
@@ -95,7 +98,7 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.BULK: Shape(1, 10_000, MAX_RECORDS, 3, 8, 110),
     Profile.PACKED: Shape(256, 40, PACKED_PER_MESSAGE, 3, 8, 36),
     Profile.UNARY: Shape(256, 40, 1, 64, 512, 6_000),
-    Profile.CALLERS: Shape(1, 1_000, 1, 64, 512, 0),
+    Profile.CALLERS: Shape(16, 1_000, 1, 64, 512, 0),
     Profile.LONE: Shape(1, 1_000, 1, 1, 0, 1_000),
     Profile.VOUCHERS: Shape(PAYERS + PAYEES, PAYEES, MAX_RECORDS, 3, 8, 24, 1),
     Profile.HOLDS: Shape(PAYERS + PAYEES, PAYEES, HELD_RECORDS, 3, 8, 50, 2),
@@ -106,9 +109,12 @@ SHAPES: Final[dict[Profile, Shape]] = {
     Profile.BALANCES: Shape(CLIENT_COUNT, 1, 1, CLIENT_COUNT, 0, 0),
     Profile.HISTORY: Shape(CLIENT_COUNT, 1, 1, CLIENT_COUNT, 0, 0),
     Profile.WATCHES: Shape(CLIENT_COUNT + WATCHERS, WATCHED_ACCOUNTS, 1, CLIENT_COUNT, 0, 12_000),
+    Profile.METERED: Shape(CONSUMERS + 1, 1, 1, 64, 512, 0, 1),
 }
 
 
 def operation_of(profile: str) -> str:
     """Returns what a profile's rates count."""
+    if profile == Profile.METERED:
+        return "call"
     return "read" if profile in READ_PROFILES else "transfer"

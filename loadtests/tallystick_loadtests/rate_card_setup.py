@@ -15,15 +15,16 @@ from tallystick_ledger.limits import MIN_NOTICE_NS, PRICE_UNITS
 from tallystick_ledger.proofs.merkle import root_of_hashes
 from tallystick_ledger.records import Card, CardPublish, Name, NameKind, Price
 
+MODEL: Final = "model"
 # Minor units per token.
 INPUT_PRICE: Final = 3
 OUTPUT_PRICE: Final = 15
 # Added to the notice period to allow for setup time and clock skew.
 _MARGIN_NS: Final = 10_000_000_000
 _NAMES: Final = (
-    (NameKind.MODEL, "model"),
-    (NameKind.METER, "tokens in"),
-    (NameKind.METER, "tokens out"),
+    (NameKind.MODEL, MODEL),
+    (NameKind.METER, "input"),
+    (NameKind.METER, "output"),
 )
 
 

@@ -35,6 +35,7 @@ from tallystick_loadtests.distance.network import Network
 from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
 from tallystick_loadtests.drivers.clients import ClientsDriver
+from tallystick_loadtests.drivers.metered import MeteredDriver
 from tallystick_loadtests.drivers.reads import ReadsDriver, WatchedDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
 from tallystick_loadtests.drivers.unary import UnaryDriver
@@ -66,6 +67,7 @@ _STREAMED: Final = frozenset(Profile) - {
     Profile.UNARY,
     Profile.CALLERS,
     Profile.LONE,
+    Profile.METERED,
     *CLIENT_PROFILES,
     *READ_PROFILES,
 }
@@ -203,6 +205,8 @@ class Session:
                     plan = with_channels(plan, PAYEES, funds // 2)
                 if profile is Profile.USAGE:
                     plan = with_cards(plan, PAYEES)
+                if profile is Profile.METERED:
+                    plan = with_cards(plan, 1)
                 submit_plan(layout, plan)
                 if profile is Profile.HISTORY:  # each block has a payment of every account
                     blocks = (
@@ -312,8 +316,14 @@ class Session:
             return ReadsDriver(target, self.population, self.profile, on_connected)
         if self.profile is Profile.UNARY:
             return UnaryDriver(target, messages, window)
+        if self.profile is Profile.METERED:
+            metered = MeteredDriver(target, self.population, window)
+            on_connected()  # its keys are ready
+            return metered
         generator = random.Random()  # noqa: S311 - not a secret
-        return CallerDriver(target, self.population.parties[0], window, generator)
+        return CallerDriver(
+            target, self.population.parties, window, generator, len(self.acknowledged.ids)
+        )
 
     def _drive(self, driver: Driver, pacer: Pacer, seconds: float) -> Outcome:
         # With a socket for each client, the event loop is much of the load tool's cost.

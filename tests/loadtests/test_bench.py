@@ -245,6 +245,16 @@ def test_usage_profile_counts_three_records_per_charge(run: Run) -> None:
     _check_tokens(figures["tokens_per_day"], requests / until_all_s)
 
 
+def test_metered_profile_counts_whole_calls(run: Run) -> None:
+    """Slow, because a card needs a minute's notice."""
+    ran = run("--nodes", "1", "--profile", "metered", "--seconds", "1", "--json")
+    assert ran.exit_code == 0, ran.stderr
+    figures = json.loads(ran.stdout)
+    assert set(figures) == {*FIELDS, *METERED_FIELDS}
+    assert figures["refused"] == figures["lost"] == 0
+    assert 1 < figures["envelopes_per_s"] / figures["transfers_per_s"] < 1.5
+
+
 def _check_tokens(tokens: dict[str, float], requests_per_s: float) -> None:
     packed = files("tallystick_demo.data").joinpath("azure-llm-2023-conv.csv.gz").read_bytes()
     rows = [line.split(",") for line in gzip.decompress(packed).decode().splitlines()][1:]

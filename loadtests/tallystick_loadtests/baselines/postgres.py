@@ -117,7 +117,7 @@ class Postgres:
             "--no-vacuum",
             "--protocol=prepared",
             f"--file={script}",
-            f"--define=accounts={shape.parties * shape.accounts_each}",
+            f"--define=accounts={shape.accounts_each}",
             f"--define=transfers={shape.transfers_per_message}",
             f"--client={shape.window}",
             f"--jobs={min(shape.window, os.cpu_count() or 1)}",

@@ -10,9 +10,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Final
 
-from tallystick import Client, Signer, SigningKey
+from tallystick import Client
 from tallystick.errors import TallystickError
-from tallystick_cluster.funded_principals import Party
 from tallystick_demo.data import TRACE_ROWS, load_usage
 from tallystick_loadtests.errors import WrongMoneyError
 from tallystick_loadtests.swarm.directory import LoadDirectory
@@ -32,7 +31,9 @@ class Consumers:
 
     def __init__(self, load: LoadDirectory, changes: BalanceChanges) -> None:
         target = load.target
-        self._client = Client(target.endpoints, target.genesis, tls=target.ca_pem)
+        self._client = Client(
+            target.endpoints, target.genesis, tls=target.ca_pem, batch_captures=True
+        )
         self._parties = load.population.parties
         self._changes = changes
         self._tokens = [usage.tokens for usage in load_usage(TRACE_ROWS) if usage.tokens]
@@ -48,7 +49,7 @@ class Consumers:
         debit, credit = payer.account_ids[0], payee.account_ids[-1]
         if debit == credit:
             return
-        client, signer, tokens = self._client, _signer(payer), self._random.choice(self._tokens)
+        client, signer, tokens = self._client, payer.signer, self._random.choice(self._tokens)
         try:
             with timed("reserve"):
                 hold = client.holds.reserve(
@@ -56,7 +57,7 @@ class Consumers:
                     credit,
                     tokens + SPARE_TOKENS,
                     signer=signer,
-                    payee=_signer(payee),
+                    payee=payee.signer,
                     expires_in_s=HOLD_S,
                 )
             # It stays undecided if the capture fails, or if Locust kills this user.
@@ -72,7 +73,3 @@ class Consumers:
                     raise WrongMoneyError(f"the history of account {debit.hex()} is empty")
         except (TallystickError, WrongMoneyError):
             return  # `timed` has reported it
-
-
-def _signer(party: Party) -> Signer:
-    return Signer(SigningKey(party.seed), party.principal)
