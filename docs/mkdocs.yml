@@ -79,6 +79,7 @@ nav:
   - Operate:
       - guides/first-year.md
       - operations/deploy.md
+      - operations/load-balancers.md
       - operations/shop.md
       - operations/gateway-database.md
       - operations/membership.md

@@ -12,10 +12,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, cast
 
 import structlog
-from grpc_health.v1 import health, health_pb2_grpc
 from tallystick_core import Applied, Kernel
 
 from tallystick_ledger import rules
@@ -39,6 +37,7 @@ from tallystick_node.clients.changes_service import ChangesService
 from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.grpc_server import ClientServer
 from tallystick_node.clients.health import Health, LastBackup
+from tallystick_node.clients.health_service import HealthService
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.idempotency_service import IdempotencyService
 from tallystick_node.clients.ledger_service import LedgerService
@@ -55,16 +54,16 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.block_continuity import newest_rules
 from tallystick_node.consensus.replica import ChainTip, Replica, Role
 from tallystick_node.environment import THIS_MACHINE, Environment
-from tallystick_node.errors import AddressTakenError
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     ENVELOPE_READERS,
     STOP_GRACE_S,
 )
+from tallystick_node.listener import listen_error
 from tallystick_node.metrics import NodeMetrics, serve_metrics
 from tallystick_node.peers.certificates import (
-    client_port_certificate,
+    current_credentials,
     trusted_authorities,
     watch_certificate,
 )
@@ -117,13 +116,6 @@ def _find_active_operator(kernel: Kernel, key: PublicKey) -> bytes | None:
     return found.principal if is_in_office else None
 
 
-async def announce_stop(servicer: health.aio.HealthServicer) -> None:
-    """Reports NOT_SERVING to health watchers, waiting at most `STOP_GRACE_S`."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(STOP_GRACE_S):
-            await servicer.enter_graceful_shutdown()
-
-
 class Node:
     def __init__(
         self,
@@ -141,6 +133,7 @@ class Node:
         self.genesis = identity.genesis
         self.metrics = NodeMetrics()
         self.connections = ConnectionTable(machine.monotonic_s)
+        self.metrics.pools.capacities = self.connections.capacities
         self.membership = config.membership(identity.genesis)
         self.lost_nodes = LostNodes(self.genesis.ledger_id, self.membership, config.raft_id)
         self.archive: NodeArchive | None = None
@@ -435,25 +428,25 @@ class Node:
             ),
             LogService(*common, store=self.store, lookups=self.lookups, sign=self._sign_epoch),
             MonitoringService(*common, health=self.health, capacity=capacity),
+            HealthService(self.health, self.server.services),
         )
         self.server.add_generic_rpc_handlers(tuple(each.handler() for each in services))
-        health_pb2_grpc.add_HealthServicer_to_server(self.health, cast("Any", self.server))
-        await self.health.start()
         if self.config.reflection:
             enable_reflection(self.server)
         self._listen()
 
     def _listen(self) -> None:
-        certificate = client_port_certificate(self.identity)
         try:
-            self.server.listen(self.config.listen_client, certificate)
+            self.server.listen(
+                self.config.listen_client, lambda: current_credentials(self.identity).client_port
+            )
         except OSError as error:
-            raise AddressTakenError("listen_client", self.config.listen_client) from error
+            raise listen_error("listen_client", self.config.listen_client, error) from error
         if self.config.direct_address:
             try:
                 self.direct_connections.open(self.config.direct_address)
             except OSError as error:
-                raise AddressTakenError("listen_links", self.config.direct_address) from error
+                raise listen_error("listen_links", self.config.direct_address, error) from error
         if self.config.listen_metrics is not None:
             serve_metrics(self.metrics, self.config.listen_metrics, self.health.check_from_thread)
             self.health.start_checks()
@@ -466,7 +459,6 @@ class Node:
         self.health.stop()
         # Transfer leadership first: draining open calls is slow, and would stall all writes.
         await self.replica.transfer_leadership()
-        await announce_stop(self.health)
         await asyncio.gather(self.server.stop(STOP_GRACE_S), self.direct_connections.close())
         for task in self._tasks:
             task.cancel()

@@ -46,6 +46,7 @@ from tallystick_node.limits import (
     SCRUB_BYTES_PER_S,
     SCRUB_PAUSE_S,
 )
+from tallystick_node.listener import unix_socket_path
 
 CONFIG_FILE: Final = "node.toml"
 # The capacity of a peer's send queue, less headroom for two oversized messages.
@@ -63,6 +64,10 @@ _MAX_PORT: Final = 65_535
 
 def _check_address(address: str) -> str:
     return address if _GRPC_ADDRESS.fullmatch(address) else _check_plain_address(address)
+
+
+def _check_listen_address(address: str) -> str:
+    return address if unix_socket_path(address) else _check_peer_address(address)
 
 
 def _check_peer_address(address: str) -> str:
@@ -225,7 +230,7 @@ class NodeConfig(BaseSettings):
     Attributes:
         directory: The node's directory. Set by the loader, not in the file.
         raft_id: The node's Raft id.
-        listen_client: The host:port of the client gRPC API.
+        listen_client: The host:port of the client gRPC API, or `unix:PATH` for a Unix socket.
         listen_peer: The host:port for Raft traffic from peers.
         listen_links: The host:port for the SDK's direct TLS connections. Defaults to a free port on
             the host of `listen_client`. Empty disables them.
@@ -249,7 +254,7 @@ class NodeConfig(BaseSettings):
 
     directory: Path
     raft_id: int = Field(ge=1, le=65_535)
-    listen_client: _Address
+    listen_client: Annotated[str, AfterValidator(_check_listen_address)]
     listen_peer: _PeerAddress
     listen_links: _LinksAddress = None
     listen_metrics: _MetricsAddress = None
@@ -267,7 +272,7 @@ class NodeConfig(BaseSettings):
         if self.listen_links is not None:
             return self.listen_links
         host, _, _ = self.listen_client.rpartition(":")
-        return f"{host}:0" if _PLAIN_ADDRESS.fullmatch(self.listen_client) else ""
+        return "" if unix_socket_path(self.listen_client) else f"{host}:0"
 
     @classmethod
     def load(cls, directory: Path) -> "NodeConfig":

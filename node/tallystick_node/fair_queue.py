@@ -5,11 +5,8 @@ until its signature is verified, and only then to its *signer*. Both are schedul
 
 - `FairQueue` is deficit round robin (Shreedhar and Varghese, 1995). Each party with queued items
   gets a quantum of bytes per round, so a party that queues many messages delays only itself.
-- `ConnectionTable` tracks each connection's in-flight bytes, open calls and reputation. Both
-  capacities are shared by *dynamic thresholds* (Choudhury and Hahne, 1998): a connection may use as
-  much as remains free. One connection gets half, a hundred get about a hundredth each, and an equal
-  share always stays free, so a new client's small message always fits. The same limit applies to
-  all connections of one host together (`parse_host`), so opening more connections gains nothing.
+- `ConnectionTable` tracks each connection's reputation, and its shares of the node's capacities
+  (capacities.py).
 - A connection without a valid signature so far is *new*: its large messages are sampled first
   (writing/verify.py), and it shares no batch with *known* connections. After an invalid signature
   it is *suspect*: its messages are verified separately, so that they cannot make other clients'
@@ -22,20 +19,15 @@ dropped, and the oldest reputation records are evicted first.
 
 import time
 from collections import OrderedDict, deque
-from collections.abc import Callable, Hashable, KeysView
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from enum import Enum, auto
-from functools import lru_cache
-from ipaddress import IPv6Address
 from typing import Generic, TypeVar
-from urllib.parse import unquote
 
+from tallystick_node.capacities import Pool, new_capacities
 from tallystick_node.limits import (
     FAIR_QUANTUM_BYTES,
     MAX_BAD_SIGNATURES,
-    MAX_CONNECTION_BYTES,
-    MAX_IN_FLIGHT_BYTES,
-    MAX_OPEN_CALLS,
     MAX_STRIKES,
     MAX_TRACKED_CONNECTIONS,
     MESSAGE_OVERHEAD_BYTES,
@@ -137,98 +129,24 @@ class _ReputationEntry:
     struck_s: float = 0.0
 
 
-def connection_name(host: str, port: int) -> str:
-    """Returns the name under which a client's connection is tracked, in gRPC's peer syntax."""
-    return f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"
-
-
-@lru_cache(maxsize=MAX_TRACKED_CONNECTIONS)
-def parse_host(connection: str) -> str:
-    """Returns the host of a gRPC peer name. IPv6 addresses are grouped by /64.
-
-    A single host commonly controls a whole /64. Peer names look like `ipv4:192.0.2.1:5000` or
-    `ipv6:%5B2001:db8::1%5D:5000`.
-    """
-    address = connection.rpartition(":")[0] or connection
-    if not address.startswith("ipv6:"):
-        return address
-    text = unquote(address.removeprefix("ipv6:")).strip("[]").partition("%")[0]
-    host = IPv6Address(text)
-    if host.ipv4_mapped is not None:
-        return f"ipv4:{host.ipv4_mapped}"
-    return f"ipv6:{host.exploded[:19]}"
-
-
-class SharedCapacity:
-    """A capacity shared by connections and hosts, each of which may hold at most as much as is
-    still free.
-    """
-
-    def __init__(self, size: int, most_of_one: int) -> None:
-        self._size = size
-        self._most_of_one = most_of_one
-        self._of_connections: dict[str, int] = {}
-        self._of_hosts: dict[str, int] = {}
-        self.taken = 0
-
-    @property
-    def connections(self) -> KeysView[str]:
-        """The connections that currently hold a share."""
-        return self._of_connections.keys()
-
-    def try_acquire(self, connection: str, amount: int) -> bool:
-        """Reserves `amount` for a connection and returns whether it was within quota.
-
-        The node's own requests have an empty connection name and always succeed.
-        """
-        host, free = parse_host(connection), self._size - self.taken
-        of_connection = self._of_connections.get(connection, 0) + amount
-        of_host = self._of_hosts.get(host, 0) + amount
-        if connection and (of_connection > min(self._most_of_one, free) or of_host > free):
-            return False
-        self._of_connections[connection] = of_connection
-        self._of_hosts[host] = of_host
-        self.taken += amount
-        return True
-
-    def release(self, connection: str, amount: int) -> None:
-        """Releases an amount reserved by `try_acquire`."""
-        self.taken -= amount
-        for shares, name in (
-            (self._of_connections, connection),
-            (self._of_hosts, parse_host(connection)),
-        ):
-            shares[name] -= amount
-            if not shares[name]:
-                del shares[name]
-
-
 class ConnectionTable:
-    """Tracks each client connection's in-flight bytes, open calls and reputation.
-
-    A connection's name includes its port, which another client may reuse after it closes. The table
-    is not notified of closes, so strikes expire instead.
-    """
+    """Tracks each client connection's reputation, and its shares of the node's `capacities`."""
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         """Creates an empty table. `clock_s` must be monotonic."""
         self._clock_s = clock_s
         self._records: OrderedDict[str, _ReputationEntry] = OrderedDict()
-        self._bytes = SharedCapacity(MAX_IN_FLIGHT_BYTES, MAX_CONNECTION_BYTES)
-        self._calls = SharedCapacity(MAX_OPEN_CALLS, MAX_OPEN_CALLS)
+        self.capacities = new_capacities()
+        self._bytes = self.capacities[Pool.BYTES]
 
     def __len__(self) -> int:
-        return len(self._records.keys() | self._bytes.connections | self._calls.connections)
+        return len(self._records.keys() | self._bytes.holders)
 
     # -- quotas ----------------------------------------------------------------------------------
 
     @property
     def in_flight_bytes(self) -> int:
         return self._bytes.taken
-
-    @property
-    def open_calls(self) -> int:
-        return self._calls.taken
 
     def admit(self, connection: str, size_bytes: int) -> bool:
         """Reserves capacity for a message and returns whether it was within quota.
@@ -240,14 +158,6 @@ class ConnectionTable:
     def release(self, connection: str, size_bytes: int) -> None:
         """Releases the capacity that `admit` reserved for a message."""
         self._bytes.release(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
-
-    def begin_call(self, connection: str) -> bool:
-        """Counts a new call and returns whether it is within the connection's quota."""
-        return self._calls.try_acquire(connection, 1)
-
-    def end_call(self, connection: str) -> None:
-        """Releases a call counted by `begin_call`."""
-        self._calls.release(connection, 1)
 
     # -- reputation ------------------------------------------------------------------------------
 

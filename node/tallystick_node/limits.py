@@ -415,6 +415,17 @@ OWN_FILES: Final = 768 + MAX_CLIENT_LINKS
 FEWEST_FILES: Final = 200
 # The node warns at startup if it can accept fewer connections than this.
 FEW_CONNECTIONS: Final = 256
+# A host may hold this many times as many connections as are free. A lone load balancer thus gets
+# four fifths, and the rest is a reserve for other hosts.
+LOAD_BALANCER_MULTIPLE: Final = 4
+# Streams without a key. gRPC clients may watch the health of each connection. A reflection stream
+# may hold a partly received message.
+MAX_HEALTH_WATCHES: Final = MAX_CONNECTIONS
+MAX_REFLECTION_STREAMS: Final = 128
+# A health or reflection request, which the node keeps or echoes.
+MAX_PROBE_REQUEST_BYTES: Final = 4 * _KIB
+# Minimum interval between warnings about one pool's refusals. The metrics count every refusal.
+REFUSAL_LOG_INTERVAL_S: Final = 60.0
 # Streams per connection; the client queues the rest. Enough for many unbatched callers.
 MAX_CONNECTION_STREAMS: Final = 100
 # Close a connection that has not completed its handshake in this time.
@@ -489,6 +500,8 @@ READY_TIMEOUT_S: Final = 3.0
 READY_CHECK_S: Final = 1.0
 # How long a stopping node waits for calls in progress.
 STOP_GRACE_S: Final = 1.0
+# How long the calls that are then ended get to send their status.
+STATUS_TIMEOUT_S: Final = 1.0
 # How long a node that is asked to stop may take to finish its start.
 STOP_START_S: Final = 3.0
 

@@ -1,13 +1,15 @@
-"""A TCP listener that passes accepted sockets to a callback."""
+"""A listener that passes accepted sockets to a callback."""
 
 import asyncio
 import errno
 import socket
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 import structlog
 
+from tallystick_node.errors import AddressTakenError, StartRefusedError
 from tallystick_node.limits import BACKLOG, CONNECTIONS_AT_ONCE, PEER_HANDSHAKE_TIMEOUT_MS
 from tallystick_node.portability import defer_accept
 
@@ -18,12 +20,12 @@ _ANY_HOST: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - as the opera
 
 
 class Listener:
-    """Accepts TCP connections. Use only on the event loop."""
+    """Accepts connections over TCP or a Unix socket. Use only on the event loop."""
 
     def __init__(
         self, take: Callable[[socket.socket, str], None], *, waits_for_data: bool = True
     ) -> None:
-        """Calls `take` with each accepted non-blocking socket and its remote host.
+        """Calls `take` with each accepted non-blocking socket and its remote host, if any.
 
         With `waits_for_data`, the OS holds back a silent connection for a few seconds.
         """
@@ -32,11 +34,15 @@ class Listener:
         self._listening: list[socket.socket] = []
 
     def open(self, address: str) -> int:
-        """Starts listening on HOST:PORT and returns the bound port.
+        """Starts listening on HOST:PORT or a Unix socket, and returns the bound port or 0.
 
         Raises:
             OSError: The address is in use or is not local.
         """
+        if (path := unix_socket_path(address)) is not None:
+            self._listening = [_bind_unix_socket(path)]
+            self._start_accepting(self._listening[0])
+            return 0
         self._listening = listen(address)
         for each in self._listening:
             if not self._waits_for_data:
@@ -60,7 +66,7 @@ class Listener:
         loop = asyncio.get_running_loop()
         for _ in range(CONNECTIONS_AT_ONCE):
             try:
-                connection, (host, *_) = listening.accept()
+                connection, remote = listening.accept()
             except BlockingIOError:
                 return
             except OSError as error:  # for example, too many open files
@@ -69,7 +75,7 @@ class Listener:
                 loop.call_later(1, self._start_accepting, listening)
                 return
             connection.setblocking(False)
-            self._take(connection, host)
+            self._take(connection, remote[0] if isinstance(remote, tuple) else "")
 
 
 def listen(address: str) -> list[socket.socket]:
@@ -97,6 +103,39 @@ def listen(address: str) -> list[socket.socket]:
     if not listening:
         raise missing
     return listening
+
+
+def listen_error(setting: str, address: str, error: OSError) -> StartRefusedError:
+    """Returns the error with which a node refuses to start if it cannot listen on an address."""
+    if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL) or isinstance(error, socket.gaierror):
+        return AddressTakenError(setting, address)
+    return StartRefusedError(f"cannot listen on {address} ({setting}): {error.strerror or error}")
+
+
+def unix_socket_path(address: str) -> str | None:
+    """Returns the path in gRPC's `unix:PATH`, `unix:///PATH` or `unix-abstract:NAME`, or None."""
+    scheme, _, path = address.partition(":")
+    if scheme == "unix-abstract":
+        return f"\0{path}"
+    return path.removeprefix("//") if scheme == "unix" else None
+
+
+def _bind_unix_socket(path: str) -> socket.socket:
+    """Returns a listening socket. It replaces a socket file only if nothing listens on it."""
+    if Path(path).is_socket():
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            if probe.connect_ex(path) == errno.ECONNREFUSED:
+                Path(path).unlink()
+    made = socket.socket(socket.AF_UNIX)
+    try:
+        made.bind(path)
+        made.listen(BACKLOG)
+    except OSError:
+        made.close()
+        raise
+    made.setblocking(False)
+    return made
 
 
 def _bind_socket(

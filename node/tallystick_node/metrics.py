@@ -4,7 +4,6 @@ Each node has its own registry, so that several can run in one test process. Dur
 seconds, by Prometheus convention.
 """
 
-import errno
 import math
 import socket
 from bisect import bisect_left
@@ -23,10 +22,9 @@ from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
-from tallystick_node.errors import AddressTakenError, StartRefusedError
-from tallystick_node.listener import listen
+from tallystick_node.capacities import Capacities, Pool, SharedCapacity
+from tallystick_node.listener import listen, listen_error
 
-_NOT_OURS: Final = frozenset({errno.EADDRINUSE, errno.EADDRNOTAVAIL})
 # From 50 µs (a small verification) to 10 s (a disk in trouble).
 BUCKETS_S: Final = (
     0.00005,
@@ -139,6 +137,32 @@ class LabeledGauge(Collector):
         for label, value in self.read().items():
             family.add_metric([label], value)
         return [family]
+
+
+class PoolMetrics(Collector):
+    """The use of each pool in `capacities`, read at each scrape."""
+
+    def __init__(self) -> None:
+        self.capacities: Capacities = {pool: SharedCapacity(0) for pool in Pool}
+
+    def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
+        pools = ", ".join(f"`{pool}`" for pool in Pool)
+        size = GaugeMetricFamily(
+            "tallystick_pool_size", f"Size of a pool that clients share: {pools}", labels=["pool"]
+        )
+        used = GaugeMetricFamily(
+            "tallystick_pool_used", "How much of a pool clients hold", labels=["pool"]
+        )
+        refusals = CounterMetricFamily(
+            "tallystick_pool_refusals",
+            "Number of times that a host or principal was refused more of a pool",
+            labels=["pool"],
+        )
+        for pool, capacity in self.capacities.items():
+            size.add_metric([pool], capacity.size)
+            used.add_metric([pool], capacity.taken)
+            refusals.add_metric([pool], capacity.refusal_count)
+        return [size, used, refusals]
 
 
 class WritePathMetrics:
@@ -270,10 +294,12 @@ class NodeMetrics:
             "quota",
             "Highest share of a quota that any principal has used. At 1, its writes are refused",
         )
+        self.pools = PoolMetrics()
+        self.registry.register(self.pools)
         refused = Counter(
             "tallystick_refused_calls",
             "Number of client calls that the node ended with an error, by gRPC status. "
-            "RESOURCE_EXHAUSTED counts calls over a connection's call limit",
+            "RESOURCE_EXHAUSTED includes calls and streams for which a pool had no room",
             ["code"],
             registry=self.registry,
         )
@@ -309,11 +335,7 @@ def serve_metrics(
     try:
         sockets = listen(f"{host or '127.0.0.1'}:{port}")
     except OSError as error:
-        if error.errno in _NOT_OURS or isinstance(error, socket.gaierror):
-            raise AddressTakenError("listen_metrics", address) from error
-        raise StartRefusedError(
-            f"cannot listen on {address} (listen_metrics): {error.strerror}"
-        ) from error
+        raise listen_error("listen_metrics", address, error) from error
 
     scrape = make_wsgi_app(metrics.registry)
 

@@ -1,7 +1,6 @@
 """One cluster shared by all attack tests, checked for data loss at the end."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack
 
 import grpc
 import pytest
@@ -32,15 +31,8 @@ def arena(cluster: Arena) -> Iterator[Arena]:
         yield cluster
 
 
-@pytest.fixture(scope="session")
-def open_channels() -> Iterator[ExitStack]:
-    with ExitStack() as stack:
-        yield stack
-
-
 @pytest.fixture
-def forger(arena: Arena, open_channels: ExitStack) -> grpc.Channel:
-    """A channel that the leader may block. It stays open, because a later connection from the same
-    port would be blocked too.
-    """
-    return open_channels.enter_context(arena.nodes.channel(arena.leader))
+def forger(arena: Arena) -> Iterator[grpc.Channel]:
+    """A channel that the leader may block."""
+    with arena.nodes.channel(arena.leader) as channel:
+        yield channel

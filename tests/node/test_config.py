@@ -15,10 +15,12 @@ from tests.client.fake_node import make_genesis
 
 from tallystick_ledger.config.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
 from tallystick_node import metrics, process_setup
-from tallystick_node.clients.grpc_server import ClientServer
+from tallystick_node.capacities import (
+    Pool,
+    new_capacities,
+)
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
-from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.listener import listen
 from tallystick_node.process_setup import (
     LAUNCH_ENV,
@@ -317,7 +319,7 @@ def test_connection_limits_scale_with_open_file_limit(
     monkeypatch: pytest.MonkeyPatch, files: int, connections: int, links: int
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))
-    assert ClientServer(ConnectionTable())._max_connections == connections
+    assert new_capacities()[Pool.CONNECTIONS].size == connections
     assert max_direct_connections() == links
 
 

@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation, parse_host
+from tallystick_node.capacities import (
+    Pool,
+    connection_name,
+    new_capacities,
+    parse_host,
+)
+from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation
 from tallystick_node.limits import (
     MAX_BAD_SIGNATURES,
     MAX_CONNECTION_BYTES,
@@ -157,29 +163,49 @@ def test_in_flight_bytes_equal_sum_of_charges(steps: list[tuple[bool, int, int]]
 
 
 def test_call_slots_remain_for_new_connection() -> None:
-    book = ConnectionTable()
+    calls = new_capacities()[Pool.CALLS]
     for _ in range(MAX_OPEN_CALLS):
         for number in range(50):
-            book.begin_call(str(number))
-    assert book.open_calls < MAX_OPEN_CALLS
-    assert book.begin_call("newcomer")
-    book.end_call("newcomer")
+            calls.try_acquire(str(number))
+    assert calls.taken < MAX_OPEN_CALLS
+    assert calls.try_acquire("newcomer")
+    calls.release("newcomer")
     for number in range(50):
-        while str(number) in book._calls.connections:
-            book.end_call(str(number))
-    assert (book.open_calls, len(book)) == (0, 0)
+        while str(number) in calls.holders:
+            calls.release(str(number))
+    assert (calls.taken, len(calls.holders)) == (0, 0)
 
 
 def test_one_host_gets_at_most_half_of_free_call_slots() -> None:
     book = ConnectionTable()
+    calls = book.capacities[Pool.CALLS]
     many = [f"ipv4:192.0.2.1:{port}" for port in range(5_000)]
-    assert sum(map(book.begin_call, many)) == MAX_OPEN_CALLS // 2
+    assert sum(map(calls.try_acquire, many)) == MAX_OPEN_CALLS // 2
     assert sum(book.admit(each, SIZE) for each in many) <= MAX_IN_FLIGHT_BYTES // SIZE // 2
     other = "ipv4:192.0.2.2:1"
-    assert sum(book.begin_call(other) for _ in many) == MAX_OPEN_CALLS // 4
+    assert sum(calls.try_acquire(other) for _ in many) == MAX_OPEN_CALLS // 4
     assert sum(book.admit(other, SIZE) for _ in many) >= MAX_IN_FLIGHT_BYTES // SIZE // 5
-    book.end_call(many[0])
-    assert book.begin_call(other), "what one gives back is free for all"
+    calls.release(many[0])
+    assert calls.try_acquire(other), "what one gives back is free for all"
+
+
+def test_a_host_that_leaks_connections_leaves_room_for_a_busy_load_balancer() -> None:
+    pool = new_capacities()[Pool.CONNECTIONS]
+    pool.size = 1_000
+
+    def granted(host: str, count: int) -> int:
+        return sum(pool.try_acquire(connection_name(host, 1)) for _ in range(count))
+
+    assert granted("192.0.2.1", 250) == 250
+    assert granted("192.0.2.2", 1_000) == 600
+    assert granted("192.0.2.1", 50) == 50
+
+
+def test_a_connection_from_a_reused_port_is_not_blocked() -> None:
+    book = ConnectionTable()
+    book.penalize(forger := connection_name("192.0.2.1", 5_000), 1, bar=True)
+    assert book.is_blocked(forger)
+    assert not book.is_blocked(connection_name("192.0.2.1", 5_000))
 
 
 @pytest.mark.parametrize(

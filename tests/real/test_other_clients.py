@@ -31,6 +31,7 @@ pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = (ROOT / "docs/reference/grpc.md").read_text()
+PROXY_GUIDE = (ROOT / "docs/operations/load-balancers.md").read_text()
 BINARIES = Path(sys.executable).parent
 NGINX = """
 daemon off; master_process off; pid pid; events {}
@@ -228,7 +229,9 @@ def test_another_client_pays_reads_and_streams(ledger, program):
 def test_full_envelopes_pass_through_nginx_with_the_guides_settings(ledger):
     nodes, (address,) = ledger.nodes, free_addresses(1)
     leader = nodes.leader()
-    location = code_block(GUIDE, "nginx").replace("node1.example.org:7401", nodes.address(leader))
+    location = code_block(PROXY_GUIDE, "nginx").replace(
+        "node1.example.org:7401", nodes.address(leader)
+    )
     (ledger.home / "conf").write_text(
         NGINX % (address, location.replace("node-1", f"node-{leader}"))
     )

@@ -303,7 +303,6 @@ class Simulation:
                 (direct_connections, "start_tls", secure),
                 (old_log, "open_location", lambda *_: self.archive),
                 (table_file, "_CACHED_CHUNKS", 0),  # the nodes would share the cache
-                (app, "client_port_certificate", lambda _: None),
                 (app, "watch_certificate", lambda _: asyncio.Event().wait()),
             ):
                 stack.enter_context(patch.object(where, name, what))

@@ -46,7 +46,11 @@ class TransportLimits(Protocol):
 
     @property
     def grace(self) -> timedelta:
-        """The time between a GOAWAY and closing the connection."""
+        """The time between a GOAWAY and ending the open calls with UNAVAILABLE."""
+
+    @property
+    def status_timeout(self) -> timedelta:
+        """The further time after which the connection closes, even if a status is unsent."""
 
     @property
     def keepalive(self) -> timedelta:
@@ -75,8 +79,8 @@ class ServerCertificate:
 class GrpcTransport:
     """Serves gRPC connections on a thread of its own.
 
-    No method blocks, except `close`. The methods from `adopt` to `drain` only queue commands, which
-    `flush` sends to the thread. Commands for a call that has ended are ignored.
+    No method blocks, except `close`. The methods from `adopt` to `end_calls` only queue commands,
+    which `flush` sends to the thread. Commands for a call that has ended are ignored.
     """
 
     def __new__(cls, limits: TransportLimits) -> GrpcTransport:
@@ -95,7 +99,7 @@ class GrpcTransport:
         | 3 | there are no more messages | None, or a status code and text if the next is invalid |
         | 4 | a write with `confirm` is complete | None |
         | 5 | the call is over | the status code if the transport refused the call, else 0 |
-        | 6 | a connection has closed; the number is not a call's | None |
+        | 6 | a connection has closed; the number is not a call's | the peer |
 
         A call that is refused or cancelled at once has only the event 5.
         """
@@ -125,6 +129,9 @@ class GrpcTransport:
 
     def drain(self) -> None:
         """Sends a GOAWAY on all connections."""
+
+    def end_calls(self) -> None:
+        """Ends all calls with UNAVAILABLE, and then closes their connections."""
 
     def flush(self) -> None: ...
     def close(self) -> None:

@@ -18,10 +18,10 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
 use tokio::time::{sleep, Instant, Sleep};
 
-use crate::connection::Connection;
-use crate::mailbox::Event;
+use crate::limits::Limits;
+use crate::mailbox::{CallId, Event};
 use crate::protocol::{self, Status, DEADLINE_EXCEEDED, INTERNAL, OK, PREFIX_BYTES};
-use crate::runtime::{CallCommand, CallId, Limits, Output};
+use crate::state::{CallCommand, Connection, Output, Phase};
 
 /// Python gets further messages with the first one only up to this number and size.
 const MESSAGES_AT_ONCE: usize = 64;
@@ -33,7 +33,7 @@ pub fn window_bytes(limits: &Limits) -> u32 {
 }
 
 enum End {
-    /// Python has finished the call.
+    /// Python has finished the call, or the connection is about to close.
     Finished(Status),
     /// The client broke a rule of the transport.
     Refused(Status),
@@ -72,7 +72,9 @@ struct Call {
     is_response_queued: bool,
 }
 
+/// Runs a call that is among its connection's `open_calls`.
 pub async fn serve(
+    id: CallId,
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
     connection: Rc<Connection>,
@@ -80,9 +82,8 @@ pub async fn serve(
     let (head, body) = request.into_parts();
     let mut deadline = pin!(protocol::timeout(&head.headers).map(sleep));
     let checked = check_head(&head, &connection.shared.limits);
-    connection.open_calls.set(connection.open_calls.get() + 1);
     let mut call = Call {
-        id: connection.shared.next_call_id(),
+        id,
         connection,
         head: Some(Box::new(head)),
         body,
@@ -116,6 +117,10 @@ fn check_head(head: &Parts, limits: &Limits) -> Result<(), (StatusCode, Status)>
     if head.method != Method::POST {
         let status = Status::new(INTERNAL, "invalid HTTP method: expected POST");
         return Err((StatusCode::METHOD_NOT_ALLOWED, status));
+    }
+    if !protocol::is_grpc(&head.headers) {
+        let status = Status::new(INTERNAL, "invalid content type: expected application/grpc");
+        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, status));
     }
     let size = protocol::metadata_bytes(&head.headers) + head.uri.path().len();
     let max = limits.max_metadata_bytes;
@@ -157,10 +162,20 @@ impl Call {
             self.deliver();
         }
         self.send(cx)?;
+        self.end_if_closing()?;
         match deadline.as_pin_mut().map(|deadline| deadline.poll(cx)) {
             Some(Poll::Ready(())) => Err(End::Expired),
             _ => Ok(()),
         }
+    }
+
+    /// Ends the call if its connection is about to close, but never within a message.
+    fn end_if_closing(&self) -> Result<(), End> {
+        if self.connection.phase.get() == Phase::EndingCalls && self.sent_bytes == 0 {
+            let why = "the node is closing this connection: try again";
+            return Err(End::Finished(Status::new(protocol::UNAVAILABLE, why)));
+        }
+        Ok(())
     }
 
     fn discard_input(&mut self) {
@@ -253,6 +268,7 @@ impl Call {
                 }
                 let written = confirm.then_some((self.id, Event::Written));
                 self.connection.shared.mailbox.post(written);
+                self.end_if_closing()?;
             }
         }
         Ok(())
@@ -326,7 +342,7 @@ impl Drop for Call {
     fn drop(&mut self) {
         let connection = &self.connection;
         connection.shared.forget(self.id);
-        connection.open_calls.set(connection.open_calls.get() - 1);
+        connection.open_calls.borrow_mut().remove(&self.id);
         connection.last_call_end.set(Instant::now());
         if self.is_response_queued {
             connection

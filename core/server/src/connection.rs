@@ -1,10 +1,9 @@
 //! One client connection, from its handshakes to its end.
 //!
 //! A connection gets a GOAWAY when it is idle, when it is old, or when the server drains. It closes
-//! once its calls have ended, or after the grace period. A silent client gets a ping, and is
-//! disconnected if it stays silent.
+//! once its calls have ended. After the grace period, they are ended with UNAVAILABLE. A silent
+//! client gets a ping, and is disconnected if it stays silent.
 
-use std::cell::{Cell, RefCell};
 use std::future::{poll_fn, Future};
 use std::pin::{pin, Pin};
 use std::rc::Rc;
@@ -22,9 +21,9 @@ use tokio::time::{sleep, timeout_at, Instant};
 use tokio_rustls::TlsAcceptor;
 
 use crate::call;
-use crate::mailbox::Event;
-use crate::runtime::{CallId, ConnectionId, Limits, Shared};
+use crate::limits::Limits;
 use crate::socket::Socket;
+use crate::state::{Connection, Phase};
 
 /// How much of a response `h2` takes from its call before the socket has accepted it.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
@@ -42,58 +41,15 @@ const AGE_STEPS: u64 = 10;
 
 type Http2<'a> = h2::server::Connection<&'a mut Socket, Bytes>;
 
-/// What a connection shares with its socket and its calls.
-pub struct Connection {
-    pub id: ConnectionId,
-    pub peer: Arc<str>,
-    pub shared: Rc<Shared>,
-    pub last_read: Cell<Instant>,
-    /// Bytes read since the connection's task last yielded.
-    pub turn_bytes: Cell<usize>,
-    pub is_write_blocked: Cell<bool>,
-    pub open_calls: Cell<usize>,
-    pub last_call_end: Cell<Instant>,
-    /// Ended calls whose responses have not reached the socket, each with its refusal.
-    pub unflushed: RefCell<Vec<(CallId, u8)>>,
-}
-
-impl Connection {
-    fn report_flushed(&self) {
-        let calls = self.unflushed.take().into_iter();
-        let events = calls.map(|(call, refusal)| (call, Event::Closed(refusal)));
-        self.shared.mailbox.post(events);
-    }
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.report_flushed();
-        self.shared.mailbox.post([(self.id, Event::Disconnected)]);
-    }
-}
-
 pub async fn serve(
-    id: ConnectionId,
+    connection: Rc<Connection>,
     socket: std::net::TcpStream,
-    peer: Arc<str>,
     tls: Arc<ServerConfig>,
-    shared: Rc<Shared>,
-    mut draining: watch::Receiver<bool>,
+    server_phase: watch::Receiver<Phase>,
 ) {
-    let now = Instant::now();
-    let deadline = now + shared.limits.handshake_timeout;
-    let connection = Rc::new(Connection {
-        id,
-        peer,
-        shared,
-        last_read: Cell::new(now),
-        turn_bytes: Cell::new(0),
-        is_write_blocked: Cell::new(false),
-        open_calls: Cell::new(0),
-        last_call_end: Cell::new(now),
-        unflushed: RefCell::default(),
-    });
-    let mut drain = pin!(async move { drop(draining.wait_for(|&is_set| is_set).await) });
+    let deadline = Instant::now() + connection.shared.limits.handshake_timeout;
+    let mut drain = pin!(reached(server_phase.clone(), Phase::Draining));
+    let end_calls = pin!(reached(server_phase, Phase::EndingCalls));
     let Ok(socket) = TcpStream::from_std(socket) else {
         return;
     };
@@ -104,10 +60,14 @@ pub async fn serve(
     let mut socket = Socket::new(stream, Rc::clone(&connection));
     let preface = builder(&connection.shared.limits).handshake(&mut socket);
     if let Some(http2) = handshake(preface, deadline, drain.as_mut()).await {
-        accept_calls(http2, &connection, drain).await;
+        accept_calls(http2, &connection, drain, end_calls).await;
     }
     connection.report_flushed();
     socket.close().await;
+}
+
+async fn reached(mut server_phase: watch::Receiver<Phase>, wanted: Phase) {
+    drop(server_phase.wait_for(|&phase| phase >= wanted).await);
 }
 
 /// Returns a handshake's result, or `None` if it fails, is late, or the server drains.
@@ -144,15 +104,20 @@ async fn accept_calls(
     mut http2: Http2<'_>,
     connection: &Rc<Connection>,
     mut drain: Pin<&mut impl Future>,
+    mut end_calls: Pin<&mut impl Future>,
 ) {
     let mut pings = http2.ping_pong();
     let mut timers = Timers::new(connection);
     let mut timer = pin!(sleep(std::time::Duration::ZERO));
     poll_fn(|cx| {
         connection.turn_bytes.set(0);
-        if timers.close_at.is_none() && drain.as_mut().poll(cx).is_ready() {
+        let phase = &connection.phase;
+        if phase.get() == Phase::Serving && drain.as_mut().poll(cx).is_ready() {
             timers.begin_grace(connection);
             http2.graceful_shutdown();
+        }
+        if phase.get() == Phase::Draining && end_calls.as_mut().poll(cx).is_ready() {
+            timer.as_mut().reset(timers.end_calls(connection));
         }
         while timer.as_mut().poll(cx).is_ready() {
             match timers.next_action(connection) {
@@ -172,10 +137,15 @@ async fn accept_calls(
                 return Poll::Ready(());
             };
             connection.shared.mailbox.count_call(connection.id);
-            spawn_local(call::serve(request, respond, Rc::clone(connection)));
+            let id = connection.shared.next_call_id();
+            connection.open_calls.borrow_mut().insert(id);
+            spawn_local(call::serve(id, request, respond, Rc::clone(connection)));
         }
         if !connection.is_write_blocked.get() {
             connection.report_flushed();
+            if phase.get() == Phase::EndingCalls && !connection.has_calls() {
+                return Poll::Ready(());
+            }
         }
         Poll::Pending
     })
@@ -190,9 +160,8 @@ enum Action {
 }
 
 struct Timers {
-    old_at: Instant,
-    /// The end of the grace period, once a GOAWAY was sent.
-    close_at: Option<Instant>,
+    /// When the connection's current phase ends at the latest.
+    phase_end: Instant,
     pinged_at: Option<Instant>,
 }
 
@@ -200,14 +169,24 @@ impl Timers {
     fn new(connection: &Connection) -> Self {
         let percent = 100 - (connection.id % AGE_STEPS) as u32;
         Self {
-            old_at: Instant::now() + connection.shared.limits.max_age * percent / 100,
-            close_at: None,
+            phase_end: Instant::now() + connection.shared.limits.max_age * percent / 100,
             pinged_at: None,
         }
     }
 
     fn begin_grace(&mut self, connection: &Connection) {
-        self.close_at = Some(Instant::now() + connection.shared.limits.grace);
+        connection.phase.set(Phase::Draining);
+        self.phase_end = Instant::now() + connection.shared.limits.grace;
+    }
+
+    /// Makes the open calls send their status, and returns when to close regardless.
+    fn end_calls(&mut self, connection: &Connection) -> Instant {
+        connection.phase.set(Phase::EndingCalls);
+        for &call in connection.open_calls.borrow().iter() {
+            connection.shared.wake(call, None);
+        }
+        self.phase_end = Instant::now() + connection.shared.limits.status_timeout;
+        self.phase_end
     }
 
     fn next_action(&mut self, connection: &Connection) -> Action {
@@ -218,22 +197,32 @@ impl Timers {
             Some(pinged_at) => pinged_at + limits.keepalive_timeout,
             None => last_read + limits.keepalive,
         };
-        let idle_since = match connection.open_calls.get() {
-            0 => connection.last_call_end.get(),
-            _ => now,
-        };
-        let go_away_at = self.old_at.min(idle_since + limits.idle_timeout);
-        let end_at = self.close_at.unwrap_or(go_away_at);
-        if now >= silent_at && self.pinged_at.is_none() {
-            self.pinged_at = Some(now);
-            Action::Ping
-        } else if now >= silent_at || (now >= end_at && self.close_at.is_some()) {
-            Action::Close
-        } else if now >= end_at {
-            self.begin_grace(connection);
-            Action::GoAway
+        let idle_since = if connection.has_calls() {
+            now
         } else {
-            Action::WaitUntil(silent_at.min(end_at))
+            connection.last_call_end.get()
+        };
+        let phase = connection.phase.get();
+        let end_at = match phase {
+            Phase::Serving => self.phase_end.min(idle_since + limits.idle_timeout),
+            Phase::Draining | Phase::EndingCalls => self.phase_end,
+        };
+        if now >= silent_at {
+            return match self.pinged_at.replace(now) {
+                None => Action::Ping,
+                Some(_) => Action::Close,
+            };
+        }
+        if now < end_at {
+            return Action::WaitUntil(silent_at.min(end_at));
+        }
+        match phase {
+            Phase::Serving => {
+                self.begin_grace(connection);
+                Action::GoAway
+            }
+            Phase::Draining => Action::WaitUntil(self.end_calls(connection)),
+            Phase::EndingCalls => Action::Close,
         }
     }
 }

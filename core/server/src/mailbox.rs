@@ -14,8 +14,11 @@ use std::task::{Context, Poll, Waker};
 use http::request::Parts;
 use parking_lot::Mutex;
 
+use crate::limits::Limits;
 use crate::protocol::{Message, Status};
-use crate::runtime::{CallId, ConnectionId, Limits};
+
+pub type CallId = u64;
+pub type ConnectionId = u64;
 
 pub enum Event {
     /// A call began. It has the client's address, and the request's head.
@@ -27,8 +30,8 @@ pub enum Event {
     Written,
     /// The call is over. It has the status code if the transport itself refused the call, or 0.
     Closed(u8),
-    /// A connection has closed. Its number is in place of the call's.
-    Disconnected,
+    /// A connection has closed. It has the client's address, and its number replaces the call's.
+    Disconnected(Arc<str>),
 }
 
 /// What a connection has posted and read since Python last emptied the mailbox.

@@ -17,6 +17,7 @@ pub const OK: u8 = 0;
 pub const DEADLINE_EXCEEDED: u8 = 4;
 pub const RESOURCE_EXHAUSTED: u8 = 8;
 pub const INTERNAL: u8 = 13;
+pub const UNAVAILABLE: u8 = 14;
 
 /// How a call ends.
 pub struct Status {
@@ -68,6 +69,13 @@ pub fn response(mut metadata: HeaderMap) -> Response<()> {
     let mut response = Response::new(());
     *response.headers_mut() = metadata;
     response
+}
+
+/// Returns whether the content type is gRPC's, with any suffix such as `+proto`, or parameters.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    let value = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let base = value.and_then(|value| value.split(|byte| b"+; ".contains(byte)).next());
+    base.is_some_and(|base| base.eq_ignore_ascii_case(GRPC_CONTENT_TYPE.as_bytes()))
 }
 
 pub fn metadata_bytes(headers: &HeaderMap) -> usize {

@@ -18,9 +18,11 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::ServerConfig;
 
-use crate::mailbox::{Event, Mailbox};
+use crate::limits::Limits;
+use crate::mailbox::{CallId, Event, Mailbox};
 use crate::protocol::{frame_message, Status};
-use crate::runtime::{self, CallCommand, CallId, Command, Commands, Limits, Output};
+use crate::runtime::{self, Command, Commands};
+use crate::state::{CallCommand, Output, Phase};
 
 /// Headers that every call has, and that Python does not need.
 const TRANSPORT_HEADERS: [&str; 5] = [
@@ -51,6 +53,7 @@ impl ServerCertificate {
         let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(invalid)?;
         let key = provider.key_provider.load_private_key(key);
         let certified = CertifiedKey::new(chain.map_err(invalid)?, key.map_err(invalid)?);
+        certified.end_entity_cert().map_err(invalid)?;
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(invalid)?
@@ -160,7 +163,11 @@ impl GrpcTransport {
     }
 
     fn drain(&self) {
-        self.batch.lock().push(Command::Drain);
+        self.batch.lock().push(Command::Enter(Phase::Draining));
+    }
+
+    fn end_calls(&self) {
+        self.batch.lock().push(Command::Enter(Phase::EndingCalls));
     }
 
     fn flush(&self) {
@@ -206,7 +213,7 @@ fn event_value(py: Python<'_>, event: Event) -> PyResult<(u8, Bound<'_, PyAny>)>
         }
         Event::Written => (4, none()),
         Event::Closed(refusal) => (5, refusal.into_bound_py_any(py)?),
-        Event::Disconnected => (6, none()),
+        Event::Disconnected(peer) => (6, (&*peer).into_bound_py_any(py)?),
     })
 }
 

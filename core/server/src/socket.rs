@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{timeout, Instant};
 use tokio_rustls::server::TlsStream;
 
-use crate::connection::Connection;
+use crate::state::Connection;
 
 const READ_TURN_BYTES: usize = 64 * 1024;
 /// Pings that need no pause, as in gRPC's own servers, and the most that responses can earn.

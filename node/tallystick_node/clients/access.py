@@ -56,7 +56,8 @@ _CHANGES: Final = "/tallystick.v1.Changes/"
 _MONITORING: Final = "/tallystick.v1.Monitoring/"
 _PEER: Final = "/tallystick.v1.Peer/"
 _HEALTH: Final = "/grpc.health.v1.Health/"
-_REFLECTION: Final = "/grpc.reflection.v1alpha.ServerReflection/"
+_REFLECTION: Final = "/grpc.reflection.v1.ServerReflection/"
+_ALPHA_REFLECTION: Final = "/grpc.reflection.v1alpha.ServerReflection/"
 
 
 class TokenRequirement(Enum):
@@ -145,6 +146,7 @@ RULES: Final[dict[str, AccessRule]] = {
     _HEALTH + "List": _ANYBODY,
     _HEALTH + "Watch": _ANYBODY,
     _REFLECTION + "ServerReflectionInfo": _ANYBODY,
+    _ALPHA_REFLECTION + "ServerReflectionInfo": _ANYBODY,
 }
 """The access rule for every RPC, keyed by full method name."""
 

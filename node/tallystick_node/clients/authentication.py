@@ -35,6 +35,7 @@ from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, signed
 from tallystick_ledger.state_rows import Table
 from tallystick_node.clients.access import RULES, Reader, TokenRequirement, look_up_reader
 from tallystick_node.clients.audited_calls import AuditedCalls
+from tallystick_node.clients.grpc_call import Call
 from tallystick_node.errors import (
     ArchiveUnavailableError,
     AuditLogError,
@@ -67,8 +68,8 @@ _STATUS: Final[dict[type[BaseException], grpc.StatusCode]] = {
 RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
 
-# These types are generic only for the type checker.
-RawContext: TypeAlias = "aio.ServicerContext[bytes, Any]"
+RawContext: TypeAlias = Call
+# This type is generic only for the type checker.
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 
 
@@ -286,7 +287,7 @@ async def _decode(request_type: type[RequestT], raw: bytes, context: RawContext)
 
 
 async def abort(
-    context: "aio.ServicerContext[Any, Any]",
+    context: "Call | aio.ServicerContext[Any, Any]",
     code: grpc.StatusCode,
     message: str,
     metadata: tuple[tuple[str, str], ...] = (),

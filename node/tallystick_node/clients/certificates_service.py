@@ -9,9 +9,9 @@ from dataclasses import dataclass
 import grpc
 
 from tallystick_node.admin.certificate_updates import CertificateUpdates
+from tallystick_node.capacities import parse_host
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
-from tallystick_node.fair_queue import parse_host
 from tallystick_node.limits import MAX_CERTIFICATE_BYTES, MAX_OFFERED_CERTIFICATES
 from tallystick_node.reading.proofs import Proofs
 from tallystick_proto.v1 import ledger_pb2 as pb

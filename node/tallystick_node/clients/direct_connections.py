@@ -26,8 +26,8 @@ from typing import Final
 
 import structlog
 
+from tallystick_node.capacities import Pool, connection_name
 from tallystick_node.clients.stream_window import StreamWindow
-from tallystick_node.fair_queue import SharedCapacity, connection_name
 from tallystick_node.limits import (
     HANDSHAKE_TIMEOUT_MS,
     MAX_CONNECTION_AGE_MS,
@@ -41,7 +41,6 @@ from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.direct_connections import DirectConnection, keep_alive
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.tls import start_tls
-from tallystick_node.process_setup import max_direct_connections
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport.wire import (
@@ -69,7 +68,7 @@ class DirectConnections:
         self._identity = identity
         self._pipeline = pipeline
         self._listener = Listener(self._accept)
-        self._room = SharedCapacity(max_direct_connections(), max_direct_connections())
+        self._room = pipeline.connections.capacities[Pool.DIRECT_CONNECTIONS]
         self._tasks: set[asyncio.Task[None]] = set()
         self._clients: set[_ClientConnection] = set()
         self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client TLS")

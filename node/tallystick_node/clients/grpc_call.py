@@ -15,6 +15,8 @@ import grpc
 from grpc import aio
 from tallystick_core import GrpcTransport
 
+from tallystick_node.capacities import Pool
+from tallystick_node.clients.port_quotas import PortQuotas, Slot
 from tallystick_node.clients.read_turns import ReadTurns
 from tallystick_node.limits import (
     INFLATED_BYTES_PER_REQUEST,
@@ -43,7 +45,7 @@ class Call:
 
     Attributes:
         task: Runs the call's handler.
-        is_counted: Whether the call counts against its connection's quota.
+        slot: What the call counts against, or None if it is over its host's quota.
     """
 
     task: asyncio.Task[None]
@@ -56,6 +58,7 @@ class Call:
         handler: Handler,
         commands: Callable[[], GrpcTransport],
         turns: ReadTurns,
+        quotas: PortQuotas,
     ) -> None:
         """`commands` returns the transport, and has it flushed soon."""
         self._number = number
@@ -72,7 +75,9 @@ class Call:
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
         self._unconfirmed_bytes = 0
-        self.is_counted = False
+        self._quotas = quotas
+        slot = Slot(Pool.CALLS, peer)
+        self.slot = slot if quotas.try_acquire(slot) else None
 
     # -- for handlers ----------------------------------------------------------------------------
 
@@ -85,6 +90,18 @@ class Call:
             (name, _decode_binary(value) if name.endswith("-bin") else value.decode("latin-1"))
             for name, value in self._headers
         ]
+
+    def move_to(self, pool: Pool, holder: str) -> None:
+        """Counts this call as a long stream from now on, which frees its slot for payments.
+
+        Raises:
+            CallAbortedError: `holder` has used up its share of the pool.
+        """
+        slot = Slot(pool, holder)
+        if not self._quotas.try_acquire(slot):
+            raise CallAbortedError(grpc.StatusCode.RESOURCE_EXHAUSTED, slot.refusal)
+        self.release_slot()
+        self.slot = slot
 
     @property
     def has_input(self) -> bool:
@@ -137,6 +154,10 @@ class Call:
         raise CallAbortedError(code, details, trailing_metadata)
 
     # -- for the server --------------------------------------------------------------------------
+
+    def release_slot(self) -> None:
+        if self.slot is not None:
+            self._quotas.release(self.slot)
 
     def discard_input(self) -> None:
         """Drops whatever the client sends after its single request."""

@@ -5,11 +5,11 @@ in `TransportLimits`, deadlines and cancellation, and hands over its events in b
 accepts the connections, and runs each call's handler in a task. These rules apply to every handler,
 including health and any service added later:
 
-1. A call counts against its connection's share of `MAX_OPEN_CALLS` (fair_queue.py), until its
-   response has reached the socket. Above the share, Submit responds with OVERLOADED, which tells
-   the client that nothing was proposed, so no lookup is needed. That requires reading the request,
-   so at most `MAX_TURNED_AWAY` calls get this response at once. All others fail unread with
-   RESOURCE_EXHAUSTED and a delay in `grpc-retry-pushback-ms`.
+1. A call counts against a pool (capacities.py) until its response has reached the socket. Above its
+   host's share of calls, Submit responds with OVERLOADED, which tells the client that nothing was
+   proposed, so no lookup is needed. That requires reading the request, so at most `MAX_TURNED_AWAY`
+   calls get this response at once. All others fail unread with RESOURCE_EXHAUSTED and a delay in
+   `grpc-retry-pushback-ms`. The handler of a long stream calls `Call.move_to`.
 2. Calls on a blocked connection wait `BARRED_DELAY_S` and fail with PERMISSION_DENIED. Failing
    immediately would allow retries at full speed.
 3. A unary request must arrive within `REQUEST_TIMEOUT_S`. A malformed request is INVALID_ARGUMENT.
@@ -39,24 +39,25 @@ from tallystick_core import GrpcTransport, ServerCertificate
 
 from tallystick_ledger.codes import Code
 from tallystick_node import limits
+from tallystick_node.capacities import Pool, connection_name
 from tallystick_node.clients.access import RULES
 from tallystick_node.clients.grpc_call import Call, CallAbortedError, Handler, Metadata
+from tallystick_node.clients.port_quotas import PortQuotas, Slot
 from tallystick_node.clients.read_turns import ReadTurns
-from tallystick_node.fair_queue import ConnectionTable, connection_name
+from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import (
     BARRED_DELAY_S,
     MAX_TURNED_AWAY,
     REQUEST_TIMEOUT_S,
     RETRY_AFTER_MS,
+    STATUS_TIMEOUT_S,
 )
 from tallystick_node.listener import Listener
 from tallystick_node.portability import set_user_timeout
-from tallystick_node.process_setup import max_client_connections
 from tallystick_node.writing.responses import reject_message
 from tallystick_proto.transport.wire import SUBMIT_METHOD, WireError
 
-Context: TypeAlias = "aio.ServicerContext[Any, Any]"
 OnRefused: TypeAlias = Callable[[grpc.StatusCode], None]
 """Called with the status of each call that the node ends with an error or turns away."""
 
@@ -81,6 +82,7 @@ class TransportLimits:
     idle_timeout: timedelta = timedelta(milliseconds=limits.IDLE_CONNECTION_MS)
     max_age: timedelta = timedelta(milliseconds=limits.MAX_CONNECTION_AGE_MS)
     grace: timedelta = timedelta(milliseconds=limits.CONNECTION_GRACE_MS)
+    status_timeout: timedelta = timedelta(seconds=STATUS_TIMEOUT_S)
     keepalive: timedelta = timedelta(milliseconds=limits.CLIENT_KEEPALIVE_MS)
     keepalive_timeout: timedelta = timedelta(milliseconds=limits.CLIENT_KEEPALIVE_TIMEOUT_MS)
     ping_interval: timedelta = timedelta(milliseconds=limits.CLIENT_PING_INTERVAL_MS)
@@ -104,8 +106,7 @@ class ClientServer:
         """`connections` is shared with the pipeline, which reports invalid signatures to it."""
         self._connections = connections
         self._on_refused = on_refused
-        self._max_connections = max_client_connections()
-        self._connection_count = 0
+        self._quotas = PortQuotas(connections.capacities)
         self._disconnected = asyncio.Event()
         self._listener = Listener(self._accept, waits_for_data=False)
         self._handlers: dict[str, Handler] = {}
@@ -127,13 +128,17 @@ class ClientServer:
     def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Handler]) -> None:
         """Does nothing. Generated code calls this with the handlers that it has just added."""
 
+    def services(self) -> list[str]:
+        """Returns the full names of the services that have been added."""
+        return sorted({method.split("/")[1] for method in self._handlers})
+
     def listen(
         self,
         address: str,
         certificate: Callable[[], ServerCertificate],
         transport_limits: TransportLimits | None = None,
     ) -> int:
-        """Starts serving on HOST:PORT, and returns the bound port.
+        """Starts serving on HOST:PORT or a Unix socket, and returns the bound port or 0.
 
         `certificate` is called for each new connection.
 
@@ -149,30 +154,39 @@ class ClientServer:
         return port
 
     async def stop(self, grace_s: float) -> None:
-        """Refuses new calls, and cancels those that have not ended after `grace_s`."""
+        """Refuses new calls, and ends those that are open after `grace_s` with UNAVAILABLE."""
         self._listener.close()
         self._commands().drain()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(grace_s):
-                while self._connection_count:
-                    self._disconnected.clear()
-                    await self._disconnected.wait()
+        connected = self._connections.capacities[Pool.CONNECTIONS].holders
+        await self._wait_for_disconnects(lambda: not connected, grace_s)
+        self._commands().end_calls()
+        busy = {call.peer() for call in self._calls.values()}
+        await self._wait_for_disconnects(lambda: connected.isdisjoint(busy), STATUS_TIMEOUT_S)
         asyncio.get_running_loop().remove_reader(self._transport.fileno())
         self._transport.close()
         self.dispatch(self._transport.take_events())
         await asyncio.gather(*self._cancelled, return_exceptions=True)
 
+    async def _wait_for_disconnects(self, is_done: Callable[[], bool], timeout_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not is_done():
+                    self._disconnected.clear()
+                    await self._disconnected.wait()
+
     def _accept(self, connection: socket.socket, host: str) -> None:
         # Closing does nothing once the transport has the socket. An error means the client is gone.
         with connection, suppress(OSError):
-            if self._connection_count < self._max_connections:
-                name = connection_name(host, connection.getpeername()[1])
+            port = 0
+            if connection.family != socket.AF_UNIX:
+                port = connection.getpeername()[1]
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 # Ends a connection whose client takes no data, which a ping could not overtake.
                 timeout_ms = self._limits.keepalive_timeout // timedelta(milliseconds=1)
                 set_user_timeout(connection, timeout_ms)
+            name = connection_name(host, port)
+            if self._quotas.try_acquire(Slot(Pool.CONNECTIONS, name)):
                 self._commands().adopt(connection, name, self._certificate())
-                self._connection_count += 1
 
     # -- the transport's events and commands -----------------------------------------------------
 
@@ -184,7 +198,7 @@ class ClientServer:
             elif kind == CLOSED:
                 self._on_closed(number, value)
             elif kind == DISCONNECTED:
-                self._connection_count -= 1
+                self._quotas.release(Slot(Pool.CONNECTIONS, value))
                 self._disconnected.set()
             elif (call := self._calls.get(number)) is None:
                 pass
@@ -216,12 +230,11 @@ class ClientServer:
             code = grpc.StatusCode.UNIMPLEMENTED
             self._commands().finish(number, code.value[0], "Method not found!", ())
             return
-        call = Call(number, peer, headers, handler, self._commands, self._turns)
-        call.is_counted = self._connections.begin_call(peer)
-        if not call.is_counted:
+        call = Call(number, peer, headers, handler, self._commands, self._turns, self._quotas)
+        if call.slot is None:
             self._on_refused(grpc.StatusCode.RESOURCE_EXHAUSTED)
             if method != SUBMIT_METHOD or len(self._turned_away) >= MAX_TURNED_AWAY:
-                why = "too many concurrent calls on this connection"
+                why = Slot(Pool.CALLS, peer).refusal
                 pushback = ((PUSHBACK_KEY, str(RETRY_AFTER_MS)),)
                 call.finish(grpc.StatusCode.RESOURCE_EXHAUSTED, why, pushback)
                 return
@@ -235,10 +248,8 @@ class ClientServer:
         call = self._calls.pop(number, None)
         if call is None:
             return
-        if call.is_counted:
-            self._connections.end_call(call.peer())
-        else:
-            self._turned_away.remove(number)
+        call.release_slot()
+        self._turned_away.discard(number)
         if call.task.cancel():
             self._cancelled.add(call.task)
             call.task.add_done_callback(self._cancelled.discard)
@@ -249,7 +260,7 @@ class ClientServer:
     async def _run(self, call: Call, handler: Handler) -> None:
         """Runs a call's handler, and ends the call with the resulting status."""
         try:
-            if call.is_counted:
+            if call.slot is not None:
                 await self._serve(call, handler)
             else:
                 message = cast("bytes", await _read_request(call))
@@ -268,7 +279,7 @@ class ClientServer:
             call.finish(grpc.StatusCode.OK)
 
     def _refuse(self, call: Call, code: grpc.StatusCode, why: str, metadata: Metadata = ()) -> None:
-        if call.is_counted:  # otherwise it was reported when it was turned away
+        if call.slot is not None:  # otherwise it was reported when it was turned away
             self._on_refused(code)
         call.finish(code, why, metadata)
 

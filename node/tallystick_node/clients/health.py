@@ -14,11 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import grpc
-from grpc_health.v1 import health, health_pb2
-
 from tallystick_ledger.governance.membership import Membership
-from tallystick_node.clients.grpc_server import Context
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
@@ -29,16 +25,13 @@ from tallystick_node.peers.certificates import ca_seconds_left, seconds_left
 from tallystick_node.peers.identity import KEY_FILE, NodeIdentity
 from tallystick_node.reading.reads import Reads
 from tallystick_node.storage.disk_space import DiskSpace, UsageLevel
-from tallystick_proto.transport import wire
 from tallystick_proto.v1 import monitoring_pb2 as pb
 
-READINESS_SERVICE: Final = "readiness"
 LAST_BACKUP_FILE: Final = "LAST_BACKUP"
 
 # How far a clock may be set back without the last backup being forgotten.
 _CLOCK_STEP_S: Final = 60
 _STOPPING: Final = "it is shutting down"
-_Status: Final = health_pb2.HealthCheckResponse
 
 
 class LastBackup:
@@ -74,12 +67,8 @@ class LastBackup:
         return self._clock_ns() // 1_000_000_000
 
 
-def _response(*, is_ready: bool) -> health_pb2.HealthCheckResponse:
-    return _Status(status=_Status.SERVING if is_ready else _Status.NOT_SERVING)
-
-
-class Health(health.aio.HealthServicer):
-    """The gRPC health service, extended with readiness checks and their metrics."""
+class Health:
+    """Checks the node's readiness, and registers the metrics of its health."""
 
     def __init__(
         self,
@@ -92,14 +81,14 @@ class Health(health.aio.HealthServicer):
         membership: Callable[[], Membership],
         metrics: NodeMetrics,
     ) -> None:
-        super().__init__()
         self._identity, self._replica, self._reads, self._disk = identity, replica, reads, disk
         self.last_backup, self.membership = last_backup, membership
         self._loop = asyncio.get_running_loop()
         self._checking: asyncio.Task[None] | None = None
-        self._is_ready = self._is_stopping = False
+        self.is_ready = self.is_stopping = False
+        self._changed = asyncio.Event()
         watch = metrics.register_gauge
-        watch("ready", lambda: self._is_ready)
+        watch("ready", lambda: self.is_ready)
         watch("next_sequence", lambda: reads.next_sequence)
         watch("disk_low", lambda: disk.fill >= UsageLevel.LOW)
         watch("certificate_seconds_left", lambda: seconds_left(identity))
@@ -107,32 +96,31 @@ class Health(health.aio.HealthServicer):
         watch("last_backup_timestamp_seconds", lambda: last_backup.at_s)
         watch("keys_changed_timestamp_seconds", self._keys_changed_s)
 
-    async def start(self) -> None:
-        for name in ("", wire.SERVICE):
-            await self.set(name, _Status.SERVING)
-
     def stop(self) -> None:
         """Makes the node unready permanently, and ends the background checks."""
-        self._is_ready, self._is_stopping = False, True
+        self.is_ready, self.is_stopping = False, True
+        self._notify_watchers()
         if self._checking is not None:
             self._checking.remove_done_callback(exit_if_task_failed)
             self._checking.cancel()
 
     def start_checks(self) -> None:
         """Starts the background checks, unless they are running."""
-        if self._checking is None and not self._is_stopping:
+        if self._checking is None and not self.is_stopping:
             self._checking = asyncio.create_task(self._check_forever(), name="readiness")
             self._checking.add_done_callback(exit_if_task_failed)
 
     async def check(self) -> str:
         """Returns why the node is not ready, or an empty string if it is."""
         reason = self._not_ready_reason() or await self._confirm_readiness()
-        self._is_ready = not reason
+        was_ready, self.is_ready = self.is_ready, not reason
+        if self.is_ready != was_ready:
+            self._notify_watchers()
         return reason
 
     def check_from_thread(self) -> str:
         """Like `check`, for a thread other than the event loop's."""
-        if self._is_stopping:
+        if self.is_stopping:
             return _STOPPING
         checked = asyncio.run_coroutine_threadsafe(self.check(), self._loop)
         try:
@@ -141,30 +129,9 @@ class Health(health.aio.HealthServicer):
             checked.cancel()
             return "its event loop is not responding"
 
-    async def Check(  # noqa: N802 - the RPC's name
-        self, request: health_pb2.HealthCheckRequest, context: Context
-    ) -> health_pb2.HealthCheckResponse:
-        if request.service == READINESS_SERVICE:
-            return _response(is_ready=not await self.check())
-        return await super().Check(request, context)
-
-    async def List(self, _: object, context: Context) -> None:  # noqa: N802 - the RPC's name
-        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not implemented!")
-
-    async def Watch(  # noqa: N802 - the RPC's name
-        self, request: health_pb2.HealthCheckRequest, context: Context
-    ) -> None:
-        if request.service != READINESS_SERVICE:
-            await super().Watch(request, context)
-            return
-        # The base class writes under a lock, so one watcher that does not read would block checks.
-        self.start_checks()
-        sent = None
-        while True:
-            if sent is not self._is_ready:
-                sent = self._is_ready
-                await context.write(_response(is_ready=sent))
-            await asyncio.sleep(READY_CHECK_S)
+    async def wait_for_change(self) -> None:
+        """Waits until `is_ready` or `is_stopping` changes."""
+        await self._changed.wait()
 
     async def report(self, *, with_details: bool) -> pb.GetHealthResponse:
         """Checks readiness, and returns the response to GetHealth."""
@@ -190,9 +157,13 @@ class Health(health.aio.HealthServicer):
             silent_peers=[peer for peer in peers if not self._replica.fitness.is_responsive(peer)],
         )
 
+    def _notify_watchers(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
     def _not_ready_reason(self) -> str:
         """Returns a reason for not being ready that is known without asking the other nodes."""
-        if self._is_stopping:
+        if self.is_stopping:
             return _STOPPING
         if self._identity.raft_id not in self.membership().voters:
             return "it is not a voter"

@@ -18,6 +18,7 @@ from typing import Final, TypeAlias
 import grpc
 
 from tallystick_ledger.limits import ID_BYTES, MAX_U16
+from tallystick_node.capacities import Pool
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import (
@@ -35,7 +36,7 @@ from tallystick_node.reading.history_pages import (
     Page,
 )
 from tallystick_node.reading.mandate_history import payee_page, selects_mandate
-from tallystick_node.reading.watch_dispatcher import Change, TooManyWatchesError, WatchDispatcher
+from tallystick_node.reading.watch_dispatcher import Change, WatchDispatcher
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 ReadPage: TypeAlias = Callable[[Sequence[bytes], tuple[int, int]], Awaitable[Page]]
@@ -121,28 +122,26 @@ class HistoryService(ReadService):
         """Yields the pages from `position` on as they are applied, each with its end."""
         reader = caller.reader()
         access.require_account_reader(reader)
+        context.move_to(Pool.WATCHES, f"principal {reader.principal.hex()}")
         loop = asyncio.get_running_loop()
-        try:
-            with self.watches.subscribe(reader.principal, accounts) as subscription:
-                change = Change(accounts, position, self.reads.next_sequence, is_progress_due=True)
-                while True:
-                    position, is_all = max(position, change.low), False
-                    while not is_all:
-                        started_s = loop.time()
-                        page = await _read_change(change, position, caller, read)
-                        read_s, is_all = loop.time() - started_s, page.position is None
-                        end = max(position, change.end)
-                        position = end if page.position is None else page.position
-                        if page.records or change.is_progress_due or subscription.is_progress_due:
-                            yield page, position
-                    if change.accounts:  # a watch searches for at most half of the time
-                        await asyncio.sleep(min(read_s, MAX_PAGE_S))
-                    try:
-                        change = await self.watches.next_change(subscription)
-                    except NodeError as error:
-                        await abort_unconfirmed(error, context)
-        except TooManyWatchesError as error:
-            await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
+        with self.watches.subscribe(accounts) as subscription:
+            change = Change(accounts, position, self.reads.next_sequence, is_progress_due=True)
+            while True:
+                position, is_all = max(position, change.low), False
+                while not is_all:
+                    started_s = loop.time()
+                    page = await _read_change(change, position, caller, read)
+                    read_s, is_all = loop.time() - started_s, page.position is None
+                    end = max(position, change.end)
+                    position = end if page.position is None else page.position
+                    if page.records or change.is_progress_due or subscription.is_progress_due:
+                        yield page, position
+                if change.accounts:  # a watch searches for at most half of the time
+                    await asyncio.sleep(min(read_s, MAX_PAGE_S))
+                try:
+                    change = await self.watches.next_change(subscription)
+                except NodeError as error:
+                    await abort_unconfirmed(error, context)
 
     async def _read_page(
         self, caller: Caller, listing: HistoryQuery, within: tuple[int, int], limit: int

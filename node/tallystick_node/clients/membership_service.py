@@ -6,9 +6,9 @@ an address must still present that node's certificate.
 
 from dataclasses import dataclass
 
+from tallystick_node.capacities import parse_host
 from tallystick_node.clients.authentication import Caller, RawContext
 from tallystick_node.clients.read_service import ReadService, Work
-from tallystick_node.fair_queue import parse_host
 from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 

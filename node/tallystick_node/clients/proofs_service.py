@@ -20,10 +20,10 @@ from tallystick_ledger.proofs.labels import Labels
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Meter, Reserve, decode
 from tallystick_ledger.state_rows import AccountRow, Table, UnitRow
+from tallystick_node.capacities import parse_host
 from tallystick_node.clients.access import ReaderView
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
-from tallystick_node.fair_queue import parse_host
 from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads, shows_record
 from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs, record_at

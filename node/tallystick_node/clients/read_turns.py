@@ -7,7 +7,8 @@ for later iterations, in which the hosts take turns.
 
 import asyncio
 
-from tallystick_node.fair_queue import FairQueue, parse_host
+from tallystick_node.capacities import parse_host
+from tallystick_node.fair_queue import FairQueue
 from tallystick_node.limits import REQUESTS_AT_ONCE
 
 

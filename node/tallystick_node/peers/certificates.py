@@ -2,9 +2,12 @@
 
 Certificates expire, and the genesis pins only the key. An operator may therefore replace the file
 with a newer certificate for the same key while the node runs. New connections in either direction
-use the current file, and existing ones stay open. An unusable file (partly written, for another key
-or from an untrusted CA) is logged and ignored, and the certificate loaded at startup is used
-instead. The CAs in `ca.pem` are reloaded in the same way (admin/certificate_updates.py).
+use the current file, and existing ones stay open. The CAs in `ca.pem` are reloaded in the same way
+(admin/certificate_updates.py).
+
+Three TLS libraries serve a node, and their parsers differ. A changed file is therefore parsed once,
+and the libraries get it re-encoded. The previous certificate stays in use until the new one has
+loaded. An unusable file (partly written, for another key or from an untrusted CA) is logged.
 
 An expired certificate blocks all new peer and client connections, and a cluster's certificates
 usually expire on the same day. The node therefore warns daily, starting `CERTIFICATE_WARNING_DAYS`
@@ -14,24 +17,27 @@ before expiry.
 import asyncio
 import os
 import ssl
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
+from pathlib import Path
 from typing import Final, cast
 
 import grpc
 import structlog
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
 from tallystick_core import ServerCertificate
 
 from tallystick_node.errors import WrongStoreError
 from tallystick_node.limits import CERTIFICATE_CHECK_S, CERTIFICATE_WARNING_DAYS
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
-    KEY_FILE,
     NodeIdentity,
     transport_identity,
 )
@@ -40,31 +46,89 @@ from tallystick_node.portability import descriptor_path
 _DAY_S: Final = 86_400
 _RENEW: Final = "renew it with `tallystick node renew`"
 _REPLACE: Final = "replace it with a certificate for the node's key, signed by the cluster's CA"
+_RESTORE_CA: Final = "copy identity/ca.pem from another node"
+_MALFORMED: Final = (ValueError, x509.InvalidVersion, x509.DuplicateExtension, ssl.SSLError)
 
 _log = structlog.get_logger(__name__)
 
 
+@dataclass(frozen=True)
+class Credentials:
+    """A node's re-encoded PEM files, and what the TLS libraries have loaded from them."""
+
+    certificate_pem: bytes
+    ca_pem: bytes
+    key_pem: bytes = field(repr=False)
+    client_port: ServerCertificate
+    inbound_peers: ssl.SSLContext
+    outbound_peers: ssl.SSLContext
+    direct_clients: ssl.SSLContext
+
+
+class _CredentialFiles:
+    """Keeps the last usable content of one node's certificate and CA files. Thread-safe."""
+
+    def __init__(self, path: Path, certificate_pem: bytes, ca_pem: bytes, key_pem: bytes) -> None:
+        self._paths = path, path.with_name(CA_CERTIFICATE_FILE)
+        self._lock = threading.Lock()
+        self._seen: list[bytes] = []
+        try:
+            self._loaded = _load(
+                _reencode(certificate_pem), _reencode(ca_pem), _reencode_key(key_pem)
+            )
+        except (*_MALFORMED, TypeError, UnsupportedAlgorithm) as error:
+            raise WrongStoreError(f"a .pem file in {path.parent} is corrupt: {error}") from error
+
+    def current(self) -> Credentials:
+        # After an OSError, such as too many open files, the next call tries again.
+        with self._lock, suppress(OSError):
+            found = [_read_file(path) for path in self._paths]
+            if found != self._seen:
+                self._reload_authorities(found[1])
+                self._reload_certificate(found[0])
+                self._seen = found
+        return self._loaded
+
+    def _reload_authorities(self, content: bytes) -> None:
+        loaded = self._loaded
+        try:
+            if (ca_pem := _reencode(content)) != loaded.ca_pem:
+                self._loaded = _load(loaded.certificate_pem, ca_pem, loaded.key_pem)
+        except _MALFORMED as error:
+            _log.warning("the CA's file cannot be used", why=str(error), do=_RESTORE_CA)
+
+    def _reload_certificate(self, content: bytes) -> None:
+        loaded = self._loaded
+        try:
+            pem, key = _reencode(content), transport_identity(loaded.certificate_pem)
+            if not is_valid_certificate(pem, key, loaded.ca_pem):
+                raise ValueError("it is for another key, or from a CA that is not in ca.pem")
+            if pem != loaded.certificate_pem:
+                self._loaded = _load(pem, loaded.ca_pem, loaded.key_pem)
+        except _MALFORMED as error:
+            _log.warning("the certificate's file cannot be used", why=str(error), do=_REPLACE)
+
+
+# All parts of a node share one instance, so that its ports switch together.
+_credential_files: Final = lru_cache(maxsize=32)(_CredentialFiles)
+
+
+def current_credentials(identity: NodeIdentity) -> Credentials:
+    """Returns the credentials for a new connection, after loading any changed file.
+
+    Raises:
+        WrongStoreError: A certificate or the key was already corrupt at startup.
+    """
+    at_startup = identity.certificate_pem, identity.ca_pem, identity.key_pem
+    return _credential_files(identity.certificate_path, *at_startup).current()
+
+
 def current_certificate(identity: NodeIdentity) -> bytes:
-    """Returns the certificate on disk if it is valid, else the one loaded at startup."""
-    found = _certificate_file(identity)
-    return found if _is_usable(found, identity) else identity.certificate_pem
+    return current_credentials(identity).certificate_pem
 
 
 def trusted_authorities(identity: NodeIdentity) -> bytes:
-    """Returns the CA certificates on disk, or those loaded at startup if unreadable."""
-    try:
-        found = identity.certificate_path.with_name(CA_CERTIFICATE_FILE).read_bytes()
-    except OSError:
-        return identity.ca_pem
-    return found if _are_certificates(found) else identity.ca_pem
-
-
-@lru_cache(maxsize=16)
-def _are_certificates(content: bytes) -> bool:
-    try:
-        return bool(x509.load_pem_x509_certificates(content))
-    except ValueError:
-        return False
+    return current_credentials(identity).ca_pem
 
 
 def seconds_left(identity: NodeIdentity) -> float:
@@ -87,38 +151,23 @@ def _ca_expiry_s(certificate_pem: bytes, ca_pem: bytes) -> float:
     return max((each.not_valid_after_utc.timestamp() for each in issuers), default=0.0)
 
 
-def client_port_certificate(identity: NodeIdentity) -> Callable[[], ServerCertificate]:
-    """Returns a function that returns the node's current certificate for the client port.
-
-    Raises:
-        WrongStoreError: The certificate or the key is corrupt.
-    """
-    load = lru_cache(1)(lambda pem: ServerCertificate(pem, identity.key_pem))
-    try:
-        load(current_certificate(identity))
-    except ValueError as error:
-        folder = identity.certificate_path.parent
-        raise WrongStoreError(f"a .pem file in {folder} is corrupt: {error}") from error
-    return lambda: load(current_certificate(identity))
-
-
 def server_credentials(identity: NodeIdentity) -> grpc.ServerCredentials:
     """Returns gRPC credentials that accept only nodes of the cluster, and that pick up renewed
     certificates and CAs.
     """
-    served = current_certificate(identity), trusted_authorities(identity)
+    served = current_credentials(identity)
 
     def configuration() -> grpc.ServerCertificateConfiguration:
         return grpc.ssl_server_certificate_configuration(
-            [(identity.key_pem, served[0])],
-            root_certificates=served[1],
+            [(served.key_pem, served.certificate_pem)],
+            root_certificates=served.ca_pem,
         )
 
     def changed() -> grpc.ServerCertificateConfiguration | None:
         """Called for each new connection. Returns a new configuration, or None if unchanged."""
         nonlocal served
-        found = current_certificate(identity), trusted_authorities(identity)
-        if found == served:
+        found = current_credentials(identity)
+        if found is served:
             return None
         served = found
         return configuration()
@@ -135,53 +184,46 @@ class TlsContexts:
     """TLS contexts for direct connections, rebuilt when the certificates change."""
 
     def __init__(self, identity: NodeIdentity) -> None:
-        """Builds the initial contexts.
-
-        Raises:
-            OSError: The certificate or its key cannot be read.
-            WrongStoreError: A certificate or the key is corrupt.
-        """
+        """Raises WrongStoreError if a certificate or the key is corrupt."""
         self._identity = identity
-        self._served = current_certificate(identity), trusted_authorities(identity)
-        try:
-            self._contexts = _build_tls_contexts(identity, *self._served)
-        except (ssl.SSLError, ValueError) as error:
-            folder = identity.certificate_path.parent
-            raise WrongStoreError(f"a .pem file in {folder} is corrupt: {error}") from error
+        current_credentials(identity)
 
     def for_inbound_peers(self) -> ssl.SSLContext:
         """Returns the context for accepting peers, which requires a client certificate."""
-        return self._current_contexts()[0]
+        return current_credentials(self._identity).inbound_peers
 
     def for_outbound_peers(self) -> ssl.SSLContext:
-        return self._current_contexts()[1]
+        return current_credentials(self._identity).outbound_peers
 
     def for_clients(self) -> ssl.SSLContext:
         """Returns the context for accepting clients, which need no certificate."""
-        return self._current_contexts()[2]
-
-    def _current_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
-        found = current_certificate(self._identity), trusted_authorities(self._identity)
-        if found != self._served:
-            with suppress(OSError, ssl.SSLError):  # keep the previous contexts
-                self._contexts = _build_tls_contexts(self._identity, *found)
-                self._served = found
-        return self._contexts
+        return current_credentials(self._identity).direct_clients
 
 
-def _build_tls_contexts(
-    identity: NodeIdentity, certificate_pem: bytes, authorities: bytes
-) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
+def _reencode(content: bytes) -> bytes:
+    """Returns a file's certificates as strict PEM, without a byte-order mark or other text."""
+    certificates = x509.load_pem_x509_certificates(content)
+    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+
+
+def _reencode_key(content: bytes) -> bytes:
+    return serialization.load_pem_private_key(content, password=None).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def _load(certificate_pem: bytes, ca_pem: bytes, key_pem: bytes) -> Credentials:
     listening, serving = (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) for _ in range(2))
     listening.verify_mode = ssl.CERT_REQUIRED
     listening.num_tickets = serving.num_tickets = 0  # no resumption: always present the certificate
     dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for context in (listening, dialling, serving):
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        with _as_file(certificate_pem) as path:
-            context.load_cert_chain(path, identity.certificate_path.with_name(KEY_FILE))
-        context.load_verify_locations(cadata=authorities.decode("ascii"))
-    return listening, dialling, serving
+        with _as_file(certificate_pem) as chain_path, _as_file(key_pem) as key_path:
+            context.load_cert_chain(chain_path, key_path)
+        context.load_verify_locations(cadata=ca_pem.decode("ascii"))
+    client_port = ServerCertificate(certificate_pem, key_pem)
+    return Credentials(certificate_pem, ca_pem, key_pem, client_port, listening, dialling, serving)
 
 
 @contextmanager
@@ -204,12 +246,7 @@ def _as_file(content: bytes) -> Iterator[str]:
 async def watch_certificate(identity: NodeIdentity) -> None:
     """Warns about an invalid or expiring certificate, until cancelled."""
     warned_days: int | None = None
-    unused: bytes | None = None
     while True:
-        found = _certificate_file(identity)
-        if found != unused and not _is_usable(found, identity):
-            _log.warning("the certificate's file cannot be used", do=_REPLACE)
-            unused = found
         days = int(seconds_left(identity) // _DAY_S)
         if days >= CERTIFICATE_WARNING_DAYS:
             warned_days = None
@@ -222,18 +259,12 @@ async def watch_certificate(identity: NodeIdentity) -> None:
         await asyncio.sleep(CERTIFICATE_CHECK_S)
 
 
-def _certificate_file(identity: NodeIdentity) -> bytes:
-    """Returns the certificate file's content, or b"" if it cannot be read."""
+def _read_file(path: Path) -> bytes:
+    """Returns a file's content, or b"" if the operator must make it readable."""
     try:
-        return identity.certificate_path.read_bytes()
-    except OSError:
+        return path.read_bytes()
+    except (FileNotFoundError, IsADirectoryError, PermissionError):
         return b""
-
-
-def _is_usable(certificate_pem: bytes, identity: NodeIdentity) -> bool:
-    return is_valid_certificate(
-        certificate_pem, identity.member.transport_identity, trusted_authorities(identity)
-    )
 
 
 @lru_cache(maxsize=16)

@@ -23,8 +23,8 @@ from typing import Final
 import structlog
 
 from tallystick_ledger.signing.peer_handshake import PREFACE, PROOF_BYTES
+from tallystick_node.capacities import SharedCapacity
 from tallystick_node.errors import AddressTakenError
-from tallystick_node.fair_queue import SharedCapacity
 from tallystick_node.limits import (
     MAX_PEER_DIALS,
     MAX_SILENT_PEERS,
@@ -69,9 +69,7 @@ class PeerPort:
         self._listener = Listener(self._route_connection)
         self._silent: dict[socket.socket, str] = {}  # mapped to their hosts, oldest first
         self._dials: Counter[int] = Counter()  # recent connections, by Raft id
-        self._visitors = SharedCapacity(
-            MAX_UNPROVEN_PEER_CONNECTIONS, MAX_UNPROVEN_PEER_CONNECTIONS
-        )
+        self._visitors = SharedCapacity(MAX_UNPROVEN_PEER_CONNECTIONS)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, address: str) -> int:

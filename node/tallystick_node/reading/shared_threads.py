@@ -1,9 +1,7 @@
-"""A thread pool and a slot counter that callers share fairly.
+"""A thread pool that callers share fairly.
 
 Reading the log takes milliseconds, so it runs on a few threads. Parties are served round-robin
-(`FairQueue`), so one that sends a thousand requests delays only itself. Long-lived resources, such
-as watches, use dynamic thresholds (fair_queue.py): a party may hold as many as remain free, which
-leaves some for the next party.
+(`FairQueue`), so one that sends a thousand requests delays only itself.
 
 A job that needs the archive is repeated on other threads, so that it delays only similar jobs.
 
@@ -11,7 +9,6 @@ A party is a principal, or the host of an unauthenticated caller.
 """
 
 import asyncio
-from collections import Counter
 from collections.abc import Callable, Hashable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
@@ -100,22 +97,3 @@ class _Threads:
         else:
             future.set_result(task.result())
         self._start_next_job()
-
-
-class SlotPool:
-    """A pool of slots. A party can take another only while it holds fewer than are free."""
-
-    def __init__(self) -> None:
-        self._taken: Counter[Hashable] = Counter()
-
-    def try_acquire(self, party: Hashable, count: int) -> bool:
-        """Takes one of `count` slots and returns whether `party` was within its share."""
-        if self._taken[party] >= count - self._taken.total():
-            return False
-        self._taken[party] += 1
-        return True
-
-    def release(self, party: Hashable) -> None:
-        self._taken[party] -= 1
-        if not self._taken[party]:
-            del self._taken[party]

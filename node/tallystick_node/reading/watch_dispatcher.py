@@ -24,24 +24,17 @@ from typing import Final
 from tallystick_core import WatchIndex
 
 from tallystick_node.applying.history_index import HistoryIndex
-from tallystick_node.errors import NodeError
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import (
     MAX_QUICK_ROWS,
-    MAX_WATCHES,
     READ_TIMEOUT_S,
     WATCH_INTERVAL_S,
     WATCH_PROGRESS_S,
     WATCHES_AT_ONCE,
 )
 from tallystick_node.reading.reads import Reads, ReadTimeoutError
-from tallystick_node.reading.shared_threads import SlotPool
 
 _OWN_PARTY: Final = b""
-
-
-class TooManyWatchesError(NodeError):
-    """The principal has used up its share of the node's watches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,23 +83,14 @@ class WatchDispatcher:
         self._reads = reads
         self._history = history
         self._index = WatchIndex()
-        self._slots = SlotPool()
         self._numbers = itertools.count()
         self._subscriptions: dict[int, Subscription] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self.end = 0
 
     @contextmanager
-    def subscribe(self, principal: bytes, accounts: tuple[bytes, ...]) -> Iterator[Subscription]:
-        """Subscribes to accounts. The caller must itself read the records applied so far.
-
-        Raises:
-            TooManyWatchesError: The principal holds as many watches as are still free.
-        """
-        if not self._slots.try_acquire(principal, MAX_WATCHES):
-            raise TooManyWatchesError(
-                "too many open watches for this principal on this node: try another node"
-            )
+    def subscribe(self, accounts: tuple[bytes, ...]) -> Iterator[Subscription]:
+        """Subscribes to accounts. The caller must itself read the records applied so far."""
         if not self._subscriptions:
             self.end = self._reads.next_sequence
             self._tasks = [
@@ -121,7 +105,6 @@ class WatchDispatcher:
         finally:
             self._index.remove(number, b"".join(accounts))
             del self._subscriptions[number]
-            self._slots.release(principal)
             for task in () if self._subscriptions else self._tasks:
                 task.cancel()
 

@@ -17,6 +17,9 @@ from tests.hostile.http2 import (
 )
 from tests.node.client_port import ClientPort, serving
 
+from tallystick_node.capacities import (
+    Pool,
+)
 from tallystick_node.clients import grpc_server
 from tallystick_node.clients.access import RULES
 from tallystick_node.fair_queue import ConnectionTable
@@ -41,6 +44,10 @@ class Service:
     flooded_bytes: int = 0
     peer: str = ""
     metadata: dict = field(default_factory=dict)
+
+    @property
+    def open_calls(self) -> int:
+        return self.connections.capacities[Pool.CALLS].taken
 
     async def echo(self, request, context):
         self.peer, self.metadata = context.peer(), dict(context.invocation_metadata())
@@ -95,7 +102,7 @@ def serve(service, monkeypatch):
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("a.B", handlers),))
         async with serving(server, host, **timeouts_s) as port:
             yield port
-        await until(lambda: not service.connections.open_calls)
+        await until(lambda: not service.open_calls)
 
     return start
 

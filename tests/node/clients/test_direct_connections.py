@@ -34,6 +34,9 @@ from tallystick.transport.submitter import Submitter
 from tallystick_admin.pki import make_ca
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
+from tallystick_node.capacities import (
+    Pool,
+)
 from tallystick_node.clients import direct_connections
 from tallystick_node.limits import MAX_STRIKES
 from tallystick_proto.transport import wire
@@ -50,12 +53,12 @@ async def until_linked(client: AsyncClient) -> DirectConnection:
 async def test_consecutive_submissions_use_direct_connection(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, _, client):
         link = await until_linked(client)
-        calls = node.connections.open_calls
+        calls = node.connections.capacities[Pool.CALLS].taken
         made = [await make_principals(client, count) for count in (1, 1, 100, 1)]
         assert len(set().union(*made)) == 103
         assert client._connection.pool.target._link is link
         assert not link.ended.is_set()
-        assert node.connections.open_calls <= calls
+        assert node.connections.capacities[Pool.CALLS].taken <= calls
 
 
 @pytest.mark.parametrize("turns", [1, 2, 3])  # before and after it is sent

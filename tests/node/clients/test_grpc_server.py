@@ -20,6 +20,7 @@ from tests.hostile.http2 import (
     RawConnection,
     frame,
     grpc_message,
+    huffman,
 )
 from tests.node.client_port import CA_PEM
 from tests.node.clients.echo_service import (
@@ -42,8 +43,11 @@ from tests.node.clients.echo_service import (
 )
 
 from tallystick_node import limits
+from tallystick_node.capacities import (
+    Pool,
+    parse_host,
+)
 from tallystick_node.clients import grpc_server
-from tallystick_node.fair_queue import parse_host
 
 __all__ = ["serve", "service"]  # fixtures
 
@@ -115,8 +119,21 @@ async def test_a_malformed_call_fails_alone(serve, service, body, headers, code)
         assert service.refusals == [code]
 
 
+@pytest.mark.parametrize("suffix", ["", "+proto", ";charset=utf-8"])
+async def test_another_content_type_gets_http_415(serve, suffix):
+    async with serve() as port:
+        with await port.raw() as connection:
+            for stream, name in ((1, "json"), (3, "grpc-web"), (5, "grpc")):
+                content_type = "content-type", f"application/{name}{suffix}"
+                ask(connection, stream, ECHO, grpc_message(b""), content_type)
+                await receives(connection, lambda x=stream: connection.has_ended(x))
+            starts = [each[:8] for each in frames(connection, HEADERS)]
+            assert [huffman("415") in each for each in starts[:3]] == [True, True, False]
+            assert connection.status(5) == 0
+
+
 async def test_malformed_headers_are_ignored(serve, service):
-    headers = ("grpc-timeout", "soon"), ("a-bin", "A"), ("content-type", "text/html")
+    headers = ("grpc-timeout", "soon"), ("a-bin", "A")
     async with serve() as port:
         with await port.raw() as connection:
             ask(connection, 1, ECHO, grpc_message(b"on"), *headers)
@@ -153,7 +170,7 @@ async def test_the_server_enforces_a_deadline_that_its_client_ignores(serve, ser
             connection.call(1, WAIT, ("grpc-timeout", "200m"))
             connection.call(3, WAIT, ("grpc-timeout", "99999999H"))
             await receives(connection, lambda: connection.has_ended(1))
-            await until(lambda: service.waiting == service.connections.open_calls == 1)
+            await until(lambda: service.waiting == service.open_calls == 1)
             assert connection.status(1) == Status.DEADLINE_EXCEEDED.value[0]
             assert not connection.has_ended(3)
 
@@ -165,8 +182,8 @@ async def test_cancelling_or_disconnecting_ends_the_handler(serve, service):
                 connection.call(stream, WAIT)
             await until(lambda: service.waiting == 2)
             connection.send(frame(RST_STREAM, 0, 1, struct.pack(">I", 8)))
-            await until(lambda: service.waiting == service.connections.open_calls == 1)
-        await until(lambda: service.waiting == service.connections.open_calls == 0)
+            await until(lambda: service.waiting == service.open_calls == 1)
+        await until(lambda: service.waiting == service.open_calls == 0)
 
 
 async def test_many_cancelled_calls_leave_nothing_behind(serve, service):
@@ -178,7 +195,7 @@ async def test_many_cancelled_calls_leave_nothing_behind(serve, service):
             for call in calls:
                 call.cancel()
         assert await channel.unary_unary(ECHO)(b"on", timeout=30) == b"on"
-        await until(lambda: not service.connections.open_calls and not service.waiting)
+        await until(lambda: not service.open_calls and not service.waiting)
         await until(lambda: len(asyncio.all_tasks()) <= tasks)
 
 
@@ -226,9 +243,9 @@ async def test_an_unread_unary_response_counts_against_the_quota(serve, service)
             for stream, method in ((1, LARGE), (3, ECHO)):
                 ask(connection, stream, method, grpc_message(b""))
             await receives(connection, lambda: len(frames(connection, HEADERS)) == 2)
-            assert service.connections.open_calls == 2
+            assert service.open_calls == 2
             connection.open_window(3, 100)
-            await until(lambda: service.connections.open_calls == 1)
+            await until(lambda: service.open_calls == 1)
 
 
 async def test_client_reading_response_too_late_is_cut_off(serve, service):
@@ -240,7 +257,7 @@ async def test_client_reading_response_too_late_is_cut_off(serve, service):
             await asyncio.sleep(0.5)  # twice the timeout; longer does no harm
             assert connection.pump(0.01)
             assert not connection.has_ended(1)
-            assert service.connections.open_calls == 1
+            assert service.open_calls == 1
             connection.open_window(1, 1_000)
             await receives(connection, lambda: connection.has_ended(1))
             assert frames(connection, DATA) == [grpc_message(b"hello")]
@@ -285,13 +302,13 @@ async def test_a_burst_of_calls_at_a_busy_node_cancels_no_call_of_another_host(s
 # --- connections ----------------------------------------------------------------------------------
 
 
-async def test_connections_over_the_limit_are_closed_until_one_ends(serve, monkeypatch):
+async def test_connections_over_the_limit_are_closed_until_one_ends(serve, service):
     async def connects() -> bool:
         with suppress(OSError), await port.raw():
             return True
         return False
 
-    monkeypatch.setattr(grpc_server, "max_client_connections", lambda: 2)
+    service.connections.capacities[Pool.CONNECTIONS].size = 2
     async with serve() as port:
         with await port.raw():
             with await port.raw():
@@ -319,7 +336,8 @@ async def test_non_reading_client_is_dropped_at_max_connection_age(serve, servic
             connection.call(1, FLOOD)
             await is_closed(connection)
             assert frames(connection, GOAWAY)
-            await until(lambda: not service.connections.open_calls)
+            assert connection.status(1) == Status.UNAVAILABLE.value[0]
+            await until(lambda: not service.open_calls)
 
 
 async def test_calls_succeed_while_connections_reach_their_age(serve, service):
@@ -391,10 +409,26 @@ async def test_stopping_lets_open_calls_finish_and_refuses_new_ones(serve, servi
         assert time.monotonic() - started_s < 50
 
 
-async def test_stopping_cancels_calls_after_the_grace_period(serve, service):
+async def test_stopping_ends_calls_with_a_status_after_the_grace_period(serve, service):
     async with serve() as port, port.channel() as channel:
         call = channel.unary_stream(WAIT)(b"")
         await until(lambda: service.waiting)
         await port.server.stop(0.1)
         assert await call.code() is Status.UNAVAILABLE
+        assert "the node is closing this connection" in await call.details()
         await until(lambda: not service.waiting)
+
+
+@pytest.mark.parametrize("reads_on", [True, False])
+async def test_a_closing_connection_waits_briefly_for_a_partly_sent_message(serve, reads_on):
+    async with serve(status_timeout=30 if reads_on else 0.05) as port:
+        with await port.raw(window_bytes=10) as connection:
+            connection.call(1, FLOOD)
+            connection.call(3, WAIT)
+            await receives(connection, lambda: frames(connection, DATA))
+            port.server._commands().end_calls()
+            await receives(connection, lambda: connection.status(3))
+            if reads_on:
+                connection.open_window(1, 1_500)
+            await is_closed(connection)
+            assert connection.status(1) == (Status.UNAVAILABLE.value[0] if reads_on else None)

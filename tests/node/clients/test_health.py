@@ -6,7 +6,8 @@ from unittest.mock import AsyncMock, Mock
 
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
-from tallystick_node.clients.health import READINESS_SERVICE, Health, LastBackup
+from tallystick_node.clients.health import Health, LastBackup
+from tallystick_node.clients.health_service import READINESS_SERVICE, HealthService
 
 
 async def test_a_watcher_that_does_not_read_blocks_no_check() -> None:
@@ -19,10 +20,11 @@ async def test_a_watcher_that_does_not_read_blocks_no_check() -> None:
         membership=lambda: Mock(voters={1}),
         metrics=Mock(),
     )
+    service = HealthService(health, list)
     request, stuck = HealthCheckRequest(service=READINESS_SERVICE), asyncio.Event()
-    watcher = asyncio.create_task(health.Watch(request, Mock(write=lambda _: stuck.wait())))
+    watcher = asyncio.create_task(service.watch(request, Mock(write=lambda _: stuck.wait())))
     await asyncio.sleep(0.01)
-    response = await asyncio.wait_for(health.Check(request, Mock()), 30)
+    response = await asyncio.wait_for(service.check(request, Mock()), 30)
     watcher.cancel()
     health.stop()
     assert response.status == HealthCheckResponse.SERVING

@@ -15,6 +15,9 @@ from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id
 from tallystick_ledger.records.tick import Tick
 from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.capacities import (
+    Pool,
+)
 from tallystick_node.clients import grpc_server as client_port
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.limits import MAX_TURNED_AWAY, RETRY_AFTER_MS
@@ -33,20 +36,11 @@ MESSAGE: Final = ENVELOPE * ENVELOPES
 ORDERED: Final = wire.SubmitResponse(bytes(OUTCOME_BYTES) * ENVELOPES, b"")
 
 
-class Book(ConnectionTable):
-    """A fake connection table that is either full or not."""
-
-    is_full = False
-
-    def begin_call(self, connection: str) -> bool:
-        return not self.is_full and super().begin_call(connection)
-
-
 class Port:
     """A client port whose Submit records its requests, and a channel to it."""
 
-    def __init__(self, channel: aio.Channel, book: Book, taken: list[bytes]) -> None:
-        self.book = book
+    def __init__(self, channel: aio.Channel, book: ConnectionTable, taken: list[bytes]) -> None:
+        self.calls = book.capacities[Pool.CALLS]
         self.taken = taken
         self._submit: aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse] = channel.unary_unary(
             wire.SUBMIT_METHOD, response_deserializer=wire.decode_submit_response
@@ -58,7 +52,7 @@ class Port:
 
 @pytest_asyncio.fixture
 async def port() -> AsyncIterator[Port]:
-    book, taken = Book(), list[bytes]()
+    book, taken = ConnectionTable(), list[bytes]()
 
     async def submit(message: bytes, _: object) -> wire.SubmitResponse:
         taken.append(message)
@@ -79,23 +73,23 @@ async def port() -> AsyncIterator[Port]:
 
 async def test_submit_over_quota_gets_rejection_per_envelope(port: Port) -> None:
     request = wire.encode_submit_request(MESSAGE)
-    port.book.is_full = True
+    port.calls.size = 0
     answer = await port.submit(request)
     outcome = Code.OVERLOADED.to_bytes(2, "little") + bytes(OUTCOME_BYTES - 2)
     assert answer == wire.SubmitResponse(outcome * ENVELOPES, b"", RETRY_AFTER_MS)
     assert port.taken == []
-    port.book.is_full = False
+    port.calls.size = 10
     assert await port.submit(request) == ORDERED
     assert port.taken == [MESSAGE]
     async with asyncio.timeout(20):
-        while port.book.open_calls:  # noqa: ASYNC110 - the response can overtake the call's end
+        while port.calls.taken:  # noqa: ASYNC110 - the response can overtake the call's end
             await asyncio.sleep(0.01)
 
 
 async def test_excess_over_quota_submits_get_resource_exhausted(
     port: Port, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    port.book.is_full = True
+    port.calls.size = 0
     monkeypatch.setattr(client_port, "MAX_TURNED_AWAY", 0)
     with pytest.raises(aio.AioRpcError) as caught:
         await port.submit(wire.encode_submit_request(MESSAGE))
@@ -105,7 +99,7 @@ async def test_excess_over_quota_submits_get_resource_exhausted(
 
 
 async def test_malformed_over_quota_request_gets_invalid_argument(port: Port) -> None:
-    port.book.is_full = True
+    port.calls.size = 0
     for _ in range(2 * MAX_TURNED_AWAY):  # each releases its slot
         with pytest.raises(aio.AioRpcError) as caught:
             await port.submit(b"\xff\xff")

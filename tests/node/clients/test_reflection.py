@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import grpc
 import pytest
@@ -12,27 +13,25 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
     ServerReflectionRequest,
     ServerReflectionResponse,
 )
-from tests.node.client_port import serving
+from tests.node.clients.running_node import running_node
 
 from tallystick_node.clients import reflection
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.grpc_server import ClientServer
-from tallystick_node.fair_queue import ConnectionTable
 
-PATH = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
+PATH = "/grpc.reflection.{}.ServerReflection/ServerReflectionInfo"
 Call = aio.StreamStreamCall[bytes, bytes]
 
 
 @pytest_asyncio.fixture
-async def channel() -> AsyncIterator[aio.Channel]:
-    server = ClientServer(ConnectionTable())
-    reflection.enable_reflection(server)
-    async with serving(server) as port, port.channel() as opened:
-        yield opened
+async def channel(tmp_path: Path) -> AsyncIterator[aio.Channel]:
+    async with running_node(tmp_path) as node:
+        yield node.channel()
 
 
-def start(channel: aio.Channel) -> Call:
-    method: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(PATH)
+def start(channel: aio.Channel, version: str = "v1") -> Call:
+    method: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(
+        PATH.format(version)
+    )
     return method(timeout=20)
 
 
@@ -43,8 +42,9 @@ async def ask(call: Call, request: ServerReflectionRequest) -> ServerReflectionR
     return ServerReflectionResponse.FromString(answer)
 
 
-async def test_the_services_that_clients_may_call_are_listed(channel: aio.Channel) -> None:
-    answer = await ask(start(channel), ServerReflectionRequest(list_services=""))
+@pytest.mark.parametrize("version", ["v1", "v1alpha"])
+async def test_the_services_that_clients_may_call_are_listed(channel, version) -> None:
+    answer = await ask(start(channel, version), ServerReflectionRequest(list_services=""))
     listed = {service.name for service in answer.list_services_response.service}
     ruled = {path.split("/")[1] for path in RULES}
     assert listed == ruled - {"tallystick.v1.Peer"}

@@ -36,7 +36,7 @@ def declared() -> set[str]:
 
 
 def test_each_declared_rpc_has_a_rule() -> None:
-    assert set(RULES) == declared()
+    assert set(RULES) == declared() | {each.replace("v1alpha", "v1") for each in declared()}
 
 
 def test_each_read_rpc_has_exactly_one_method() -> None:

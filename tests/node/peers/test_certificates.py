@@ -101,12 +101,12 @@ async def test_invalid_certificate_file_keeps_current_certificate(cluster: Clust
     foreign = of_another_authority(identity.certificate_pem)
     for content in (stranger, foreign, identity.certificate_pem[:100], b""):
         identity.certificate_path.write_bytes(content)
-        assert current_certificate(identity) == identity.certificate_pem
         with capture_logs() as logs:
             task = asyncio.create_task(watch_certificate(identity))
             await asyncio.sleep(0)
             task.cancel()
         assert [each["event"] for each in logs] == ["the certificate's file cannot be used"]
+        assert current_certificate(identity) == identity.certificate_pem
     identity.certificate_path.unlink()
     assert current_certificate(identity) == identity.certificate_pem
 
@@ -116,12 +116,11 @@ async def test_direct_connections_never_serve_invalid_certificate(cluster: Clust
     node = cluster.nodes[1]
     certificates = TlsContexts(node.identity)
     path = node.identity.certificate_path
-    first = path.read_bytes()
     replace_certificate(node, days_old=1)
     newer = path.read_bytes()
     assert served(certificates) == newer
     path.write_bytes(of_another_authority(newer))
-    assert served(certificates) == first
+    assert served(certificates) == newer
 
 
 async def test_renewed_certificates_load_without_restart(cluster: Cluster) -> None:

@@ -17,7 +17,8 @@ from tests.cluster.nodes import Nodes, until
 from tallystick import Client, SigningKey
 from tallystick.errors import AccessDenied
 from tallystick_cluster.random_transfers import setup_traffic
-from tallystick_node.clients.health import LAST_BACKUP_FILE, READINESS_SERVICE
+from tallystick_node.clients.health import LAST_BACKUP_FILE
+from tallystick_node.clients.health_service import READINESS_SERVICE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

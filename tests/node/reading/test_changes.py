@@ -11,7 +11,10 @@ from tests.node.history_world import grown_world
 
 from tallystick import AsyncClient, Cursor, HistoryFilter, Kind, Outcome, Scope, SigningKey, errors
 from tallystick.transport.nodes import LIST_CHANGES
-from tallystick_node.reading import history_pages, watch_dispatcher
+from tallystick_node.capacities import (
+    Pool,
+)
+from tallystick_node.reading import history_pages
 from tallystick_proto.v1.changes_pb2 import ListChangesRequest
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
@@ -109,7 +112,7 @@ async def test_the_node_validates_requests_and_hides_other_accounts(world):
 async def test_a_watch_starts_at_its_call_and_ends_with_its_client(
     world, client, monkeypatch, slots
 ):
-    monkeypatch.setattr(watch_dispatcher, "MAX_WATCHES", slots)
+    monkeypatch.setattr(world.node.connections.capacities[Pool.WATCHES], "size", slots)
     await client.payments.transfer(world.alice, world.bob, 1)
     watch = client.history.watch(world.alice)
     for _ in range(2):

@@ -36,6 +36,9 @@ from tallystick_ledger.records import (
 )
 from tallystick_ledger.results import Cause
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
+from tallystick_node.capacities import (
+    Pool,
+)
 from tallystick_node.clients.access import Reader
 from tallystick_node.reading import history_pages as history_reads
 from tallystick_node.reading import watch_dispatcher
@@ -463,7 +466,7 @@ async def test_watch_ends_when_key_is_revoked(
 async def test_number_of_open_watches_is_capped(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch_dispatcher, "MAX_WATCHES", 0)
+    monkeypatch.setattr(world.node.connections.capacities[Pool.WATCHES], "size", 0)
     method, request = ReadMethod(PATH + "Watch", bytes), pb.WatchRequest(account=world.alice)
     watch = world.client._connection.reader.stream(method, request, world.market.alice.key)
     with pytest.raises(errors.ConnectionFailed, match="too many open watches"):

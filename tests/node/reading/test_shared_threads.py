@@ -11,7 +11,7 @@ from tallystick_core import Kernel, Snapshot
 from tests.node.pipeline_world import make_world
 
 from tallystick_node.reading import state_digest
-from tallystick_node.reading.shared_threads import FairThreadPool, SlotPool
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -45,16 +45,6 @@ async def test_cancelled_callers_job_is_skipped() -> None:
     await turns.run("a", lambda: done.append("wanted"))
     assert done == ["wanted"]
     turns.close()
-
-
-def test_one_caller_gets_at_most_half_of_free_slots() -> None:
-    places = SlotPool()
-    greedy = [places.try_acquire("greedy", 100) for _ in range(100)]
-    assert greedy == [True] * 50 + [False] * 50
-    assert [places.try_acquire("next", 100) for _ in range(30)] == [True] * 25 + [False] * 5
-    for _ in range(50):
-        places.release("greedy")
-    assert places.try_acquire("next", 100)
 
 
 class Counted:
