@@ -104,6 +104,9 @@ class Kernel:
         Scans the entire state. The invariants are listed in semantics.md section 4.
         """
 
+    def next_sequence(self) -> int:
+        """Returns `status().next_sequence`, without hashing the log's tree."""
+
     def status(self) -> KernelStatus: ...
     def table_sizes(self) -> list[tuple[int, int]]:
         """Returns the number and row count of each table that can grow."""

@@ -209,9 +209,9 @@ class Reads:
         `party` is the caller, for fair queuing. `row_count` is an upper bound on the rows read.
         """
         for attempt in range(READS_OF_ONE_STATE):
-            before = self._kernel.status().next_sequence
+            before = self._kernel.next_sequence()
             rows = await self.run(party, read) if row_count > MAX_QUICK_ROWS else read()
-            if self._kernel.status().next_sequence == before or attempt == READS_OF_ONE_STATE - 1:
+            if self._kernel.next_sequence() == before or attempt == READS_OF_ONE_STATE - 1:
                 break
             await asyncio.sleep(0)
         return rows, before

@@ -14,16 +14,19 @@ class Kernel:
 
     def __init__(self, blocks: int) -> None:
         self.blocks = blocks
-        self.next_sequence = 7
+        self.position = 7
 
     def status(self) -> SimpleNamespace:
-        return SimpleNamespace(next_sequence=self.next_sequence, min_next_timestamp_ns=0)
+        return SimpleNamespace(next_sequence=self.position, min_next_timestamp_ns=0)
+
+    def next_sequence(self) -> int:
+        return self.position
 
     def balance(self) -> int:
-        balance = self.next_sequence
+        balance = self.position
         if self.blocks:
             self.blocks -= 1
-            self.next_sequence += 1
+            self.position += 1
         return balance
 
 

@@ -44,6 +44,10 @@ impl Kernel {
         &self.genesis
     }
 
+    pub fn next_sequence(&self) -> u64 {
+        self.state.next_sequence
+    }
+
     pub fn status(&self) -> KernelStatus {
         let state = &self.state;
         KernelStatus {

@@ -186,6 +186,10 @@ impl PyKernel {
         Ok(py.detach(|| self.cell.read(Kernel::verify_invariants))?)
     }
 
+    fn next_sequence(&self, py: Python<'_>) -> PyResult<u64> {
+        Ok(py.detach(|| self.cell.read(Kernel::next_sequence))?)
+    }
+
     fn status(&self, py: Python<'_>) -> PyResult<KernelStatus> {
         Ok(py.detach(|| self.cell.read(Kernel::status))?)
     }
