@@ -89,8 +89,9 @@ import sys
 from types import SimpleNamespace
 sys.path.insert(0, {str(repository_root / "loadtests")!r})
 import locustfile
+from tallystick_loadtests.swarm.lifecycle import find_load
 options = SimpleNamespace(master=False, worker=True, host=None)
-locustfile.find_load(SimpleNamespace(parsed_options=options))
+find_load(SimpleNamespace(parsed_options=options))
 """
     done = _run(tmp_path, "-c", code)
     assert done.returncode == 1

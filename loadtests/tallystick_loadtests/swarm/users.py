@@ -1,0 +1,165 @@
+"""The base class of the Locust users, and the users that send pre-signed envelopes.
+
+In each process, the consumers share one SDK client, and the other users one gRPC channel.
+Envelopes are signed before the first user starts.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+import gevent
+from locust import User, constant_throughput, task
+
+from tallystick_loadtests.response_counts import header_digests
+from tallystick_loadtests.swarm.client import (
+    NoAnswerError,
+    NotAcceptedError,
+    SwarmClient,
+)
+from tallystick_loadtests.swarm.consumer import Consumers
+from tallystick_loadtests.swarm.directory import (
+    LoadDirectory,
+    WorkerStats,
+)
+from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool
+from tallystick_loadtests.swarm.local_cluster import refresh
+from tallystick_loadtests.swarm.money import BalanceChanges
+
+BULKS_PER_USER_PER_S = 1.0
+
+
+class Load:
+    """The envelope pools, client and counters that one worker's Locust users share."""
+
+    def __init__(self, directory: LoadDirectory) -> None:
+        self.directory = directory
+        self.singles = single_pool(directory.population)
+        self.bulks = bulk_pool(directory.population)
+        self.client = SwarmClient(directory.target, gevent.sleep, partial(refresh, directory))
+        self.acknowledged: list[bytes] = []
+        self.movements = BalanceChanges()
+        self.consumers = Consumers(directory)
+        self.transfers = 0
+        self.started_at: float | None = None  # Unix time, once the envelopes are signed
+        self._started_s = self._cpu_s = 0.0
+
+    def start(self, singles: int, bulks: int) -> None:
+        """Pre-signs the given numbers of single and bulk envelopes, and starts timing the run."""
+        self.singles.fill(singles, _yield_to_gevent)
+        self.bulks.fill(bulks, _yield_to_gevent)
+        self._started_s, self._cpu_s = time.perf_counter(), time.process_time()
+        self.started_at = time.time()
+
+    def submit(self, message: bytes) -> int:
+        """Submits an envelope, records its acknowledgement and returns the response size."""
+        self.movements.undecided.add(message)  # and stays so if Locust kills this user
+        try:
+            answer = self.client.submit(message)
+        except NotAcceptedError as error:
+            if not isinstance(error, NoAnswerError):
+                self.movements.undecided.remove(message)
+            raise
+        self.movements.paid(message)
+        self.acknowledged += header_digests(message)
+        self.transfers += int.from_bytes(message[12:16], "little")
+        return len(answer.outcomes) + len(answer.results)
+
+    def stop(self) -> None:
+        """Writes the worker's statistics and acknowledged envelopes to the load directory."""
+        self.consumers.close()
+        pools = (self.singles, self.bulks)
+        late = sum(pool.signed_late for pool in pools)
+        stats = WorkerStats(
+            signed=sum(pool.signed for pool in pools) - late,
+            signed_late=late,
+            cpu_s=time.process_time() - self._cpu_s,
+            wall_s=time.perf_counter() - self._started_s,
+            transfers=self.transfers,
+        )
+        self.directory.write_stats(stats, self.acknowledged)
+        self.movements.write(self.directory.path)
+
+
+def _yield_to_gevent() -> None:
+    gevent.sleep(0.001)  # sleep(0) would starve timers, including the worker's heartbeats
+
+
+class LedgerUser(User):
+    abstract = True
+    pace: Callable[[Any], float] | None = None
+
+    @property
+    def load(self) -> Load:
+        load: Load = self.environment.load
+        return load
+
+    def wait_time(self) -> float:
+        """Returns the delay needed to keep to `--user-rate`, or 0 if it is not set."""
+        rate = self.environment.parsed_options.user_rate
+        if not rate:
+            return 0.0
+        if self.pace is None:
+            self.pace = constant_throughput(rate)
+        return self.pace(self)
+
+    def report(self, name: str, started_s: float, length: int, problem: Exception | None) -> None:
+        self.environment.events.request.fire(
+            request_type="grpc",
+            name=name,
+            response_time=(time.perf_counter() - started_s) * 1000,
+            response_length=length,
+            exception=problem,
+            context={},
+        )
+
+    @contextmanager
+    def timed(self, name: str) -> Iterator[None]:
+        """Reports a step's duration and its error, if any, and raises that error again."""
+        started_s = time.perf_counter()
+        try:
+            yield
+        except Exception as error:
+            self.report(name, started_s, 0, error)
+            raise
+        self.load.transfers += name == "capture"
+        self.report(name, started_s, 0, None)
+
+
+class PresignedUser(LedgerUser):
+    abstract = True
+    request_name = ""
+
+    def pool(self) -> Pool:
+        raise NotImplementedError
+
+    @task
+    def submit(self) -> None:
+        """Submits one envelope and reports its latency to Locust."""
+        message = self.pool().take()
+        started_s = time.perf_counter()
+        try:
+            self.report(self.request_name, started_s, self.load.submit(message), None)
+        except NotAcceptedError as error:
+            self.report(self.request_name, started_s, 0, error)
+
+
+class TransferUser(PresignedUser):
+    """A Locust user that sends one transfer per envelope."""
+
+    request_name = "transfer"
+
+    def pool(self) -> Pool:
+        return self.load.singles
+
+
+class BulkUser(PresignedUser):
+    """A Locust user that sends one envelope of 8,190 transfers per second."""
+
+    request_name = "bulk"
+    wait_time = constant_throughput(BULKS_PER_USER_PER_S)
+
+    def pool(self) -> Pool:
+        return self.load.bulks
