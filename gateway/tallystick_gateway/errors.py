@@ -260,6 +260,7 @@ class UpstreamError(ApiError):
 
     is_refusal = is_denial = needs_other_account = False
     server_status = 0
+    retry_after_s = 0.0  # as the server has asked
     fault = ServerFault.BAD_RESPONSE
 
     @property

@@ -76,10 +76,34 @@ UNHEALTHY_CUSTOMERS: Final = 2
 TEST_AFTER_S: Final = 5.0
 # A call without output for this long counts as failed for that purpose.
 STALLED_CALL_S: Final = 10.0
-# The timeout of a test call, and the pause between tests, which cost the seller a few tokens.
-# Together they stay below a minute.
-TEST_TIMEOUT_S: Final = 30.0
+# A test call waits as long as a customer's call may, but at most this long. Once it is overdue, an
+# upstream on which several customers wait comes last, without an alarm.
+TEST_TIMEOUT_S: Final = 300.0
+OVERDUE_TEST_S: Final = 60.0
+# The pause between the tests for one cause doubles up to a maximum, which is lower while the server
+# refuses the tests, and so does not bill them.
 TEST_PAUSE_S: Final = 20.0
+MAX_TEST_PAUSE_S: Final = 3_600.0
+MAX_FREE_TEST_PAUSE_S: Final = 300.0
+# The billed test calls of a worker and upstream. With the 9 calls that one test can have, a day has
+# fewer than 100.
+BILLED_TEST_BURST: Final = 30
+BILLED_TEST_EVERY_S: Final = 1_440.0
+# A longer `Retry-After` is probably a mistake.
+MAX_RETRY_AFTER_S: Final = 86_400.0
+# The pause between the real calls that try a demoted upstream, each of which delays a customer.
+TRIAL_PAUSE_S: Final = 30.0
+# An upstream's tally has the latest calls of its latest customers, which take up to 0.7 MB.
+TALLY_S: Final = 900.0
+TALLY_CUSTOMERS: Final = 256
+TALLY_CALLS: Final = 20
+# Failures are many from this number and this share on.
+MANY_FAILURES: Final = 5
+MANY_FAILURES_SHARE: Final = 0.25
+# Revenue and reported cost are compared over this many calls. The percentage allows for rounding.
+TALLY_SALES: Final = 200
+MIN_COMPARED_SALES: Final = 3
+BELOW_COST_PERCENT: Final = 99
 # A server that does not list its models must have served a call within this time.
 UNLISTED_TEST_S: Final = 900.0
 # How often a worker reads the others' findings, and how long a finding lasts without new evidence.

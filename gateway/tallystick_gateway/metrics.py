@@ -22,6 +22,7 @@ from tallystick.prices.meters import Group
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import RecordedUsage
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.server_faults import ServerFault
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "tallystick_gateway_"
@@ -118,6 +119,13 @@ class Metrics:
             "provider",
             "outcome",
         )
+        self._test_calls = self._counter(
+            "test_calls",
+            "Test calls to suspect servers: `served`, or the cause of the failure",
+            "provider",
+            "model",
+            "outcome",
+        )
         self._lowered = self._counter(
             "lowered_counts", "Calls with more reported tokens than they can have had", "provider"
         )
@@ -161,6 +169,9 @@ class Metrics:
 
     def attempted(self, provider: str, outcome: str) -> None:
         _series(self.attempts, provider, outcome).inc()
+
+    def tested(self, provider: str, model: str, fault: ServerFault | None) -> None:
+        self._test_calls.labels(provider, model, fault.name.lower() if fault else "served").inc()
 
     def charged(self, model: str, used: RecordedUsage, loss: int) -> None:
         for meter, count in used.usage:

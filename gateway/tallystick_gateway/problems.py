@@ -96,7 +96,8 @@ class ProblemKind(Enum):
     )
     SERVER_REFUSES_CAP = Wording(
         "The server %(url)s refuses calls to %(models)s that allow a long output.",
-        "Lower the output limit (`max_output`), or raise the credit or rate limit at the vendor.",
+        "Lower the default output limit (`default_output`), or `max_output` if customers ask for "
+        "such outputs. Or raise the credit or rate limit at the vendor.",
         page="/own-prices",
     )
     SERVER_REJECTS_KEY = Wording(
@@ -148,6 +149,19 @@ class ProblemKind(Enum):
         "Pause the provider until it has fixed its server:",
         "tallystick gateway pause-provider %(provider)s",
         page="/providers",
+    )
+    MANY_CALLS_FAIL = Wording(
+        "Many calls to %(model)s fail at %(url)s, because %(reason)s. Recent failures: at least "
+        "%(count)s.",
+        "Check your credit and rate limits at the vendor, or the server's log. This notice ends "
+        "when those customers' calls succeed, or after 15 minutes without failures.",
+    )
+    MANY_UNCAPPED_CALLS_FAIL = Wording(
+        "Many calls to %(model)s fail at %(url)s with the output limit of up to %(tokens)s tokens "
+        "that the gateway adds. Recent failures: at least %(count)s.",
+        "Lower the default output limit (`default_output`), or raise the credit or rate limit at "
+        "the vendor.",
+        page="/own-prices",
     )
     LEDGER_FULL = Wording(
         "The ledger's nodes are out of disk space, so calls are refused.",
@@ -211,6 +225,14 @@ class ProblemKind(Enum):
         "Check its prices and save them in the console, or delete `prices_confirmed = false` from "
         "gateway.toml.",
         page="/own-prices",
+    )
+    CALLS_BELOW_COST = Wording(
+        "The model %(model)s is sold below cost: its recent calls have earned %(percent)s percent "
+        "of what %(url)s has charged for them.",
+        "Raise its prices, add a price for requests, or lower its discounts. If you accept the "
+        "loss, mark this as done.",
+        page="/own-prices",
+        is_dismissible=True,
     )
     BELOW_COST = Wording(
         "The model %(model)s is sold below its vendor's list prices: %(prices)s.",

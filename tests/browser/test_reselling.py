@@ -1,9 +1,10 @@
-"""A seller resells two vendors' models with only a key and a markup, and never at a loss.
+"""A seller resells vendors' models with only a key and a markup, and learns of any loss.
 
 With the variable SCREENSHOTS, it saves the pages in that folder.
 """
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from pathlib import Path
 
@@ -12,12 +13,24 @@ import pytest
 from tests.browser.tour import DESKTOP, PHONE, chromium, log_in, submit
 from tests.cluster.shop_guide import running_shop
 from tests.console.conftest import eventually
-from tests.gateway.billing_vendors import CLAUDE, CODEX, GPT, Anthropic, OpenAi
+from tests.gateway.billing_vendors import (
+    CLAUDE,
+    CODEX,
+    GPT,
+    LONG_OUTPUT,
+    ROUTED,
+    SEARCHING,
+    Anthropic,
+    OpenAi,
+    OpenRouter,
+)
 from tests.gateway.fake_vendor import KEY, running_vendor
+from tests.gateway.monitoring.cures import cured
 
 from tallystick.prices.data import LITELLM_DATE
 from tallystick_cluster.layout import free_addresses
 from tallystick_console.web.text import translations
+from tallystick_gateway.problems import ProblemKind
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(900)]
 PNG, LONG = "iVBORw0KGgo=", "word " * 40_000
@@ -31,19 +44,19 @@ def check_layout(page, name):
             page.screenshot(path=Path(folder, f"{name}-{size['width']}.png"), full_page=True)
 
 
-def resell(page, origin, language, vendor, models):
+def resell(page, origin, language, vendor, models, *notes):
     _ = translations(language).gettext
     page.goto(f"{origin}/console/servers?lang={language}")
     submit(page, _("Add server"), address=vendor.url, api_key=KEY)
     for model in models:
         page.get_by_label(model).check()
     submit(page, _("Set prices"))
-    assert LITELLM_DATE in page.locator("main").inner_text()
+    assert all(each in page.locator("main").inner_text() for each in notes)
     submit(page, _("Show my prices"), markup="10")
-    check_layout(page, f"resell-{language}")
+    check_layout(page, f"resell-{type(vendor).__name__}")
     submit(page, _("Start selling"))
     assert not page.locator(".alert.bad").count()
-    check_layout(page, f"resold-{language}")
+    check_layout(page, f"resold-{type(vendor).__name__}")
 
 
 def user(content):
@@ -69,26 +82,86 @@ def openai_calls():
         yield "chat/completions", body | {"prompt_cache_options": {"ttl": ttl}}
 
 
-def test_each_call_earns_the_vendors_bill_plus_the_markup(tmp_path):
-    (listen,) = free_addresses(1)
-    origin = f"http://{listen}"
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    return tmp_path_factory.mktemp("reselling")
+
+
+@pytest.fixture(scope="module")
+def origin():
+    return f"http://{free_addresses(1)[0]}"
+
+
+@pytest.fixture(scope="module")
+def seller(home, origin):
     with (
         running_vendor(key="", models={"own": "completion"}) as own,
+        running_shop(home, own.url, "--listen", origin.removeprefix("http://")) as (_, link),
+        chromium() as browser,
+    ):
+        (home / "shop/keys").rename(home / "offline")
+        yield log_in(browser, link)
+
+
+def new_customer(seller, origin, name, credit):
+    seller.goto(f"{origin}/console/customers?lang=en")
+    seller.locator("details").first.evaluate("each => each.open = true")
+    submit(seller, "Add customer", name=name)
+    headers = {"x-api-key": seller.locator("pre").first.inner_text()}
+    submit(seller, "Add credit", amount=credit)
+    return httpx.Client(base_url=f"{origin}/v1", headers=headers, trust_env=False, timeout=120)
+
+
+def check_in_both_languages(page, origin, path, *texts):
+    for language in ("zh-CN", "en"):
+        page.goto(f"{origin}/console/{path}?lang={language}")
+        assert all(each in page.locator("main").inner_text() for each in texts)
+        check_layout(page, f"{path}-{language}")
+
+
+def test_a_routers_real_costs_are_listed_and_ordinary_calls_hold_little(seller, origin, home):
+    def call(model):
+        reply = customer.post("chat/completions", json={"model": model, "messages": [user("Hi!")]})
+        assert reply.is_success, reply.text
+        return reply.json()["usage"]["cost"]
+
+    def card(model):
+        return seller.locator("section", has=seller.get_by_role("heading", name=model))
+
+    with running_vendor(OpenRouter) as router, new_customer(seller, origin, "ann", "5") as customer:
+        notes = "its cheapest", "per search", "about 0.123 USD"
+        resell(seller, origin, "en", router, [ROUTED, SEARCHING, LONG_OUTPUT], *notes)
+        eventually(lambda: LONG_OUTPUT in customer.get("models").text)
+        with ThreadPoolExecutor(6) as pool:
+            assert [*pool.map(call, [LONG_OUTPUT] * 6)] == [0.009922] * 6
+        assert {*map(call, [ROUTED] * 4 + [SEARCHING] * 4)} == {0.000352}
+        with (
+            cured(home / "shop/gateway", ProblemKind.CALLS_BELOW_COST, "earned 73 percent"),
+            cured(home / "shop/gateway", ProblemKind.CALLS_BELOW_COST, "earned 7 percent"),
+        ):
+            check_in_both_languages(seller, origin, "overview", ROUTED, SEARCHING)
+            assert f"{LONG_OUTPUT} is sold" not in seller.locator("main").inner_text()
+            seller.locator("li", has_text=ROUTED).get_by_text("Mark as done").click()
+            seller.goto(f"{origin}/console/own-prices")
+            card(SEARCHING).get_by_text("More prices").click()
+            submit(seller, "Save", card(SEARCHING), request="5500")
+            submit(seller, "Change the prices")
+
+        card(LONG_OUTPUT).get_by_text("Token limits and images").click()
+        submit(seller, "Save token limits", card(LONG_OUTPUT), default_output="")
+        check_in_both_languages(seller, origin, "own-prices", "4.23 USD")
+        submit(seller, "Set the default to 4,096 tokens")
+        assert "about 0.136 USD" in card(LONG_OUTPUT).text_content()
+
+
+def test_each_call_earns_the_vendors_bill_plus_the_markup(seller, origin):
+    with (
         running_vendor(Anthropic) as anthropic,
         running_vendor(OpenAi) as openai,
-        running_shop(tmp_path, own.url, "--listen", listen) as (_, link),
-        chromium() as browser,
-        httpx.Client(base_url=f"{origin}/v1", trust_env=False, timeout=120) as customer,
+        new_customer(seller, origin, "acme", "100") as customer,
     ):
-        (tmp_path / "shop/keys").rename(tmp_path / "offline")
-        seller = log_in(browser, link)
-        seller.goto(f"{origin}/console/customers")
-        seller.locator("details").first.evaluate("each => each.open = true")
-        submit(seller, "Add customer", name="acme")
-        customer.headers["x-api-key"] = seller.locator("pre").first.inner_text()
-        submit(seller, "Add credit", amount="100")
-        resell(seller, origin, "en", anthropic, [CLAUDE])
-        resell(seller, origin, "zh-CN", openai, [GPT, CODEX])
+        resell(seller, origin, "en", anthropic, [CLAUDE], LITELLM_DATE)
+        resell(seller, origin, "zh-CN", openai, [GPT, CODEX], LITELLM_DATE)
         eventually(lambda: GPT in customer.get("models").text)
         assert customer.get(f"models/{GPT}").json()["context_length"] == 272_000
 

@@ -60,10 +60,10 @@ def click(page: Any, role: str, name: str) -> None:
         page.get_by_role(role, name=name, exact=True).first.click()
 
 
-def submit(page: Any, button: str, **fields: str) -> None:
+def submit(page: Any, button: str, within: Any = None, **fields: str) -> None:
     """Fills in and sends the first form with this button, which must succeed."""
     named = page.get_by_role("button", name=button, exact=True)
-    form = page.locator("form", has=named).first
+    form = (within or page).locator("form", has=named).first
     for name, value in fields.items():
         form.locator(f"[name={name}]").fill(value)
     with page.expect_navigation():

@@ -1,8 +1,9 @@
-"""Mocks of Anthropic and OpenAI that follow their API references, and keep their own bills.
+"""Mocks of Anthropic, OpenAI and OpenRouter that follow their API references, and keep their bills.
 
 They share no code or data with the gateway. A word is one token, and an image is 1,500.
 """
 
+import asyncio
 import json
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -11,6 +12,7 @@ from aiohttp import web
 from tests.gateway.fake_vendor import KEY
 
 CLAUDE, GPT, CODEX = "claude-sonnet-4-6", "gpt-5.6", "gpt-5-codex"
+ROUTED, SEARCHING, LONG_OUTPUT = "lab/open-weights", "lab/searching", "lab/long-output"
 
 
 def refusal(status, message):
@@ -120,3 +122,40 @@ class OpenAi(BillingVendor):
             return web.json_response(reply)
         events = f"data: {json.dumps(reply)}\n\ndata: [DONE]\n\n"
         return web.Response(text=events, content_type="text/event-stream")
+
+
+@dataclass
+class OpenRouter(BillingVendor):
+    """Bills more than it lists for two models, and answers the third only six calls at a time."""
+
+    overlap: asyncio.Barrier = field(default_factory=lambda: asyncio.Barrier(6))
+
+    async def handle(self, request):
+        if request.path == "/v1/models":
+            return web.json_response({"data": [*self._entries()]})
+        model = (await request.json())["model"]
+        if model == LONG_OUTPUT:
+            await asyncio.wait_for(self.overlap.wait(), 60)
+        lines = {
+            ROUTED: [(320, 1 + len(self.bill) % 2)],
+            SEARCHING: [(320, 1), (1, 5_000)],
+            LONG_OUTPUT: [(20, 1), (300, 30)],
+        }
+        self.charge(*lines[model])
+        usage = {"prompt_tokens": 20, "completion_tokens": 300, "cost": float(self.bill[-1])}
+        choice = {"message": {"role": "assistant", "content": "Good day"}, "finish_reason": "stop"}
+        return web.json_response({"choices": [choice], "usage": usage})
+
+    def _entries(self):
+        prices = {
+            ROUTED: {},
+            SEARCHING: {"web_search": "0.005"},
+            LONG_OUTPUT: {"completion": "0.00003"},
+        }
+        for model, own in prices.items():
+            yield {
+                "id": model,
+                "architecture": {"input_modalities": ["text"], "output_modalities": ["text"]},
+                "pricing": {"prompt": "0.000001", "completion": "0.000001"} | own,
+                "top_provider": {"max_completion_tokens": 128_000},
+            }

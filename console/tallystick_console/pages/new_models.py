@@ -18,13 +18,17 @@ from tallystick_console.pages.forms import rejections
 from tallystick_console.pages.own_prices import show_when_applied
 from tallystick_console.pages.price_fields import (
     METERS,
+    MODERATE_OUTPUT,
     chat_limits,
+    default_output,
     main_meters,
+    output_hold,
     prompt_limit,
     refresh_lists,
 )
 from tallystick_console.pages.servers import servers_page
 from tallystick_console.web.site import PageRequest, Pages
+from tallystick_gateway.errors import Rejected
 from tallystick_gateway.facts.costs import Cost, Shortfall
 from tallystick_gateway.facts.model import ModelFacts, ModelKind
 from tallystick_gateway.selling import servers
@@ -33,11 +37,10 @@ from tallystick_gateway.store.logins import Role
 from tallystick_gateway.upstreams.discovery import detect_kinds
 
 PAGES: Final = Pages[ConsoleContext]()
-_DEFAULT_OUTPUT: Final = 4_096
 _MARKUP: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4})?")
 _FIELDS: Final = (
     *("model", "name", "deployment", "kind", "max_output", "max_input", "image_tokens"),
-    *("listed_as", "seen", "matches", "accepted", *METERS),
+    *("default_output", "listed_as", "seen", "matches", "accepted", *METERS),
 )
 
 
@@ -124,14 +127,34 @@ def sell_models(console: ConsoleContext, visit: PageRequest) -> Response:
 
 def _render(console: ConsoleContext, visit: PageRequest, rows: list[_Row]) -> Response:
     has_costs = any(x.facts.cost and x.facts.cost.is_in(console.settings.unit) for x in rows)
-    return visit.render("new_models", rows=rows, has_costs=has_costs, all_meters=METERS)
+    holds = [_hold_of(console, visit, row) for row in rows]
+    return visit.render(
+        "new_models", rows=rows, holds=holds, has_costs=has_costs, all_meters=METERS
+    )
+
+
+def _hold_of(console: ConsoleContext, visit: PageRequest, row: _Row) -> Decimal | None:
+    """Returns what a call without a cap holds, at the vendor's prices until the row has its own."""
+    try:
+        if not row.prices and row.cost and row.cost.is_in(console.settings.unit):
+            max_input = prompt_limit(visit, row.fields["max_input"])
+            prices = row.cost.marked_up(Decimal(0), max_input, console.exponent)
+        else:
+            prices = console.models.clean_prices(row.prices, has_output=True)
+        ceiling, _ = chat_limits(visit, row.fields["max_output"], "")
+        cap = min(ceiling, default_output(visit, row.fields["default_output"]) or ceiling)
+    except (PageError, Rejected):  # `sell_models` reports it
+        return None
+    return output_hold(prices, cap)
 
 
 def _proposal(facts: ModelFacts) -> dict[str, str]:
     """Returns the fields that follow from a model's facts."""
+    max_output = facts.max_output or MODERATE_OUTPUT
     return {
         "kind": facts.kind or ModelKind.CHAT,
-        "max_output": str(facts.max_output or _DEFAULT_OUTPUT),
+        "max_output": str(max_output),
+        "default_output": str(min(max_output, MODERATE_OUTPUT)),
         "max_input": str((facts.cost and facts.cost.long_prompt) or ""),
         "image_tokens": str(facts.image_tokens),
         "matches": "yes",
@@ -182,7 +205,12 @@ def _new_model(console: ConsoleContext, visit: PageRequest, row: _Row) -> NewMod
     if not is_chat:
         return model
     max_output, image_tokens = chat_limits(visit, fields["max_output"], fields["image_tokens"])
-    return replace(model, max_output=max_output, image_tokens=image_tokens)
+    return replace(
+        model,
+        max_output=max_output,
+        image_tokens=image_tokens,
+        default_output=default_output(visit, fields["default_output"]),
+    )
 
 
 def _require_complete(visit: PageRequest, row: _Row) -> None:

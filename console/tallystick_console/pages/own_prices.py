@@ -14,8 +14,12 @@ from tallystick_console.errors import PageError
 from tallystick_console.pages.forms import rejections, showing_rejections
 from tallystick_console.pages.price_fields import (
     METERS,
+    MODERATE_OUTPUT,
     chat_limits,
+    default_output,
+    holds_very_much,
     main_meters,
+    output_hold,
     prompt_limit,
     refresh_lists,
 )
@@ -103,6 +107,8 @@ def change_limits(console: ConsoleContext, visit: PageRequest) -> Response:
     max_output, images = chat_limits(visit, visit.field("max_output"), visit.field("image_tokens"))
     max_input = prompt_limit(visit, visit.field("offered") or visit.field("max_input"))
     values = {"max_output": max_output, "max_input": max_input, "image_tokens": images or None}
+    default = visit.field("moderate") or visit.field("default_output")
+    values["default_output"] = default_output(visit, default)
     with rejections(visit):
         console.models.set_limits(visit.form.get("model", ""), values)
         return show_when_applied(console, visit)
@@ -167,6 +173,9 @@ def _render(
         "own_prices",
         comparisons={name: _compare(console, name, x, x.prices) for name, x in saved.items()},
         main_meters=main_meters,
+        output_hold=output_hold,
+        holds_very_much=holds_very_much,
+        moderate_output=MODERATE_OUTPUT,
         all_meters=METERS,
         models=shown,
         is_applied=not any(each.is_pending or each.errors for each in models),

@@ -1,20 +1,25 @@
 """What the price forms of new and of existing models share."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from decimal import ROUND_CEILING, Context, Decimal
 from typing import Final
 
+from tallystick import Meter
 from tallystick_console import limits
 from tallystick_console.console import ConsoleContext
 from tallystick_console.errors import PageError
 from tallystick_console.web.site import PageRequest
 from tallystick_gateway.errors import Rejected
-from tallystick_gateway.facts.costs import CHARGEABLE
+from tallystick_gateway.facts.costs import CHARGEABLE, rate_of, read_rates
 from tallystick_gateway.facts.model import MAX_OUTPUT, ModelFacts
 from tallystick_gateway.selling import servers
 from tallystick_gateway.settings import Route
 from tallystick_gateway.upstreams.server_check import read_lists
 
 METERS: Final = tuple(each.label for each in CHARGEABLE)
+MODERATE_OUTPUT: Final = 4_096  # the cap that the forms propose for calls that name none
+_LARGE_HOLD: Final = 1  # in whole units
+_LARGE_OUTPUT: Final = 32_768  # for a route whose prices are on a rate card
 # As in the settings.
 _MAX_INPUT: Final = 10**9
 _MAX_IMAGE_TOKENS: Final = 10**6
@@ -29,6 +34,25 @@ def main_meters(facts: ModelFacts, priced: Iterable[str], *, is_chat: bool = Tru
 
 def prompt_limit(visit: PageRequest, text: str) -> int | None:
     return visit.number(text, most=_MAX_INPUT) or None
+
+
+def default_output(visit: PageRequest, text: str) -> int | None:
+    return visit.number(text, most=MAX_OUTPUT) or None
+
+
+def output_hold(prices: Mapping[str, str], cap: int) -> Decimal:
+    """Returns what a call holds apart from its prompt, rounded up to three digits."""
+    rates = read_rates(prices)
+    highest = max(rate_of(rates, x) for x in (Meter.OUTPUT, Meter.REASONING, Meter.OUTPUT_IMAGE))
+    return Context(3, ROUND_CEILING).divide(highest * cap + rate_of(rates, Meter.REQUEST), 10**6)
+
+
+def holds_very_much(route: Route) -> bool:
+    """Whether the seller should lower the cap of calls that name none."""
+    cap = route.default_cap
+    if route.prices is None:
+        return cap >= _LARGE_OUTPUT
+    return cap > MODERATE_OUTPUT and output_hold(route.prices, cap) >= _LARGE_HOLD
 
 
 def chat_limits(visit: PageRequest, max_output: str, image_tokens: str) -> tuple[int, int]:

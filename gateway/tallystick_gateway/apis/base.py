@@ -23,6 +23,7 @@ from tallystick_gateway.apis.json_codec import (
 from tallystick_gateway.apis.request_allowlist import RequestBuilder, Rule, Schema
 from tallystick_gateway.apis.sse import KEEP_ALIVE
 from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.apis.vendor_cost import VendorCost, read_cost, without_cost
 from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
 from tallystick_gateway.isolation.fairness import ResponseBudget
 from tallystick_gateway.settings import Route
@@ -259,8 +260,8 @@ class Api(ABC):
                 for x in CAP_FIELDS
                 if given.get(x) != _UNLIMITED
             ]
-            request.cap = min([route.max_output, *filter(None, caps)])
             request.asked_cap = min(filter(None, caps), default=0)
+            request.cap = min(request.asked_cap or route.default_cap, route.max_output)
             request.is_cap_added = not request.asked_cap
             request.is_stream = request_allowlist.boolean(given, "stream")
             counts = (
@@ -452,6 +453,10 @@ class ResponseParser(ABC):
         self._body: Json = {}
         self._usage: Json = {}  # the latest that the server sent
 
+    @property
+    def vendor_cost(self) -> VendorCost | None:
+        return read_cost(self._usage)
+
     def retained(self) -> list[object]:
         """Returns all that is kept of the response so far, so that it can be measured."""
         return [*vars(self).values(), self._tracker.retained()]
@@ -503,6 +508,7 @@ class ResponseParser(ABC):
         body, self._body = self.response(), {}  # a slow client must not keep two copies alive
         if paid_share < 1:
             body = self._truncate_output(body, paid_share)
+        body.pop("cost", None)
         usage = self._final_usage(summary)
         return dumps(
             {**body, "model": self._request.model, "usage": usage, "tallystick": summary.details}
@@ -537,10 +543,6 @@ class ResponseParser(ABC):
         )
         usage = without_cost(self._usage) if is_own else self._usage_object(summary)
         return {**usage, "cost": RawJson(summary.cost.encode())}
-
-
-def without_cost(usage: Json) -> Json:
-    return {name: value for name, value in usage.items() if not name.startswith("cost")}
 
 
 def generated_text(value: object, name: str = "") -> str:

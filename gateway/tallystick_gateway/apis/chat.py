@@ -13,7 +13,6 @@ from tallystick_gateway.apis.base import (
     generated_text,
     logprob_tokens,
     truncate_text,
-    without_cost,
 )
 from tallystick_gateway.apis.chunk_assembly import ChunkAssembler
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
@@ -29,6 +28,7 @@ from tallystick_gateway.apis.request_allowlist import (
 from tallystick_gateway.apis.sse import DONE, data_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.apis.vendor_cost import hide_cost, without_cost
 from tallystick_gateway.errors import ApiError, malformed_response
 
 _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
@@ -281,12 +281,10 @@ class ChatReader(ResponseParser):
             if reason or is_whole or index not in self._is_finished:
                 finishes |= bool(reason)
                 self._set_finished(index, is_finished=bool(reason) or is_whole)
-            if "usage" in choice and not chunk.get("usage"):  # Moonshot
-                self._add_usage(choice["usage"], index)
-        usage = chunk.get("usage") or (
-            "x_groq" in chunk and as_object(chunk["x_groq"]).get("usage")
-        )
-        if usage:
+            if "usage" in choice:  # Moonshot
+                self._add_usage(None if chunk.get("usage") else choice["usage"], index)
+                hide_cost(choice)
+        if usage := _take_usage(chunk):
             self._add_usage(usage, index if len(choices) == 1 and not is_whole else None)
         return finishes
 
@@ -327,6 +325,7 @@ class ChatReader(ResponseParser):
         chunk["model"] = self._request.model
         if "tallystick" in chunk:  # from an upstream that is a gateway, too
             del chunk["tallystick"]
+        chunk.pop("cost", None)
         self._latest = chunk
         if chunk.get("usage"):
             usage = chunk.pop("usage")
@@ -398,3 +397,12 @@ def _is_bare_error(chunk: Json) -> bool:
     return (
         "error" in (chunk.get("object"), chunk.get("type")) or {"code", "message"} <= chunk.keys()
     )
+
+
+def _take_usage(chunk: Json) -> object:
+    """Returns a chunk's usage. Groq's copy is forwarded, so that loses its cost."""
+    usage = chunk.get("usage")
+    if "x_groq" in chunk:
+        usage = usage or as_object(chunk["x_groq"]).get("usage")
+        hide_cost(as_object(chunk["x_groq"]))
+    return usage

@@ -14,7 +14,6 @@ from tallystick_gateway.apis.base import (
     ResponseParser,
     generated_text,
     truncate_text,
-    without_cost,
 )
 from tallystick_gateway.apis.chunk_assembly import StreamedText
 from tallystick_gateway.apis.json_codec import Json, as_object
@@ -30,6 +29,7 @@ from tallystick_gateway.apis.request_allowlist import (
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.apis.vendor_cost import without_cost
 from tallystick_gateway.errors import ApiError, MemoryBusy, UpstreamError, malformed_response
 from tallystick_gateway.settings import Route
 

@@ -30,6 +30,7 @@ from tallystick_gateway.apis.request_allowlist import (
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.apis.usage_tracker import UsageTracker
+from tallystick_gateway.apis.vendor_cost import hide_cost, without_cost
 from tallystick_gateway.errors import ApiError, malformed_response
 
 _SEND_ALL: Final = (
@@ -251,8 +252,10 @@ class ResponseReader(ResponseParser):
             self._end(event)
             return b""
         self._count(kind, event)
-        if "model" in (response := as_object(event.get("response"))):
-            response["model"] = self._request.model
+        if response := as_object(event.get("response")):
+            hide_cost(response)
+            if "model" in response:
+                response["model"] = self._request.model
         return named_event(event) if self._request.is_stream else b""
 
     def _count(self, kind: str, event: Json) -> None:
@@ -289,7 +292,7 @@ class ResponseReader(ResponseParser):
 
     def end_stream(self, summary: ChargeReport) -> bytes:
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
-        response = {**self._body, "model": self._request.model, **own}
+        response = {**without_cost(self._body), "model": self._request.model, **own}
         return named_event({**self._last_event, "response": response})
 
     def fail_stream(self, error: ApiError, details: Json) -> bytes:

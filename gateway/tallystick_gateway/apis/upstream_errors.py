@@ -6,8 +6,10 @@ at a vendor become a plain 502, because the client can do nothing about them and
 """
 
 import re
+from email.utils import parsedate_to_datetime
 from typing import Final
 
+from tallystick.environment import MACHINE
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object
 from tallystick_gateway.errors import UpstreamError
@@ -26,7 +28,8 @@ _ABOUT_PROVIDER: Final = frozenset({401, 402, 403, 407})
 _ACCOUNT_CODE: Final = re.compile(
     r"billing|arrearage|overdue|insufficient_(user_)?(quota|balance|credit|fund)|current_quota"
     r"|api_?key|budget_exceeded|(account|organization|subscription)_|access_?(denied|terminated)"
-    r"|unsupported_country|failed_precondition|payment_required|terms_required|blocked_api_access",
+    r"|unsupported_country|failed_precondition|payment_required|terms_required|blocked_api_access"
+    r"|spend(ing)?_(limit|cap)",
     re.IGNORECASE,
 )
 # Phrases and not single words, because an error can quote the request.
@@ -45,12 +48,15 @@ _ACCOUNT_MESSAGE: Final = re.compile(
 # With status 429, only these mean an empty account. Rate limits also mention quotas and billing.
 _EMPTY_ACCOUNT: Final = re.compile(
     r"insufficient (account )?(balance|credit|fund)|credit balance|balance is insufficient"
-    r"|all available credits|credits are depleted|余额不足|额度不足|欠费",
+    r"|all available credits|credits are depleted|余额不足|额度不足|欠费"
+    r"|(reached|exceeded|hit) [\w' ]{0,40}((spend(ing)?|billing)( hard)? (limit|cap)|usage limits)"
+    r"|(spend|spending) (limit|cap) (has been |was |is )?(reached|exceeded)"
+    r"|monthly (api )?(usage|spend|spending) (limit|cap|threshold)|budget has been exceeded",
     re.IGNORECASE,
 )
 _ABOUT_CREDIT: Final = re.compile(
     r"credit|balance|billing|quota|fund|budget|payment|arrearage|overdue|good standing"
-    r"|(usage|spend|spending|key) limit|余额|额度|欠费",
+    r"|(usage|spend|spending|key)[ _](limit|cap|threshold)|余额|额度|欠费",
     re.IGNORECASE,
 )
 _ABOUT_KEY: Final = re.compile(r"api.?key", re.IGNORECASE)
@@ -79,7 +85,7 @@ _STATUS_BY_NAME: Final = {
     "overloaded_error": 529,
 }
 _CODE: Final = re.compile(r"[A-Za-z][\w.\[\]-]{0,63}", re.ASCII)
-_RETRY_AFTER: Final = re.compile(r"[0-9]{1,6}(\.[0-9]{1,6})?|[\w ,:]{25,29} GMT", re.ASCII)
+_RETRY_AFTER: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,6})?|[\w ,:]{25,29} GMT", re.ASCII)
 _KEY: Final = re.compile(r"\b(sk-|Bearer )[\w*.-]{6,}")
 
 
@@ -96,9 +102,22 @@ def upstream_error(
     converted = _convert(route, model, body, status, retry_after)
     converted.is_refusal = 400 <= status < 500
     text = str(error)[: limits.MAX_ERROR_BYTES]
-    converted.server_status = status
+    converted.server_status, converted.retry_after_s = status, _seconds_of(retry_after)
     converted.fault = _account_fault(status, text) if converted.is_denial else _fault(status, text)
     return converted
+
+
+def _seconds_of(retry_after: str) -> float:
+    """Returns the wait that a Retry-After header asks for, or 0 if it is invalid."""
+    if not _RETRY_AFTER.fullmatch(retry_after):
+        return 0.0
+    if not retry_after.endswith("GMT"):
+        return min(float(retry_after), limits.MAX_RETRY_AFTER_S)
+    try:
+        wait_s = parsedate_to_datetime(retry_after).timestamp() - MACHINE.now_ns() / 1e9
+    except (ValueError, OverflowError):
+        return 0.0
+    return min(max(0.0, wait_s), limits.MAX_RETRY_AFTER_S)
 
 
 def _account_fault(status: int, text: str) -> ServerFault:
@@ -125,7 +144,8 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
     message = next((each for each in texts if type(each) is str), "")[: limits.MAX_ERROR_BYTES]
     code, kind, param = (_name(route, error.get(name)) for name in ("code", "type", "param"))
     raw = str(as_object(error.get("metadata")).get("raw"))  # OpenRouter wraps a vendor's error
-    names = f"{code} {kind} {_name(route, error.get('status'))}"
+    detail = _name(route, as_object(error.get("details")).get("error_code"))  # Anthropic
+    names = f"{code} {kind} {detail} {_name(route, error.get('status'))}"
     if found := _account_error(status, names, f"{message} {raw[: limits.MAX_ERROR_BYTES]}"):
         return found
     is_context = _CONTEXT.search(f"{code} {kind} {message}")

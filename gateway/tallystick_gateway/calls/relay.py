@@ -19,9 +19,9 @@ from typing import Final
 
 from tallystick import Usage
 from tallystick_gateway import limits, refusals
-from tallystick_gateway.apis.base import ChargeReport
+from tallystick_gateway.apis.base import CAP_FIELDS, ChargeReport
 from tallystick_gateway.apis.json_codec import Json, dumps
-from tallystick_gateway.apis.upstream_errors import interrupted_response
+from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, interrupted_response
 from tallystick_gateway.asgi.responder import Responder
 from tallystick_gateway.billing.amounts import AmountFormat
 from tallystick_gateway.billing.hold import Charge
@@ -43,9 +43,12 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.isolation.fairness import LoopMonitor
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.routing.conversations import Conversations
-from tallystick_gateway.routing.health import CallForm
+from tallystick_gateway.routing.diagnosis import CallForm, Cap
 from tallystick_gateway.routing.plan import Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
+from tallystick_gateway.routing.server_state import Failed, Served
+from tallystick_gateway.routing.tally import Failure
+from tallystick_gateway.server_faults import ServerFault
 from tallystick_gateway.upstreams.body import UpstreamBody
 from tallystick_gateway.upstreams.client import NETWORK_ERRORS, Attempt, Upstreams
 
@@ -54,6 +57,7 @@ REQUEST_ID: Final = "x-request-id"
 _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 # Vendors count a call's cap against the account's credit, or its tokens per minute.
 _MAY_BE_OF_CAP: Final = frozenset({402, 413, 429})
+_SILENT: Final = frozenset({ServerFault.TIMEOUT, ServerFault.STALL})
 
 
 class _AttemptState(IntEnum):
@@ -123,6 +127,9 @@ class Relay:
         self.written_at: float = self._read_at if previous is None else previous.written_at
         # Without a stream, a server may take long before its headers, but not after them.
         self._silent_since = self._started_at if call.request.streams_upstream else inf
+        self._is_trial = plan.trial is plan.upstream
+        if self._is_trial and self._upstream.health.state.fault in _SILENT:
+            self._silent_since = self._started_at
         self._deadline: asyncio.Timeout | None = None  # set while the upstream is being read
         self._timer: asyncio.TimerHandle | None = None
         self._keep_alive: asyncio.Task[None] | None = None
@@ -218,6 +225,8 @@ class Relay:
 
     def close(self) -> None:
         self._upstream.health.running -= 1
+        if self._is_trial:
+            self._upstream.health.postpone_trial()
         if self._timer is not None:
             self._timer.cancel()
         if self._body is not None:
@@ -228,7 +237,7 @@ class Relay:
         whether. Then nothing was sent: call `finish` if there is no further attempt.
         """
         error = self._error
-        if not isinstance(error, UpstreamError) or error.is_about_request:
+        if not isinstance(error, UpstreamError) or (error.is_about_request and not self._is_trial):
             return False
         if (
             self._progress is not _AttemptState.TENTATIVE
@@ -260,44 +269,43 @@ class Relay:
         if self._plan.conversation:
             self._context.conversations.note(self._plan.conversation, self._upstream.id)
 
-    def _request_test_unless_served(self) -> None:
-        """Leaves it to a test call whether the upstream or this request is at fault."""
-        health, error = self._upstream.health, self._error
+    def _update_upstream_health(self) -> None:
+        """Tallies the attempt. A failure of the gateway does not count against the upstream."""
+        health, error, outcome = self._upstream.health, self._error, ""
         is_silent = (
             not self._tracker.has_output or self._loop.time() > self._read_at + limits.DRAIN_S
         )
-        is_served = self._reader.is_complete and not self._is_empty
-        if is_served or self._tracker.has_output:
-            health.supported.add(self._form)
-        if is_served:
-            health.succeeded()
-        elif isinstance(error, UpstreamError) and error.server_status in _MAY_BE_OF_CAP:
-            form = self._form._replace(cap=self._request.cap)
-            health.refused(form, self._caller.customer, is_cap_added=self._request.is_cap_added)
-        elif isinstance(error, UpstreamError):
-            health.suspect(self._form)
-        elif error is None and self._attempt.was_sent and is_silent:
-            # The response was empty, or the client gave up waiting.
-            health.stalled(self._form, self._caller.customer)
-
-    def _update_upstream_health(self) -> None:
-        """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway does
-        not count against it.
-        """
-        self._request_test_unless_served()
-        health, error, outcome = self._upstream.health, self._error, ""
         if self._reader.is_complete:
             outcome = "served"
             if self._progress < _AttemptState.GENERATING:  # as with embeddings
                 health.measured(self._loop.time() - self._started_at)
-        elif isinstance(error, UpstreamError) and not self._has_left:
-            outcome = "refused" if error.is_refusal or error.status < 500 else "failed"
-            if outcome == "failed":
-                health.failed(self._caller.customer)
-            elif error.is_denial:  # for alerts only, because a request can provoke one
-                outcome = "failed"
+        if self._reader.is_complete and not self._is_empty:
+            health.served(self._caller.customer, Served(self._form, self._request.cap))
+        elif isinstance(error, UpstreamError):
+            how = Failure.SILENCE if self._has_left else _failure_of(error)
+            if not isinstance(error, MemoryBusy):
+                self._tally_failure(how, error.fault, error.retry_after_s)
+            if not self._has_left:  # a denial counts only for alerts: a request can provoke one
+                outcome = "failed" if how is Failure.ERROR or error.is_denial else "refused"
+        elif self._reader.is_complete:  # but empty
+            self._tally_failure(Failure.SILENCE, ServerFault.BAD_RESPONSE)
+        elif error is None and self._attempt.was_sent and is_silent:  # the client gave up waiting
+            self._tally_failure(Failure.SILENCE, ServerFault.TIMEOUT)
         if outcome:
             self._context.metrics.attempted(self._upstream.provider.name, outcome)
+
+    def _tally_failure(self, how: Failure, fault: ServerFault, retry_after_s: float = 0.0) -> None:
+        request = self._request
+        cap = Cap(request.cap, request.is_cap_added)
+        call = Failed(how, fault, self._form, cap, retry_after_s, self._tracker.has_output)
+        # What the customer has asked for beyond one cap, which a vendor counts too.
+        own_tokens = request.prompt_estimate() + request.output_bound - request.cap
+        self._upstream.health.failed(self._caller.customer, call, own_tokens)
+
+    def _tally_sale(self, charge: Charge) -> None:
+        """A joined provider's cost is not the seller's."""
+        if (cost := self._reader.vendor_cost) and not self._upstream.joined_provider:
+            self._upstream.health.tally.add_sale(charge.amount, cost)
 
     async def _read(self) -> Ending:
         """Reads the model server's response until it ends or is stopped, and records any error."""
@@ -309,9 +317,7 @@ class Relay:
                 self._body = self._context.upstreams.body_of(self._request, response)
                 self._reader.parse = self._body.parse
                 await self._read_response(self._body)
-                has_usage = self.stopped is not None and self._tracker.knows_cache_hit
-                if not (self._reader.is_complete or has_usage):
-                    raise interrupted_response()
+                self._require_whole_response()
         except JournalFull:
             self._error, self._reader.is_complete = refusals.journal_full(), False
             return Ending.UNRECORDED
@@ -332,6 +338,13 @@ class Relay:
             self._error = None  # at most the final usage or the last event is missing
             return Ending.COMPLETE
         return Ending.STOPPED if self._error is None else Ending.FAILED
+
+    def _require_whole_response(self) -> None:
+        has_usage = self.stopped is not None and self._tracker.knows_cache_hit
+        if not (self._reader.is_complete or has_usage):
+            raise interrupted_response()
+        if self._is_trial and self._is_empty:  # so that it falls back
+            raise malformed_response()
 
     def _retained_objects(self) -> list[object]:
         return [self._reader.retained(), self._preamble]
@@ -441,6 +454,8 @@ class Relay:
         summary = self._summary(used, charge)
         if error is not None:
             log_failure(error, f"{self._request.model} at {self._upstream.provider.name}")
+        else:
+            self._tally_sale(charge)
         if not responder.has_started:
             known = {name: summary.details[name] for name in ("cost", "receipt")}
             responder.headers |= {f"x-tallystick-{k}": str(v) for k, v in known.items() if v}
@@ -504,8 +519,7 @@ class Relay:
             self._read_at = self.written_at = now
         due = [self._read_at + timeout_s, self._call.hold.serve_until]
         if now >= due[0]:
-            message = f"The model server sent nothing for {timeout_s:g} s."
-            self.abort(UpstreamError(504, "upstream_timeout", message))
+            self.abort(_timeout_error(f"The model server sent nothing for {timeout_s:g} s."))
         elif now >= due[1]:
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
         if self._progress is _AttemptState.TENTATIVE and not (
@@ -514,13 +528,12 @@ class Relay:
             timeout_s = self._request.route.first_token_timeout_s
             due.append(min(self._silent_since, now) + timeout_s)
             if now >= due[-1]:
-                message = f"The model server sent no token for {timeout_s:g} s."
-                self.abort(UpstreamError(504, "upstream_timeout", message))
+                self.abort(_timeout_error(f"The model server sent no token for {timeout_s:g} s."))
         if not self._has_stalled and not self._reader.is_complete:
             due.append(self._read_at + limits.STALLED_CALL_S)
             if now >= due[-1]:
                 self._has_stalled = True
-                self._upstream.health.stalled(self._form, self._caller.customer)
+                self._tally_failure(Failure.SILENCE, ServerFault.TIMEOUT)
         if self._request.is_stream and not self._has_left:
             if now >= self.written_at + limits.KEEP_ALIVE_S:
                 self.written_at = now
@@ -528,3 +541,16 @@ class Relay:
             due.append(self.written_at + limits.KEEP_ALIVE_S)
         wake_at = min((each for each in due if each > now), default=now + limits.KEEP_ALIVE_S)
         self._timer = self._loop.call_at(wake_at + _TIMER_SLACK_S, self._check_timeouts)
+
+
+def _failure_of(error: UpstreamError) -> Failure:
+    names_cap = error.param in CAP_FIELDS and error.code != CONTEXT_LENGTH
+    if error.server_status in _MAY_BE_OF_CAP or names_cap:
+        return Failure.REFUSED_CAP
+    return Failure.REFUSAL if error.is_refusal or error.status < 500 else Failure.ERROR
+
+
+def _timeout_error(message: str) -> UpstreamError:
+    error = UpstreamError(504, "upstream_timeout", message)
+    error.fault = ServerFault.TIMEOUT
+    return error

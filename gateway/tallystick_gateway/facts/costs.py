@@ -52,6 +52,7 @@ class Cost:
         date: The date of the bundled catalog; empty if the server itself lists the prices.
         billed_in: The currency of the vendor's bills, if that is not `unit`.
         has_other_fees: Whether the vendor also charges for things that the gateway cannot count.
+        is_cheapest: Whether the vendor is a router, which may choose a more expensive provider.
     """
 
     unit: str
@@ -59,6 +60,7 @@ class Cost:
     date: str = ""
     billed_in: str = ""
     has_other_fees: bool = False
+    is_cheapest: bool = False
 
     def is_in(self, unit: str) -> bool:
         return unit == self.unit and not self.billed_in

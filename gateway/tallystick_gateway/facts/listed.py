@@ -10,11 +10,11 @@ from typing import Final
 from tallystick import Meter
 from tallystick_gateway import limits
 from tallystick_gateway.apis.json_codec import Json, as_object, objects_in
+from tallystick_gateway.apis.vendor_cost import read_number
 from tallystick_gateway.facts.costs import CHARGEABLE, Cost, complete_bands
 from tallystick_gateway.facts.model import ModelFacts, ModelKind, output_limit
 
 _SELF_HOSTED: Final = ("vllm", "sglang", "llamacpp", "library", "organization_owner")
-_NUMBER: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,30})?([eE]-[0-9]{1,2})?")
 _UNIT: Final = re.compile(r"\w{1,16}")
 _MILLION: Final = 1_000_000
 # Some servers use OpenRouter's names for prices per million. No single token costs this much.
@@ -43,7 +43,7 @@ def read_listed(name: str, entry: Json) -> ModelFacts:
             *map(entry.get, ("max_completion_tokens", "max_output_tokens")),
             entry.get("max_tokens") if is_anthropic else None,
         ),
-        cost=_gateway_cost(pricing) if "per_tokens" in pricing else _openrouter_cost(pricing),
+        cost=_gateway_cost(pricing) if "per_tokens" in pricing else _openrouter_cost(entry),
         is_self_hosted=entry.get("owned_by") in _SELF_HOSTED,
         needs_deployment="lifecycle_status" in entry,
     )
@@ -73,37 +73,46 @@ def _takes_images(entry: Json) -> bool | None:
 
 
 def _gateway_cost(pricing: Json) -> Cost | None:
-    rates = {x: rate for x in CHARGEABLE if (rate := _number(pricing.get(x.label))) is not None}
+    rates = {x: rate for x in CHARGEABLE if (rate := read_number(pricing.get(x.label))) is not None}
     unit = str(pricing.get("unit", ""))
     is_valid = pricing["per_tokens"] == _MILLION and Meter.INPUT in rates and _UNIT.fullmatch(unit)
     return Cost(unit, {0: rates}) if is_valid else None
 
 
-def _openrouter_cost(pricing: Json) -> Cost | None:
+def _openrouter_cost(entry: Json) -> Cost | None:
     """An override applies to long prompts or at certain hours."""
+    pricing = as_object(entry.get("pricing"))
     bands = {0: _openrouter_rates(pricing)}
-    unit, prompt = str(pricing.get("currency", "USD")).upper(), _number(pricing.get("prompt"))
+    unit, prompt = str(pricing.get("currency", "USD")).upper(), read_number(pricing.get("prompt"))
     if prompt is None or prompt > _MAX_TOKEN_PRICE or not _UNIT.fullmatch(unit):
         return None
     for override in objects_in(pricing.get("overrides"))[: limits.MAX_PRICE_OVERRIDES]:
         rates = bands.setdefault(output_limit(override.get("min_prompt_tokens")) or 0, {})
         for meter, rate in _openrouter_rates(override).items():
             rates[meter] = max(rate, rates.get(meter, rate))
-    has_image_fee = (_number(pricing.get("image")) or 0) > prompt
-    return Cost(unit, complete_bands(bands), has_other_fees=has_image_fee)
+    return Cost(
+        unit,
+        complete_bands(bands),
+        has_other_fees=_has_other_fees(pricing, prompt),
+        is_cheapest="top_provider" in entry,
+    )
+
+
+def _has_other_fees(pricing: Json, prompt: Decimal) -> bool:
+    """Whether a call can incur a listed price that no meter covers, such as `web_search`."""
+    others = pricing.keys() - _OPENROUTER_METERS.keys() - {"discount", "image"}
+    # The gateway forwards no audio or video.
+    fees = [read_number(pricing[x]) for x in others if "audio" not in x and "video" not in x]
+    return any(fees) or (read_number(pricing.get("image")) or 0) > prompt
 
 
 def _openrouter_rates(pricing: Json) -> dict[Meter, Decimal]:
     """Only input and output can be free. For other meters, 0 means "no price of its own"."""
     rates = {}
     for name, meter in _OPENROUTER_METERS.items():
-        rate = _number(pricing.get(name))
+        rate = read_number(pricing.get(name))
         if rate is not None and (rate or meter in {Meter.INPUT, Meter.OUTPUT}):
             rates[meter] = rate * _MILLION
     if Meter.CACHE_WRITE in rates and rates[Meter.CACHE_WRITE] < rates.get(Meter.INPUT, 0):
         rates[Meter.CACHE_WRITE] += rates[Meter.INPUT]  # Gemini's is a fee for storage
     return rates
-
-
-def _number(value: object) -> Decimal | None:
-    return Decimal(str(value)) if _NUMBER.fullmatch(str(value)) else None

@@ -39,6 +39,11 @@ class FactLookup:
         wait_s = limits.MODEL_FACTS_CACHE_S if entries else limits.MODEL_FACTS_RETRY_S
         self._expiries[address] = time.monotonic() + wait_s
 
+    def currency_of(self, address: str) -> str:
+        """Returns the currency of all prices in a server's own list, or "" if it is unknown."""
+        units = {each.cost.unit for each in self._lists.get(address, {}).values() if each.cost}
+        return units.pop() if len(units) == 1 else ""
+
     def find(self, address: str, name: str, listed_as: str | None = None) -> ModelFacts:
         """Returns the facts about a server's model. `listed_as` chooses the catalog's entry."""
         models = self._lists.get(address, {})
@@ -86,4 +91,5 @@ def _combine(own: Cost | None, makers: Cost | None) -> Cost | None:
         return own
     bands = dict(own.bands if len(own.bands) > 1 else makers.bands)
     bands[0] = {**{meter: base[meter] for meter in makers.surcharged}, **own.bands[0]}
-    return replace(own, bands=complete_bands(bands))
+    has_other_fees = own.has_other_fees or makers.has_other_fees
+    return replace(own, bands=complete_bands(bands), has_other_fees=has_other_fees)

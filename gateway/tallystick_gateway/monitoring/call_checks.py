@@ -5,7 +5,6 @@ from typing import Final
 
 from tallystick import AsyncClient
 from tallystick.texts.timestamps import format_instant
-from tallystick_gateway import limits
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.monitoring.findings import Findings
 from tallystick_gateway.problems import Problem, ProblemKind
@@ -31,8 +30,6 @@ class CallChecks:
         self._holds = holds
         self._index = worker_index
         self._worker_count = worker_count
-        # By finding, how many calls this worker had seen when it last confirmed or first read it.
-        self._confirmed_at: dict[str, int] = {}
 
     async def check(self) -> None:
         findings, journal = self.findings, self._holds.journal
@@ -57,6 +54,8 @@ class CallChecks:
         selling = [each for each in self._catalog.upstreams if each.provider.is_selling]
         keys = [findings.worker_key(kind, index) for kind in _OF_WORKERS for index in workers]
         keys += [findings.offer_key(kind, each) for kind in _OF_OFFERS for each in selling]
+        keys += [findings.failures_key(each, index) for each in selling for index in workers]
+        keys += map(findings.cost_key, selling)
         yield from filter(None, map(findings.get, keys))
         failing: dict[str, tuple[Problem, list[str]]] = {}
         for each in selling:
@@ -80,16 +79,5 @@ class CallChecks:
             unchecked = self.findings.get(unchecked_key) or ProblemKind.UNCHECKED_OUTPUT.of(
                 **offer, time=now
             )
-        self._judge(inflated_key, inflated, ratio.checked_calls)
-        self._judge(unchecked_key, unchecked, ratio.calls)
-
-    def _judge(self, key: str, problem: Problem | None, calls: int) -> None:
-        """Only new calls change a finding, so neither a restart nor an idle worker does."""
-        if problem is not None:
-            if self._confirmed_at.get(key) != calls:
-                self._confirmed_at[key] = calls
-                self.findings.put(key, problem)
-        elif self.findings.get(key) is None:
-            self._confirmed_at.pop(key, None)
-        elif calls >= self._confirmed_at.setdefault(key, calls) + limits.FINDING_CALLS:
-            self.findings.put(key, None)
+        self.findings.judge(inflated_key, inflated, ratio.checked_calls)
+        self.findings.judge(unchecked_key, unchecked, ratio.calls)

@@ -7,6 +7,7 @@ import hashlib
 from contextlib import suppress
 from functools import partial
 
+from tallystick_gateway import limits
 from tallystick_gateway.errors import DatabaseUnavailable
 from tallystick_gateway.problems import Problem, ProblemKind
 from tallystick_gateway.routing.catalog import Upstream
@@ -26,10 +27,19 @@ class Findings:
         self._replica = replica_id(blocking.directory) if blocking.is_remote else ""
         self._problems: dict[str, Problem] = {}
         self._unwritten: dict[str, Problem | None] = {}
+        # By finding, how many calls this worker had seen when it last confirmed or first read it.
+        self._confirmed_at: dict[str, int] = {}
 
     def server_key(self, upstream: Upstream) -> str:
         """Each replica judges a server itself, because its network and secrets are its own."""
         return _key(self._replica, upstream.model, upstream.id)
+
+    def failures_key(self, upstream: Upstream, index: int) -> str:
+        return _key(self._replica, index, upstream.model, upstream.id)
+
+    def cost_key(self, upstream: Upstream) -> str:
+        """New prices end the finding."""
+        return _key(upstream.model, upstream.id, sorted((upstream.route.prices or {}).items()))
 
     def offer_key(self, kind: ProblemKind, upstream: Upstream) -> str:
         return _key(kind.name, upstream.model, upstream.provider.name)
@@ -45,6 +55,17 @@ class Findings:
         if problem != self._problems.get(key):
             self._unwritten[key] = problem
             self._update(self._problems)
+
+    def judge(self, key: str, problem: Problem | None, calls: int) -> None:
+        """Only new calls change a finding, so neither a restart nor an idle worker does."""
+        if problem is not None:
+            if self._confirmed_at.get(key) != calls:
+                self._confirmed_at[key] = calls
+                self.put(key, problem)
+        elif self.get(key) is None:
+            self._confirmed_at.pop(key, None)
+        elif calls >= self._confirmed_at.setdefault(key, calls) + limits.FINDING_CALLS:
+            self.put(key, None)
 
     async def sync(self) -> None:
         """Stores this worker's changes, and reads those of the others."""

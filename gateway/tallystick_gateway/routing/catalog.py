@@ -135,7 +135,11 @@ class Catalog:
         routes = await self.checks.run(settings, self.routes.running)
         running = settings.model_copy(update={"routes": routes.running})
         stopped = settings.routes.keys() - routes.running.keys()
+        old_prices = {each.health: each.route.prices for each in self.upstreams}
         self.models = await self._build_models(running, members, stopped)
+        for each in self.upstreams:
+            if old_prices.get(each.health) != each.route.prices:
+                each.health.tally.sales.clear()
         self.route_statuses = {
             name: RouteStatus.of(routes.running.get(name), routes.describe_error(name))
             for name in settings.routes
@@ -209,6 +213,7 @@ def _configured_upstreams(
             changes = {name: getattr(own, name) for name in _SET_BY_HUB}
             changes |= _pays_hidden_reasoning(own, terms[provider])
             changes["max_output"] = min(own.max_output, route.max_output)
+            changes["default_output"] = own.default_output or route.default_output
             joined = route.with_secret(file.upstream_secret, {}).with_limits(
                 JoinedLimits(own.max_output, terms[provider].networks_for(route.upstream)), changes
             )

@@ -1,107 +1,94 @@
-"""Judges a model server by the real calls of one worker."""
+"""Keeps one worker's tally and state of a model server, and gives both the time."""
 
 import time
-from math import inf
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from typing import Final
 
 from tallystick_gateway import limits
+from tallystick_gateway.routing.server_state import (
+    Event,
+    Failed,
+    Phase,
+    Served,
+    ServerState,
+    advance,
+    is_demoted,
+)
+from tallystick_gateway.routing.tally import Failure, Tally
+from tallystick_gateway.server_faults import ServerFault
 
 _SMOOTHING: Final = 0.2
 
 
-class CallForm(NamedTuple):
-    """What a test call copies from a customer's call. `cap` is 0 for a short one."""
-
-    api: str
-    is_stream: bool
-    cap: int = 0
-
-
 class UpstreamHealth:
-    """The recent failures and the speed of one upstream.
+    """The recent calls, the state and the speed of one upstream.
+
+    A *trial* is a real call that goes to a demoted upstream first, and that can fall back.
 
     Attributes:
+        tally: Its recent real calls.
+        state: What those and the test calls have shown.
         latency_s: The moving average of the time to the first token; 0 until one was measured.
         running: The number of calls that it is serving.
-        fails_tests: Whether test calls show that it fails everybody, and it has served none since.
-        suspicion: The form and time of the first failed call since the last success or test.
-        supported: The forms in which it has produced output.
-        succeeded_at: When it last completed a call or a test call.
-        output_at: When a long call last made progress.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.tally = Tally()
+        self.state = ServerState()
         self.latency_s = 0.0
         self.running = 0
-        self.fails_tests = False
-        self.suspicion: tuple[CallForm, float] | None = None
-        self.supported: set[CallForm] = set()
-        self.succeeded_at = self.output_at = -inf
-        self._failed_at: dict[bytes, float] = {}  # by customer, since the last success
-        self._refused: set[bytes] = set()  # customers, likewise
-        self._stalled: set[bytes] = set()  # customers, since the last success or passed test
+        self._clock = clock
+        self._next_trial_at = 0.0
 
     @property
     def is_unhealthy(self) -> bool:
-        return self.fails_tests or self.fails_several_customers()
-
-    def fails_several_customers(self, since: float = -inf) -> bool:
-        """Whether the calls of several customers have failed recently, and none has succeeded
-        since. One customer's requests could be the cause of their own failure.
-        """
-        customers = [each for each, at in [*self._failed_at.items()] if at > since]
-        return sum(map(self.has_failed, customers)) >= limits.UNHEALTHY_CUSTOMERS
-
-    @property
-    def stalls_several_customers(self) -> bool:
-        return _are_several(self._stalled)
+        return is_demoted(self.state, self._clock(), self.tally)
 
     @property
     def is_idle(self) -> bool:
         """Whether there is nothing to report."""
-        return not (self.latency_s or self.running or self._failed_at or self.fails_tests)
+        return not (self.latency_s or self.running or self.tally.streak or self.state.finding)
 
     def has_failed(self, customer: bytes) -> bool:
-        failed_at = self._failed_at.get(customer)
-        return failed_at is not None and time.monotonic() < failed_at + limits.UNHEALTHY_S
+        return customer in self.tally.unserved(Failure.ERROR, self._clock() - limits.UNHEALTHY_S)
 
-    def failed(self, customer: bytes) -> None:
-        self._failed_at.pop(customer, None)
-        self._failed_at[customer] = time.monotonic()
-        if len(self._failed_at) > limits.UNHEALTHY_CUSTOMERS:  # more would not change the result
-            del self._failed_at[next(iter(self._failed_at))]
+    @property
+    def worked_at(self) -> float | None:
+        """When a real call or a test last had output."""
+        return max(filter(None, (self.tally.output_at, self.state.passed_at)), default=None)
 
-    def suspect(self, form: CallForm) -> None:
-        """Asks for a test call, which shows whether the server or the request was at fault."""
-        self.suspicion = self.suspicion or (form, time.monotonic())
+    def handle(self, event: Event) -> None:
+        before = self.state
+        self.state = advance(before, event, self._clock(), self.tally)
+        if before.listed and not self.state.listed:
+            self.tally.forget_calls()
 
-    def refused(self, form: CallForm, customer: bytes, *, is_cap_added: bool) -> None:
-        """Asks for a test call with the refused cap, unless a single customer has chosen it."""
-        if not _are_several(self._refused):
-            self._refused.add(customer)
-        self.suspect(form if is_cap_added or _are_several(self._refused) else form._replace(cap=0))
+    def served(self, customer: bytes, call: Served) -> None:
+        self.tally.add_served(customer, self._clock())
+        self.handle(call)
 
-    def stalled(self, form: CallForm, customer: bytes) -> None:
-        if not _are_several(self._stalled):
-            self._stalled.add(customer)
-        self.suspect(form)
-
-    def passed_test(self) -> None:
-        self.succeeded_at = time.monotonic()
-        self._stalled.clear()
+    def failed(self, customer: bytes, call: Failed, own_tokens: int = 0) -> None:
+        """A refusal is blamed on an added cap only if that exceeds the request's `own_tokens`."""
+        is_of_cap = call.how is Failure.REFUSED_CAP and own_tokens < call.cap.tokens
+        fault = ServerFault.CAP if is_of_cap and call.cap.is_added else call.fault
+        self.tally.add_failed(customer, call.how, fault, self._clock())
+        self.handle(call)
+        if self.state.phase is not Phase.FAILING:  # or one customer could keep trials away
+            self.postpone_trial()
 
     def note_output(self) -> None:
-        self.output_at = time.monotonic()
-
-    def succeeded(self) -> None:
-        self.fails_tests, self.suspicion, self.succeeded_at = False, None, time.monotonic()
-        self._failed_at.clear()
-        self._refused.clear()
-        self._stalled.clear()
+        self.tally.output_at = self._clock()
 
     def measured(self, latency_s: float) -> None:
         self.latency_s += (latency_s - self.latency_s) * (_SMOOTHING if self.latency_s else 1)
 
+    def is_due_for_trial(self, *, is_stream: bool) -> bool:
+        state = self.state
+        if state.listed is None or self.running or not self.is_unhealthy:
+            return False
+        if is_stream and state.fault is ServerFault.BAD_RESPONSE:
+            return False  # a stream that breaks off cannot fall back
+        return self._clock() >= max(self._next_trial_at, state.backoff.retry_at)
 
-def _are_several(customers: set[bytes]) -> bool:
-    return len(customers) >= limits.UNHEALTHY_CUSTOMERS
+    def postpone_trial(self) -> None:
+        self._next_trial_at = self._clock() + limits.TRIAL_PAUSE_S

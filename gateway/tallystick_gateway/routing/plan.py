@@ -2,7 +2,8 @@
 
 Upstreams that the API key or the request excludes are never tried. The others are ordered by:
 
-1. health: those that are unhealthy, or have just failed this customer, come last;
+1. health: those that are unhealthy, or have just failed this customer, come last, unless this
+   request is the trial of a demoted upstream;
 2. the providers that the request lists in `provider.order`;
 3. the upstream that served this conversation while its prompt cache is warm;
 4. whether they can generate as many tokens as the request asks for;
@@ -12,8 +13,9 @@ Upstreams that the API key or the request excludes are never tried. The others a
 
 import hashlib
 import re
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Final
 
 from tallystick import PrincipalId, X402Payment
@@ -114,6 +116,7 @@ class Plan:
         upstream: The one that is being tried.
         request: The request as it is sent to that upstream.
         first: The first upstream that was tried, with the prompt and output tokens of its hold.
+        trial: The demoted upstream that this request tries first, if any.
         attempts: How many holds were placed.
         has_choice: Whether the model has several upstreams.
         conversation: Identifies the conversation if there is a choice of upstreams; else empty.
@@ -160,6 +163,7 @@ class Plan:
             pairs = (each.partition("=")[::2] for each in caller.key.max_price.split(","))
             self.preferences.limit_prices(pairs, read_price)
         self.caller, self.attempts = caller, 0
+        self.trial: Upstream | None = None
         self._max_attempts = limits.MAX_ATTEMPTS
         self.first: tuple[Upstream, int, int] | None = None
         self._api, self._given, self._order = api, given, self.preferences.sort or model.order
@@ -185,7 +189,6 @@ class Plan:
             health, name = upstream.health, upstream.provider.name
             merit = 0 if isinstance(order, str) else _position_in(order, name)
             return (
-                health.is_unhealthy or health.has_failed(customer),
                 _position_in(self.preferences.order, name),
                 upstream.id != warm,
                 upstream.route.max_output < self.request.asked_cap,
@@ -193,7 +196,21 @@ class Plan:
                 *(() if order == "priority" else (costs[upstream], health.running)),
             )
 
-        self.candidates = sorted((x for x in self.candidates if x in costs), key=position)
+        ranked = sorted((x for x in self.candidates if x in costs), key=position)
+        demoted = [x for x in ranked if x.health.is_unhealthy or x.health.has_failed(customer)]
+        if len(demoted) < len(ranked) and self.may_fall_back:
+            self._choose_trial(takewhile(lambda each: each in demoted, ranked))
+        self.candidates = sorted(ranked, key=lambda x: x in demoted and x is not self.trial)
+
+    def _choose_trial(self, preferred: Iterable[Upstream]) -> None:
+        """`preferred` has the demoted upstreams that would otherwise come before all others."""
+        for upstream in preferred:
+            is_stream = replace(self.request, route=upstream.route).streams_upstream
+            if upstream.health.is_due_for_trial(is_stream=is_stream):
+                upstream.health.postpone_trial()
+                self.trial = upstream
+                self.allow_another_attempt()
+                return
 
     def take(self) -> Request:
         """Moves on to the next candidate, and returns the request for it.

@@ -50,6 +50,7 @@ from tallystick_gateway.monitoring.expiry_scan import ExpiryScan
 from tallystick_gateway.monitoring.findings import Findings
 from tallystick_gateway.monitoring.publisher import StatusPublisher
 from tallystick_gateway.monitoring.server_checks import ServerChecks
+from tallystick_gateway.monitoring.tally_checks import TallyChecks
 from tallystick_gateway.monitoring.watchdog import Watchdog
 from tallystick_gateway.monitoring.webhook import WebhookSender
 from tallystick_gateway.routing.catalog import Catalog
@@ -101,7 +102,11 @@ class Components:
         self.failures = FailureLog(database, is_enabled=settings.console is not None)
         self.findings = Findings(database)
         self.servers = ServerChecks(
-            self.catalog, upstreams or Upstreams(), self.findings, retests=worker.index == 0
+            self.catalog,
+            upstreams or Upstreams(),
+            self.findings,
+            self.metrics,
+            retests=worker.index == 0,
         )
         self.conversations = Conversations(database)
         reports_holds = rules_version >= _LIMITS_REPORT_HOLDS
@@ -293,6 +298,8 @@ async def _check_jobs(
     if has_servers:
         stack.push_async_callback(parts.servers.close)
         jobs.append(partial(background.repeat, parts.servers.check, limits.STATUS_EVERY_S))
+        tallies = TallyChecks(catalog, parts.amounts, parts.findings, worker.index, client.now_ns)
+        jobs.append(partial(background.repeat, tallies.check, limits.FINDINGS_EVERY_S))
     if worker.index == 0:
         scan = ExpiryScan(client, catalog.settings, providers, parts.keys, database, parts.mandates)
         jobs.append(Watchdog(client, database, providers, catalog, scan, calls, parts.metrics).run)

@@ -38,6 +38,7 @@ class NewModel:
     image_tokens: int = 0
     max_input: int | None = None
     listed_as: str | None = None
+    default_output: int | None = None
 
 
 class OwnModels:
@@ -69,6 +70,7 @@ class OwnModels:
                 fields = {
                     "model": None if served_as == name else served_as,
                     "max_output": model.max_output,
+                    "default_output": model.default_output,
                     "prices": prices,
                     "image_tokens": model.image_tokens,
                     "max_input": model.max_input,

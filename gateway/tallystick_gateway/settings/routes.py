@@ -32,7 +32,7 @@ _NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "ord
 # A route without an upstream needs one of these.
 _FOR_JOINED: Final = frozenset(
     {"order", "tokenizer", "hidden_reasoning", "max_price", "template_tokens"}
-    | {"recount", "recount_tolerance"}
+    | {"recount", "recount_tolerance", "default_output"}
 )
 _OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as", "wait_for_usage"})
 
@@ -51,8 +51,9 @@ class Route(Section):
     Attributes:
         upstream: The base URL of the model server's API, up to `/v1`. It may be empty if the route
             has `upstreams`, or sets rules for the providers that have joined.
-        max_output: The most output tokens of one response. It is sent upstream as the cap, and
-            sizes holds. 0 for an embedding or reranking model.
+        max_output: The most output tokens of one response. 0 for an embedding or reranking model.
+        default_output: The output cap of a call that names none, up to `max_output`. The cap is
+            sent upstream, and sizes the call's hold. If unset: `max_output`.
         model: The model's name on the server, if it is not the route's name.
         sold_as: The model's name on the provider's rate card, if it is not the route's name.
         prices: The price of a million tokens of each meter, in the gateway's unit, such as `{ input
@@ -111,6 +112,7 @@ class Route(Section):
 
     upstream: str = ""
     max_output: int = Field(ge=0, le=10_000_000)
+    default_output: int | None = Field(default=None, gt=0, le=10_000_000)
     model: str | None = None
     sold_as: str | None = None
     prices: dict[str, Price] | None = None
@@ -177,6 +179,11 @@ class Route(Section):
     def error(self) -> str:
         """Why the route's table in the settings file is invalid, or ""."""
         return self._error
+
+    @property
+    def default_cap(self) -> int:
+        """The output cap of a call that names none."""
+        return min(self.default_output or self.max_output, self.max_output)
 
     def within(self, networks: frozenset[str]) -> Self:
         """Returns a copy whose host name may resolve only into these kinds of network."""

@@ -83,11 +83,13 @@ async def sample(route: Route, model: str, main_api: str = "") -> Sample:
     raise next((each for each in errors if each.status != 404), errors[0])
 
 
-async def check_call(upstreams: Upstreams, route: Route, model: str, api: str, cap: int) -> None:
-    """Makes one test call for a running gateway, or raises ApiError. A `cap` of 0 is short."""
-    request = _request(api, route, model, cap or limits.TEST_CALL_TOKENS)
+async def check_call(
+    upstreams: Upstreams, route: Route, model: str, api: str, cap: int, attempt: Attempt
+) -> None:
+    """Makes one test call for a running gateway, or raises ApiError."""
+    request = _request(api, route, model, cap)
     request.id = "health-check"  # `tallystick reconcile` knows this ID
-    found = await _call(upstreams, request)
+    found = await _call(upstreams, request, attempt)
     if request.api.generates and not (found.text or found.tokens):
         raise malformed_response()
 
@@ -142,17 +144,20 @@ async def _ask_ollama(upstreams: Upstreams, server: Route, model: str) -> list[o
 
 def _request(path: str, route: Route, model: str, cap: int = limits.TEST_CALL_TOKENS) -> Request:
     api, cap = APIS[path], min(cap, route.max_output or cap)
-    route = route.model_copy(update={"max_output": cap if api.generates else 0})
+    route = route.model_copy(
+        update={"max_output": cap if api.generates else 0, "default_output": None}
+    )
     request = api.parse({"model": model, **_TESTS[path][0]}, {model: route})
     request.headers = api.forwarded_headers({})
     return request
 
 
-async def _call(upstreams: Upstreams, request: Request) -> Sample:
+async def _call(upstreams: Upstreams, request: Request, attempt: Attempt | None = None) -> Sample:
     api, tracker = request.api, new_tracker(request)
     reader = api.reader(request, tracker)
     try:
-        with closing(upstreams.body_of(request, await upstreams.call(request, Attempt()))) as body:
+        response = await upstreams.call(request, attempt or Attempt())
+        with closing(upstreams.body_of(request, response)) as body:
             reader.parse = body.parse
             data = await body.read_start()
             if body.is_json:

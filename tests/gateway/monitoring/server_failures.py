@@ -37,6 +37,9 @@ FAILURES = {
         error(429, "You exceeded your current quota.", code="insufficient_quota"),
         error(429, "余额不足或无可用资源包,请充值。", code="1113"),
         error(200, "Insufficient credits", code=402),
+        error(429, "No access.", details={"error_code": "enforced_spend_limit_reached"}),
+        error(429, "Your project has exceeded its monthly spending cap."),
+        error(429, "This request would exceed your account's monthly spend limit."),
     ],
     ProblemKind.SERVER_DENIES_ACCESS: [
         Failure(403, _PAGE),
@@ -110,6 +113,7 @@ class FailingServer:
 def quick_tests(monkeypatch):
     monkeypatch.setattr(watchdog, "START_AFTER_S", 0)
     monkeypatch.setattr(expiry_scan, "EVERY_S", 0.5)
-    monkeypatch.setattr(limits, "TEST_AFTER_S", 0)
+    for name in ("TEST_AFTER_S", "BILLED_TEST_EVERY_S"):
+        monkeypatch.setattr(limits, name, 0)
     for name in ("TEST_PAUSE_S", "STATUS_EVERY_S", "FINDINGS_EVERY_S", "WEBHOOK_POLL_S"):
         monkeypatch.setattr(limits, name, 0.05)

@@ -52,14 +52,14 @@ def found(monkeypatch):
 
 @pytest.fixture
 def suspects(monkeypatch):
-    """Collects the health of each upstream for which a test call is requested."""
-    healths, suspect = [], UpstreamHealth.suspect
+    """Collects the health of each upstream that fails a call."""
+    healths, failed = [], UpstreamHealth.failed
 
-    def record(health, form):
+    def record(health, *call):
         healths.append(health)
-        suspect(health, form)
+        failed(health, *call)
 
-    monkeypatch.setattr(UpstreamHealth, "suspect", record)
+    monkeypatch.setattr(UpstreamHealth, "failed", record)
     return healths
 
 
@@ -135,16 +135,18 @@ async def test_a_cap_that_customers_choose_is_a_problem_only_for_several(place, 
 
 
 @pytest.mark.parametrize("code", [402, 413, 429])
-async def test_a_lower_output_limit_cures_a_refused_cap(place, server, found, suspects, code):
+async def test_a_lower_output_limit_cures_a_refused_cap(place, server, suspects, code):
     server.trigger = 'tokens":100'
     server.failure = error(code, "Request too large", code="rate_limit_exceeded")
     async with AsyncExitStack() as stack:
         await place.chat(await stack.enter_async_context(Gateway(two_models(place, server.url))))
         async with cured(place.directory, ProblemKind.SERVER_REFUSES_CAP):
-            await until(lambda: len(found) > 2)  # further tests confirm it
+            await until(lambda: len(server.model.tests) > 3)  # further tests confirm it
             assert not suspects[0].is_unhealthy
             await stack.aclose()
-            lower = place.settings({"upstream": server.url, "max_output": 50})
+            lower = place.settings(
+                {"upstream": server.url, "max_output": 100, "default_output": 50}
+            )
             gateway = await stack.enter_async_context(Gateway(lower))
         assert (await place.chat(gateway)).status == 200
 
@@ -210,6 +212,56 @@ async def test_a_provider_that_always_answers_400_loses_its_calls(place, hub):
             assert served_by(await chat(place, gateway, bob)) == "lab-b"
             model.status = 200
         assert served_by(await chat(place, gateway, bob)) == "lab-a"
+
+
+@pytest.mark.parametrize("failure", [Failure(400), Failure(200, '{"choices": []}'), Failure(HANGS)])
+async def test_one_real_call_at_a_time_tries_a_demoted_server(
+    place, server, suspects, monkeypatch, failure
+):
+    monkeypatch.setattr(limits, "TEST_PAUSE_S", 300)
+    monkeypatch.setattr(limits, "TEST_TIMEOUT_S", 0.5 if failure.status == HANGS else 60)
+    monkeypatch.setattr(limits, "UNHEALTHY_S", 0)
+    monkeypatch.setattr(limits, "TRIAL_PAUSE_S", 0)
+    spare = {"upstream": place.model.url}
+    route = {"upstream": server.url, "upstreams": [spare], "order": "priority"}
+    route |= {"running_usage": False, "first_token_timeout_s": 1}
+    server.failure = failure
+    async with Gateway(place.settings(route)) as gateway:
+        await place.chat(gateway, stream=failure.status == HANGS)
+        health = suspects.pop()
+        await until(lambda: health.is_due_for_trial(is_stream=False))
+        assert (await place.chat(gateway, provider={"allow_fallbacks": False})).status == 200
+        assert suspects == []
+        monkeypatch.setattr(limits, "TRIAL_PAUSE_S", 300)
+        replies = await asyncio.gather(*(place.chat(gateway, max_tokens=5) for _ in range(3)))
+        assert all(each.json["choices"] for each in replies)
+        assert len(suspects) == 1
+        server.failure = None
+        monkeypatch.setattr(limits, "TRIAL_PAUSE_S", 0)
+        health.postpone_trial()
+        await place.chat(gateway)
+        assert (health.is_unhealthy, server.model.tests) == (False, [])
+    assert place.held == 0
+
+
+async def test_served_calls_do_not_hide_other_customers_failures(place, hub, server, suspects):
+    bob, _ = await hub.customer("bob")
+    server.trigger, server.failure = "poison", Failure(402)
+    kind = {"model": "other", "max_tokens": 5}
+    async with Gateway(two_models(place, server.url)) as gateway:
+        for _ in range(3):
+            await place.chat(gateway, messages=POISON, **kind)
+            await chat(place, gateway, bob, messages=POISON, **kind)
+            assert (await place.chat(gateway, **kind)).status == 200
+        async with cured(place.directory, ProblemKind.MANY_CALLS_FAIL, "too little credit"):
+            assert not suspects[0].is_unhealthy
+            for _ in range(limits.TALLY_CALLS):
+                await chat(place, gateway, bob, **kind)
+        for _ in range(limits.MANY_FAILURES):
+            await place.chat(gateway, model="other", messages=POISON)
+        async with cured(place.directory, ProblemKind.MANY_UNCAPPED_CALLS_FAIL, "100 tokens"):
+            for _ in range(limits.TALLY_CALLS):
+                await place.chat(gateway, **kind)
 
 
 @pytest.mark.parametrize("failure", [Failure(HANGS), Failure(503)])
