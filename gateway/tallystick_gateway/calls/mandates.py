@@ -185,6 +185,8 @@ class MandateRenewals:
         self, payee: Payee, mandate: MandateId, given: list[MandateRow]
     ) -> MandateRow | None:
         """Reads the end of a mandate that was pruned unseen, if its keys could move to another."""
+        if find_renewal(mandate, given):  # an explicit renewal must not wait for old log
+            return None
         old = await self._database.run(partial(self._known.with_unknown_end, mandate))
         if old and find_repeat(old, given, {}, self._client.now_ns()):
             return await read_final_row(self._client, payee, old)

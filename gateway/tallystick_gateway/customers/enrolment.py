@@ -105,6 +105,8 @@ def identify(
             identity = MAIN if is_main else rules.normalize(request.identity or request.name)
             new = new_applicant(team, replace(request, identity=identity))
             member = known.setdefault(identity, new.member)
+            if old and (member.is_active or member.id == old.member.id):
+                raise rules.already_member_error(identity)  # whose limits must not change
             applicant = Applicant(request, member, by_tag.get(member.id), namesake=old)
         if not rules.may_manage(by, applicant.member):
             raise NotFound(f"Customer {team.name} not found.")

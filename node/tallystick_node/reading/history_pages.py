@@ -540,7 +540,7 @@ def shows_record(page: Page) -> bool:
 
 
 class BareRow(NamedTuple):
-    """A row of a page. `encoded` is its wire format, without any trace of its effects."""
+    """A row of a page. `encoded` is its wire format, without its envelope, signer and effects."""
 
     sequence: int
     record: bytes
@@ -549,8 +549,8 @@ class BareRow(NamedTuple):
 
 
 def bare_rows(page: Page) -> Iterator[BareRow]:
-    for sequence, time_ns, first, _, _, _, *middle, record, made in _ROW.iter_unpack(page.records):
-        encoded = _ROW.pack(sequence, time_ns, first, 0, 0, 0, *middle, record, made)
+    for sequence, time_ns, *_, result, record, made in _ROW.iter_unpack(page.records):
+        encoded = _ROW.pack(sequence, time_ns, 0, 0, 0, 0, b"", b"", result, record, made)
         yield BareRow(sequence, record, made, encoded)
 
 

@@ -7,6 +7,7 @@ from tests.gateway.customers.members import ANN
 from tallystick_gateway import Restrictions
 from tallystick_gateway.customers import key_warnings
 from tallystick_gateway.customers.rules import Actor, NewMember
+from tallystick_gateway.errors import AlreadyTaken
 from tallystick_gateway.store.members import MAIN
 
 pytestmark = pytest.mark.asyncio
@@ -65,6 +66,23 @@ async def test_a_former_member_with_the_copys_name_widens_nothing(seller, team):
     await seller.service.revoke((await seller.service.key_of(team, "ci")).name)
     assert (await create_again(seller, team, "ci")).models == ("a",)
     assert await budget_of(seller, team, "ci") == {"daily": 0, "monthly": 5}
+
+
+async def test_a_copy_with_its_members_identity_as_name_changes_nobody(seller, team):
+    service = seller.service
+    await service.add(team, [NewMember("alice", name="own")])
+    service.keys.make_copy("alice", "own", Restrictions(models=["a"]))
+    service.keys.make_copy("other", "own")
+    await service.revoke("own")
+    with pytest.raises(AlreadyTaken):
+        await create_again(seller, team, "alice")
+    assert service.keys.get("other").models == ()
+
+
+async def test_an_expired_copy_stays_expired_with_a_warning(seller, team):
+    seller.service.keys.restrict("ci", Restrictions(expires_at=7))
+    await create_again(seller, team, "ci")
+    assert "expiry has passed" in key_warnings.after_adding(seller.service.keys, "ci")
 
 
 async def test_following_the_warning_restores_the_main_key(seller, team):

@@ -1,5 +1,6 @@
 """A gateway that was off while mandates ended learns from a real node how they ended."""
 
+import asyncio
 from contextlib import nullcontext
 from dataclasses import replace
 
@@ -10,10 +11,12 @@ from tests.gateway.monitoring.cures import cured
 from tests.gateway.monitoring.renewing import quick_checks
 from tests.gateway.processes import hub_ledger
 
-from tallystick import ArchiveUnavailable, HistoryFilter, Kind, MandateRow, Outcome
+from tallystick import ArchiveUnavailable, Client, HistoryFilter, Kind, MandateRow, Outcome
+from tallystick.statements._renewals import Terms, renew_mandate
 from tallystick_gateway import ApiKeys, Payer
 from tallystick_gateway.problems import ProblemKind
 from tallystick_gateway.store.key_scan import KnownMandates
+from tallystick_ledger.time_zones import DAY_NS
 
 __all__ = ["place", "quick_checks"]
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -51,21 +54,32 @@ async def test_only_the_key_of_the_expired_mandate_moves(place, behind_ns, monke
         kinds = Kind.MANDATE, Kind.MANDATE_END
         wanted = HistoryFilter(kinds, Outcome.EXECUTED, since_ns=row.created_at_ns)
         history = client.history(payer.account, wanted=replace(wanted, **changes), signer=signer)
-        return [each.kind async for each in history]
+        records = [each async for each in history]
+        assert not any(any(each.envelope_id + each.signer) for each in records)
+        return [each.kind for each in records]
 
     async def is_served():
         return (await place.chat(expired_key)).status == 200
 
-    read = type(client.history).page
+    read, searched = type(client.history).page, set()
 
     async def unreadable(history, account, **options):
         if account == payer.account:
+            searched.add(options["wanted"].since_ns)
             raise ArchiveUnavailable("The archive is unreachable.")
         return await read(history, account, **options)
 
     expired_key, expired = await renewed_key("expired", 10**6)
     cancelled_key, cancelled = await renewed_key("cancelled", 2 * 10**6)
     await client.mandates.end(cancelled.mandate, signer=payer.signer)
+    explicit_key, explicit = await renewed_key("explicit", 3 * 10**6)
+    terms = Terms(payer.account, lab.principal, explicit.cap, explicit.cap_each, explicit.card)
+
+    def renew():
+        with Client.from_profile(place.hub.home) as blocking:
+            renew_mandate(blocking, [explicit], terms, 399 * DAY_NS, payer.signer)
+
+    await asyncio.to_thread(renew)
     behind_ns[0] = 0
     await place.hub.customer("bob")  # its blocks prune the rows
     assert await client.rows.get(MandateRow, [expired.mandate], signer=lab) == [None]
@@ -80,6 +94,8 @@ async def test_only_the_key_of_the_expired_mandate_moves(place, behind_ns, monke
         outage.setattr(type(client.history), "page", unreadable)
         await place.start()
         assert not await is_served()
+        assert await place.receipt(explicit_key)
+        assert explicit.created_at_ns not in searched
         async with cured(place.hub.directory, ProblemKind.MANDATE_ENDED):
             outage.undo()
             await eventually(is_served)
