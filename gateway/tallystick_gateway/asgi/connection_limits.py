@@ -20,6 +20,8 @@ from tallystick_gateway.errors import ApiError
 
 CONNECTION: Final = "tallystick.connection"  # its key in the ASGI scope's state
 _READ_BYTES: Final = 256 << 10  # what the event loop reads from a socket at a time
+_DISCARDED_READ_S: Final = _READ_BYTES / limits.DISCARDED_BYTES_PER_S
+_READS_PER_TURN: Final = 16  # waking up for each read would cost more than the reads
 _TOO_LARGE: Final = dumps(
     ApiError(
         431, "headers_too_large", f"The request headers exceed {limits.MAX_HEADER_BYTES:,} bytes."
@@ -42,17 +44,23 @@ class IdleConnections:
         self._unused: dict[Connection, float] = {}
         self._used: dict[Connection, float] = {}
         self._discarding: deque[Connection] = deque()
+        self._discarded_until = 0.0  # when the reads so far are within the rate
 
     def discard_later(self, connection: "Connection") -> None:
-        """Pauses a connection that is still sending a refused request. These take turns to read."""
+        """Counts a read of a refused request, and pauses the connection once its turn is over."""
+        now = connection.loop.time()
+        if self._discarded_until < now + _READS_PER_TURN * _DISCARDED_READ_S:
+            self._discarded_until = max(self._discarded_until, now) + _DISCARDED_READ_S
+            return
         connection.flow.pause_reading()
         self._discarding.append(connection)
         if len(self._discarding) == 1:
             self._schedule_discard()
 
     def _schedule_discard(self) -> None:
-        delay_s = _READ_BYTES / limits.DISCARDED_BYTES_PER_S
-        asyncio.get_running_loop().call_later(delay_s, self._discard_next)
+        loop = asyncio.get_running_loop()
+        turn_s = self._discarded_until - loop.time()
+        loop.call_later(max(turn_s, _DISCARDED_READ_S), self._discard_next)
 
     def _discard_next(self) -> None:
         while self._discarding:
@@ -99,6 +107,7 @@ class Connection(HttpToolsProtocol):
         self._idle = idle
         self._header_bytes = 0  # received outside a body; counts trailers, too
         self._body_bytes = self._body_chunks = 0
+        self._unparsed_bytes = 0  # the rest of a refused body whose length is known
         self._replay = b""  # the head of a request, without its offer to upgrade
         self._has_served = self._is_in_body = False
         self._calls = 0  # the next one can start while the last one is cleaning up
@@ -135,6 +144,8 @@ class Connection(HttpToolsProtocol):
 
     def data_received(self, data: bytes) -> None:
         """Parses received data in small slices, so that oversized headers are rejected early."""
+        if self._unparsed_bytes:
+            data = self._skip_body(data)
         for start in range(0, len(data), limits.MAX_HEADER_BYTES):
             piece = data[start : start + limits.MAX_HEADER_BYTES]
             self._header_bytes += len(piece)
@@ -146,7 +157,25 @@ class Connection(HttpToolsProtocol):
             if self.transport.is_closing():
                 return
         if self._is_in_body and self.cycle.response_complete:
-            self._idle.discard_later(self)
+            self._discard_body()
+
+    def _discard_body(self) -> None:
+        headers = dict(self.headers)
+        if not self._unparsed_bytes and b"transfer-encoding" not in headers:
+            # The parser has validated it, but accepts any number of leading zeros.
+            length = int(headers.get(b"content-length", b"").strip()[-20:] or 0)
+            if self._body_bytes < length <= limits.MAX_DISCARDED_BYTES:
+                self._unparsed_bytes = length - self._body_bytes
+        self._idle.discard_later(self)
+
+    def _skip_body(self, data: bytes) -> bytes:
+        """Drops a refused request's body without parsing it, and returns what follows the body."""
+        super().data_received(b"")  # cancels uvicorn's keep-alive timer
+        skipped = min(len(data), self._unparsed_bytes)
+        self._unparsed_bytes -= skipped
+        if not self._unparsed_bytes:
+            self.parser, self._is_in_body = httptools.HttpRequestParser(self), False
+        return data[skipped:]
 
     def _parse(self, data: bytes) -> None:
         super().data_received(b"")  # cancels uvicorn's keep-alive timer
@@ -224,7 +253,7 @@ class Connection(HttpToolsProtocol):
         self.cycle.body = bytearray()  # what a refused request has already sent
         super().on_response_complete()
         if self._is_in_body and not self.transport.is_closing():
-            self._idle.discard_later(self)
+            self._discard_body()
         self._mark_idle()
 
     def pause_writing(self) -> None:

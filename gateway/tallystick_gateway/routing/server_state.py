@@ -9,7 +9,7 @@ to a test that the gateway writes itself. A served call outweighs any test.
 | SUSPECT | a call fails or stalls, or the list of models is missing | no | kept |
 | CONFIRMING | a test fails | no | kept |
 | LIMITED | tests fail only with a high cap, or wait behind running calls | yes | kept |
-| FAILING | a second test fails, or one times out or is told to wait | yes | last |
+| FAILING | a second test fails, or one times out or gets a long `Retry-After` | yes | last |
 
 Whatever the phase, `is_demoted` also ranks a server last while it fails several customers.
 """
@@ -213,8 +213,8 @@ def _after_tick(state: ServerState, tick: Tick, now: float, tally: Tally) -> Ser
         return state
     if now >= _due_at(state, planned, now):
         return _start_test(state, planned, now, generates=tick.generates)
-    is_told_to_wait = planned.planned_at + 2 * limits.TEST_AFTER_S <= now < planned.not_before
-    if state.phase is Phase.SUSPECT and is_told_to_wait:
+    awaits_retry_after = planned.planned_at + 2 * limits.TEST_AFTER_S <= now < planned.not_before
+    if state.phase is Phase.SUSPECT and awaits_retry_after:
         # No test may run yet, so the real calls of several customers decide.
         failures = Failure.ERROR, Failure.REFUSED_CAP
         if any(
