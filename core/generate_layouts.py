@@ -23,7 +23,7 @@ from tallystick_ledger import limits, records, state_rows
 from tallystick_ledger.encoding.binary_layout import Field, Layout
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records.base import CONT_HASH_RANGE, Record
-from tallystick_ledger.rules import FIRST, NEWEST, THIRD, Rules
+from tallystick_ledger.rules import FIRST, FOURTH, NEWEST, THIRD, Rules
 from tallystick_ledger.state_rows.read_permissions import READERS
 
 TARGET: Final = Path(__file__).parent / "src" / "format"
@@ -185,6 +185,9 @@ def _rules() -> str:
 
 /// The first rules version for which the state records when the upgrade took effect.
 pub const THIRD: u16 = {THIRD};
+
+/// From this version on, the state before a block decides whether the block may upgrade to it.
+pub const FOURTH: u16 = {FOURTH};
 
 /// {_summary(Rules)}
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import LimitTarget, PrincipalType
-from tallystick_ledger.state_rows import ROW_TYPES, LimitRow, Row, Table
+from tallystick_ledger.state_rows import ROW_TYPES, AccountFlags, LimitRow, Row, Table
 from tallystick_ledger.state_rows.read_permissions import READERS, Readers
 
 # The table that each field refers to, for paths that continue past the field.
@@ -77,6 +77,16 @@ class SpecRows:
     def units(self, limit: int) -> bytes:
         units = sorted(self._rows(Table.UNIT).values(), key=lambda row: row.symbol)
         return b"".join(row.unit for row in units[:limit])
+
+    def supply(self, unit: bytes) -> bytes | None:
+        accounts = self._rows(Table.ACCOUNT)
+        if unit not in self._rows(Table.UNIT):
+            return None
+        uncounted = AccountFlags.CLOSED | AccountFlags.DEFERRED
+        own = (x for x in accounts.values() if x.unit == unit and not x.flags & uncounted)
+        totals = accounts[unit].debits_posted, accounts[unit].credits_posted
+        credit = sum(x.credit_limit for x in own).to_bytes(32, "little")
+        return b"".join(x.to_bytes(16, "little") for x in totals) + credit
 
     def operators(self) -> bytes:
         rows = self._rows(Table.PRINCIPAL).values()

@@ -33,7 +33,7 @@ class GenesisParameters:
     origin: str = DEFAULT_ORIGIN
     operators: tuple[PublicKey, ...] = ()
     operator_quorum: int = 1
-    rules_version: int = rules.NEWEST
+    rules_version: int = rules.DEFAULT
     max_lifetime_s: int = DEFAULT_LIFETIME_S
     reference_days: int = DEFAULT_REFERENCE_DAYS
 

@@ -86,6 +86,7 @@ _NAMES: Final = {
     "tallystick.holding.sizing": "PastCaptures RollingP95 Sizing WorstCase",
     "tallystick.resources.limits": "LimitOf",
     "tallystick.reading.powers": "Powers",
+    "tallystick.reading.unit_totals": "UnitTotals",
     "tallystick.resources.proposals": "Order",
     "tallystick.resources.rules": "RulesState",
     "tallystick.transport.bulk_submit_stream": "MessageOutcome SubmitStream",
@@ -110,7 +111,7 @@ _NAMES: Final = {
     "tallystick_ledger.state_rows": """
         AccountFlags AccountRow CardRow ChannelRow ClaimRow CorrectionRow DestinationRow DisputeRow
         HoldRow HoldStatus KeyRow KeyStatus LimitRow MandateRow PriceLineRow RecoveryRow TermsRow
-        UnitRow ZoneRow
+        UnitControlRow UnitRow ZoneRow
     """,
     "tallystick_ledger.time_zones": "ZoneTable",
 }

@@ -172,6 +172,7 @@ from tallystick.reading.quotas import Quota as Quota
 from tallystick.reading.quotas import Quotas as Quotas
 from tallystick.reading.reused_references import ReferenceUse as ReferenceUse
 from tallystick.reading.reused_references import RepeatedReference as RepeatedReference
+from tallystick.reading.unit_totals import UnitTotals as UnitTotals
 from tallystick.resources.channels import Channel as Channel
 from tallystick.resources.channels import Redeemed as Redeemed
 from tallystick.resources.grants import GrantState as GrantState
@@ -253,6 +254,7 @@ from tallystick_ledger.state_rows import MandateRow as MandateRow
 from tallystick_ledger.state_rows import PriceLineRow as PriceLineRow
 from tallystick_ledger.state_rows import RecoveryRow as RecoveryRow
 from tallystick_ledger.state_rows import TermsRow as TermsRow
+from tallystick_ledger.state_rows import UnitControlRow as UnitControlRow
 from tallystick_ledger.state_rows import UnitRow as UnitRow
 from tallystick_ledger.state_rows import ZoneRow as ZoneRow
 from tallystick_ledger.time_zones import ZoneTable as ZoneTable

@@ -86,6 +86,13 @@ class BlockingUnits(Blocking[Units]):
     issue = waits(Units.issue)
     burn = waits(Units.burn)
     set_credit_limit = waits(Units.set_credit_limit)
+    set_ceiling = waits(Units.set_ceiling)
+    allow_replacement = waits(Units.allow_replacement)
+    consent = waits(Units.consent)
+    retract_consent = waits(Units.retract_consent)
+    replace_issuer = waits(Units.replace_issuer)
+    controls = waits(Units.controls)
+    totals = waits(Units.totals)
     get = waits(Units.get)
     load = waits(Units.load)
     registered = waits(Units.registered)
@@ -249,6 +256,7 @@ class BlockingOrders(Blocking[Orders]):
 
     __call__ = waits(Orders.__call__)
     sign = waits(Orders.sign)
+    withdraw = waits(Orders.withdraw)
     powers = waits(Orders.powers)
 
 

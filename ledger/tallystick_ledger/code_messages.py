@@ -78,7 +78,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "The ATOMIC envelope was rolled back because another record failed; `detail` is its index.",
         "Check the result of the record that failed.",
     ),
-    "UNKNOWN_KIND": ("The record kind is unknown.", _FIX_REQUEST),
+    "UNKNOWN_KIND": (
+        "The record kind is unknown.",
+        "Check with `tallystick rules show` whether the ledger needs newer rules for it.",
+    ),
     "UNKNOWN_FLAGS": ("The record has a flag that its kind does not support.", _FIX_REQUEST),
     "RESERVED_NONZERO": ("A reserved byte in the record is not zero.", _FIX_REQUEST),
     "CONT_NOT_ALLOWED": (
@@ -533,5 +536,25 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     "AUTHORITY_STATE": (
         "The certificate authority to add already exists, or the one to remove was not found.",
         "List the certificate authorities and check the certificate's hash.",
+    ),
+    "ISSUER_STATE": (
+        "The unit does not have the issuer that the record names, or the successor is its issuer.",
+        "Check who issues the unit now.",
+    ),
+    "NOT_REPLACEABLE": (
+        "The unit's issuer has not agreed to be replaceable.",
+        "Ask the issuer to run `tallystick unit allow-replacement`.",
+    ),
+    "CONSENT_NOT_FOUND": (
+        "The successor has not consented to issue this unit, or the consent was used or retracted.",
+        "A successor consents with `tallystick unit consent`.",
+    ),
+    "SIGNATURE_NOT_FOUND": (
+        "The proposal is not pending, or this operator has not signed it.",
+        "List the pending proposals and their signers.",
+    ),
+    "CEILING_STATE": (
+        "The unit already has this ceiling, or its ceiling has changed since the proposal.",
+        "Check the unit's present ceiling, and propose again if necessary.",
     ),
 }

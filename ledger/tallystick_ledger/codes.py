@@ -11,6 +11,8 @@ from typing import Final
 from tallystick_ledger.code_messages import TEXTS
 
 FIRST_RESULT_CODE: Final = 64
+# The detail of CAP_EXCEEDED when a record would raise a unit's supply above its ceiling.
+CEILING_DETAIL: Final = 1
 
 
 class Code(IntEnum):
@@ -169,6 +171,11 @@ class Code(IntEnum):
     NODE_STATE = 193
     NODE_UNPROVED = 194
     AUTHORITY_STATE = 195
+    ISSUER_STATE = 196
+    NOT_REPLACEABLE = 197
+    CONSENT_NOT_FOUND = 198
+    SIGNATURE_NOT_FOUND = 199
+    CEILING_STATE = 200
 
     @property
     def is_refusal(self) -> bool:

@@ -126,6 +126,10 @@ MIN_LINE_KEYS: Final = 3
 MAX_KEY_SEARCHES: Final = 64
 MAX_ANCESTORS: Final = 4  # ancestors of a delegated key, so that a payment checks few limits
 MAX_ORDERS: Final = 16  # pending proposals per proposing operator
+# Since rules version 4: the pending proposals that one operator has signed. A withdrawal frees the
+# proposer's quota, so MAX_ORDERS alone would no longer bound the table.
+MAX_SIGNED_ORDERS: Final = 256
+MAX_CONSENTS: Final = 16  # unused consents to become an issuer, per principal; they never expire
 ORDER_LIFETIME_NS: Final = 7 * 86_400_000_000_000  # long enough to span a holiday
 # semantics.md, "Nodes". MAX_NODES limits the voters, since each one slows every payment.
 MAX_LIVING_NODES: Final = 32  # the leader replicates to each, and clients store their addresses

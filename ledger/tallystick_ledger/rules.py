@@ -16,8 +16,12 @@ from typing import Final, Self
 FIRST: Final = 1
 # Objects that expired before the upgrade to this version keep their earlier behaviour.
 THIRD: Final = 3
-# The version that new ledgers start with.
-NEWEST: Final = 3
+# From this version on, the state before a block decides whether the block may upgrade to it.
+FOURTH: Final = 4
+# The newest version that this release supports.
+NEWEST: Final = 4
+# The version that new ledgers start with. Release 0.7.0 cannot read a newer genesis.
+DEFAULT: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +51,8 @@ class Rules:
         nodes_change: Operators can change the nodes, their quorum and the TLS authorities.
         mandates_hold: A payee can create holds under a mandate.
         holds_cross: A hold can have a cross-ledger destination, and a RELEASE a reason.
+        issuers_are_bounded: Operators can set a unit's ceiling, and replace an issuer that agreed.
+        signatures_are_revocable: WITHDRAW and revoking an OPERATE key take signatures back.
     """
 
     version: int
@@ -71,9 +77,11 @@ class Rules:
     nodes_change: bool
     mandates_hold: bool
     holds_cross: bool
+    issuers_are_bounded: bool = False
+    signatures_are_revocable: bool = False
 
     @classmethod
     def of(cls, version: int) -> Self:
         """Returns the feature flags of the given rules version."""
-        second, third = version >= 2, version >= 3
-        return cls(version, *(second,) * 9, *(third,) * 12)
+        second, third, fourth = version >= 2, version >= THIRD, version >= FOURTH
+        return cls(version, *(second,) * 9, *(third,) * 12, *(fourth,) * 2)

@@ -53,6 +53,7 @@ from tallystick_node.clients.rows_service import RowService
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.block_continuity import newest_rules
 from tallystick_node.consensus.replica import ChainTip, Replica, Role
+from tallystick_node.consensus.upgrade_check import is_unapproved_upgrade
 from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import fatal
@@ -176,6 +177,7 @@ class Node:
             machine=machine,
             connections=self._connections,
             operators=operators,
+            is_unapproved_upgrade=partial(is_unapproved_upgrade, self.kernel),
         )
         self.disk = DiskMonitor(self.store, self.metrics, self.replica.transfer_leadership, now_s)
         self._make_readers(applied)

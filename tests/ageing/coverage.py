@@ -15,7 +15,7 @@ _MIN_SEGMENTS = 5
 # No rule deletes rows of these tables.
 _PERMANENT = """
     LEDGER PRINCIPAL NAME UNIT ACCOUNT ZONE LIST DEFERRED_UNIT RULES ADMISSION FORGOTTEN_KEY
-    REFERENCE_WINDOW CHANGE_OVER NODE QUORUM
+    REFERENCE_WINDOW CHANGE_OVER NODE QUORUM UNIT_CONTROL
 """
 _WRITE_RPCS = {"Submit", "SubmitStream", "NameLost", "OfferCertificates", "ReportBackup"}
 # A report is a command in this panel of `--help`, or one that ends with one of these words.

@@ -28,6 +28,7 @@ from tests.ageing import clock
 from tests.ageing.__main__ import run_with_clock
 from tests.ageing.archive import Archive
 from tests.ageing.ledger import USD, Ledger
+from tests.ageing.operators import upgrade_rules
 from tests.console.browsing import Visitor
 
 from tallystick.statements._sums import SLIM_SUMS
@@ -37,7 +38,6 @@ from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.layout import create_cluster, free_addresses
 from tallystick_console.reports.projection_sync import FILE_NAME as CONSOLE_CACHE
 from tallystick_gateway.cli.shared import DIRECTORY
-from tallystick_ledger import rules
 
 TALLYSTICK = (sys.executable, "-c", "from tallystick.cli import main; main()")
 ARCHIVE = Path("archive")
@@ -122,7 +122,7 @@ class Years:
         self._first: dict[str, object] = {}
         with mock.patch("tests.ageing.ledger.create_cluster", _create_single_node):
             self._ledger = ledger = Ledger(stack, random.Random(1))
-        ledger.client.rules.upgrade(rules.NEWEST, [ledger.client.rules.approve(rules.NEWEST)])
+        upgrade_rules(ledger)
         ledger.register("shop")
         ledger.register("acme")
         ledger.open_account("acme", funds=10_000 * USD)

@@ -20,7 +20,7 @@ ACTIONS: Final = (
     *("join", "remove", "recover", "rekey", "move"),
     *("rotate", "renew", "upgrade", "back_up", "restore"),
 )
-NEED_NEWEST_RULES: Final = frozenset({"join", "remove", "rekey", "move", "rotate"})
+NEED_THIRD_RULES: Final = frozenset({"join", "remove", "rekey", "move", "rotate"})
 FIRST_RULES: Final = 2
 FEWEST_NODES, MOST_NODES = 3, 4
 
@@ -70,7 +70,7 @@ class Operator:
     def possible(self, action: str) -> str:
         """Returns `action`, or the action that has to come before it."""
         count = len(self.layout.nodes)
-        if action in NEED_NEWEST_RULES and self._rules < rules.NEWEST:
+        if action in NEED_THIRD_RULES and self._rules < rules.THIRD:
             return "upgrade"
         return {("join", MOST_NODES): "remove", ("remove", FEWEST_NODES): "join"}.get(
             (action, count), action

@@ -154,7 +154,7 @@ class FakeLedger:
         """Commits envelopes as one block."""
         timestamp = TimestampNs(max(self.clock(), self.state.min_timestamp_ns))
         version = self.state.log_version
-        version += upgrade_in(envelopes[0], self.genesis) == version + 1
+        version += upgrade_in(envelopes[0], self.state) == version + 1
         data = block.build(envelopes, timestamp, self.state.next_sequence_number, version)
         applied = apply_block(self.state, data, self.postings.of(data))
         self.postings.add(data, applied.results, applied.effects, applied.effect_counts)
@@ -448,6 +448,9 @@ class FakeNode:
         response = self.list_orders(self.cluster.ledger)
         if request.with_powers:
             response.powers.CopyFrom(powers_of(self.cluster.ledger))
+        response.supplies.extend(
+            self.cluster.ledger.rows.supply(x) or b"" for x in request.supply_of
+        )
         return response
 
     async def _get_netting(

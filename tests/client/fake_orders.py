@@ -5,9 +5,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
 from tallystick_ledger.encoding.envelope import Envelope
-from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.records import Upgrade, decode
-from tallystick_ledger.spec.proposals import operator_quorum, operators
+from tallystick_ledger.rules import FOURTH
+from tallystick_ledger.spec import State
+from tallystick_ledger.spec.proposals import is_approved_in_office, operator_quorum, operators
 from tallystick_node.reading.powers import read_powers
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -53,8 +54,11 @@ def powers_of(ledger: "FakeLedger") -> pb.Powers:
     return read_powers(ledger.rows, ledger.genesis.ledger_id)
 
 
-def upgrade_in(envelope: bytes, genesis: Genesis) -> int:
+def upgrade_in(envelope: bytes, state: State) -> int:
     """Returns the rules version that an envelope upgrades to, or 0 if it is not an upgrade."""
+    genesis, version = state.genesis, state.rules.version + 1
+    if version >= FOURTH:
+        return version if is_approved_in_office(state, Envelope.parse(envelope), version) else 0
     record = decode(next(Envelope.parse(envelope).heads()).data)
     is_approved = isinstance(record, Upgrade) and record.is_approved(
         genesis.ledger_id, genesis.operators, genesis.operator_quorum

@@ -23,6 +23,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from tests.differential import authority_issuers as issuers
 from tests.differential import authority_metering as made
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS
@@ -541,7 +542,24 @@ ROWS: Final = (
             (Kind.NODE, lambda w: w.moved_node()),
             (Kind.QUORUM, lambda _: raw_proposals.quorum(1)),
             (Kind.AUTHORITY, lambda w: w.new_authority()),
+            (Kind.CEILING, issuers.ceiling),
+            (Kind.ISSUER, issuers.issuer),
         )
+    ),
+    *(
+        Row(f"SUCCESSION {make.__name__.upper()}", Kind.SUCCESSION, make, scopes(OWNER), answers)
+        for make, answers in (
+            (issuers.allow, only(ISSUER, Code.UNIT_NOT_FOUND)),
+            (issuers.consent, {ISSUER: Code.ISSUER_STATE, ELSE: Code.OK}),
+            (issuers.retract, only(STRANGER, Code.CONSENT_NOT_FOUND)),
+        )
+    ),
+    Row(
+        "WITHDRAW, without a signature to withdraw",
+        Kind.WITHDRAW,
+        lambda _: raw_proposals.withdraw(1),
+        scopes(OPERATE),
+        {ELSE: Code.SIGNATURE_NOT_FOUND},
     ),
     Row(
         "UPGRADE, after the ledger has been upgraded",

@@ -108,6 +108,7 @@ class World:
     channel_key: SigningKey
     keys: dict[tuple[str, Scope], bytes] = field(default_factory=dict)
     signer: Signed = field(init=False)
+    offered_unit: bytes = raw.ZERO_ID
     _spare_lines: list[bytes] = field(default_factory=list)
     _price_names: Names | None = None
     _card: bytes = b""

@@ -16,7 +16,7 @@ from random import Random
 from typing import Final
 
 from tests.differential.builders import raw
-from tests.differential.builders.raw_proposals import upgrade
+from tests.differential.builders.raw_proposals import approved_upgrade
 from tests.differential.engines import Applier, Engine, KernelEngine, Outcome, SpecEngine
 from tests.differential.generators.blocks import random_block
 from tests.differential.invariants import InvariantBrokenError, Invariants
@@ -25,16 +25,16 @@ from tests.differential.population import World, first_block, random_genesis
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.records import Approval
-from tallystick_ledger.rules import FIRST
+from tallystick_ledger.records import Scope
+from tallystick_ledger.rules import FIRST, FOURTH, NEWEST
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec.digest import rows
-from tallystick_ledger.state_rows import Row, framed
+from tallystick_ledger.state_rows import KeyStatus, Row, framed
 
 RESTART_PROBABILITY: Final = 0.02
-# Ledgers with these seeds start on rules version 1 and upgrade to version 2.
+# Ledgers with these seeds upgrade at regular intervals, until they have the newest rules.
 CHANGING: Final = range(20_000, 30_000)
-LAST_OF_VERSION_1: Final = 15
+BLOCKS_PER_VERSION: Final = 10
 
 MakeEngine = Callable[[bytes], Engine]
 
@@ -112,7 +112,8 @@ class Run:
         """
         block = random_block(self._world) if self.blocks else first_block(self._world)
         block = replace(block, rules_version=self.spec.state.rules.version)
-        if self._changes_over and len(self.blocks) == LAST_OF_VERSION_1:
+        is_due = self.blocks and len(self.blocks) % BLOCKS_PER_VERSION == 0
+        if self._changes_over and is_due and block.rules_version < NEWEST:
             block = self._with_upgrade(block)
         self.blocks.append(block)
         outcome = compare_block(self.genesis, self.spec, self._other, block, self._invariants)
@@ -127,20 +128,22 @@ class Run:
         return outcome
 
     def _with_upgrade(self, block: raw.Block) -> raw.Block:
-        """Turns the block into the first of version 2, with an upgrade approved by all
-        operators.
-        """
-        rng = Random(self._seed)  # its first draws were the operators' keys
-        operators = [SigningKey(rng.randbytes(32)) for _ in self.genesis.operators]
-        approvals = [Approval.sign(key, self.genesis.ledger_id, 2) for key in operators]
-        parts = [each.encode() for each in sorted(approvals, key=lambda each: each.key)]
+        """Turns the block into the first of the next version, approved by all operators."""
+        rng, version = Random(self._seed), block.rules_version + 1
+        # The seed's first draws were the operators' keys.
+        founders = [SigningKey(rng.randbytes(32)) for _ in self.genesis.operators]
+        known = self._world.signing_keys | {key.public_key: key for key in founders}
+        active = (row for row in self.spec.state.keys if row.status is KeyStatus.ACTIVE)
+        newest = {row.principal: row.key for row in active if row.scope is Scope.OPERATE}
+        in_office = [known[key] for key in newest.values()]
+        approvers = {key.public_key: key for key in in_office + founders * (version < FOURTH)}
         envelope = raw.Envelope(
-            signing_key=operators[0].public_key,
+            signing_key=in_office[0].public_key,
             envelope_id=self._world.new_envelope_id(block.timestamp_ns),
             valid_until_ns=block.timestamp_ns + 10**9,
-            records=(upgrade(2, parts),),
+            records=(approved_upgrade(self.genesis.ledger_id, version, *approvers.values()),),
         )
-        return replace(block, envelopes=(envelope, *block.envelopes), rules_version=2)
+        return replace(block, envelopes=(envelope, *block.envelopes), rules_version=version)
 
 
 def run_seed(

@@ -13,12 +13,25 @@ from tallystick_ledger.state_rows import (
     ChannelRow,
     HoldStatus,
     KeyStatus,
+    UnitControlRow,
     WindowStatus,
 )
 
 
 class InvariantBrokenError(AssertionError):
     """An invariant of the ledger was violated."""
+
+
+def supplies(state: State) -> Counter[bytes]:
+    """Returns what each unit's holders can spend or have on hold. The rules compute the same
+    supply from the issuance account instead.
+    """
+    totals: Counter[bytes] = Counter()
+    for row in state.accounts:
+        if not row.flags & AccountFlags.ISSUANCE:
+            credit = 0 if row.flags & AccountFlags.CLOSED else row.credit_limit
+            totals[row.unit] += max(0, row.balance + credit)
+    return totals
 
 
 @dataclass(slots=True)
@@ -30,6 +43,7 @@ class Invariants:
 
     _ends: dict[bytes, tuple[HoldStatus, int, int]] = field(default_factory=dict)
     _closed: dict[bytes, ChannelRow] = field(default_factory=dict)
+    _units: dict[bytes, tuple[UnitControlRow, bytes, int]] = field(default_factory=dict)
 
     def check(self, state: State) -> None:
         self._check_accounts(state)
@@ -44,6 +58,23 @@ class Invariants:
         self._check_grants(state)
         self._check_limits(state)
         self._check_netting(state)
+        if state.rules.issuers_are_bounded:
+            self._check_issuers(state)
+
+    def _check_issuers(self, state: State) -> None:
+        totals = supplies(state)
+        for unit in state.units:
+            control, supply = state.control_of(unit.unit), totals[unit.unit]
+            now = control, unit.issuer, supply
+            before, issuer, old_supply = self._units.get(unit.unit, now)
+            # After two changes in one block, the ceiling between them is unknown.
+            if before.has_ceiling and control.revision <= before.revision + 1:
+                bound = max(old_supply, before.ceiling, control.ceiling)
+                _require(supply <= bound, f"{unit.symbol} grew to {supply}, above its ceiling")
+            is_kept = issuer == unit.issuer and not before.is_replaceable
+            _require(control.is_replaceable or is_kept, f"{unit.symbol} is not replaceable")
+            _require(state.accounts[unit.unit].owner == unit.issuer, "two issuers")
+            self._units[unit.unit] = now
 
     def _check_accounts(self, state: State) -> None:
         posted: Counter[bytes] = Counter()

@@ -44,7 +44,8 @@ def test_test_signers_cover_every_scope() -> None:
     assert {scope for _, scope in SIGNERS} == set(Scope)
     for row in ROWS:
         assert row.scopes, f"nobody may sign {row.name}"
-    for kind in {row.kind for row in ROWS} - {Kind.UPGRADE}:  # UPGRADE must be first in its block
+    # UPGRADE must be first in its block, and WITHDRAW needs a quorum above 1.
+    for kind in {row.kind for row in ROWS} - {Kind.UPGRADE, Kind.WITHDRAW}:
         rows = [row for row in ROWS if row.kind is kind]
         assert any(row.answer(*each) == Code.OK for row in rows for each in SIGNERS), kind.name
 

@@ -8,7 +8,14 @@ command that reproduces it.
 import pytest
 from tests.differential.builders import raw
 from tests.differential.builders.raw import KEY, PRINCIPAL
-from tests.differential.builders.raw_proposals import SUSPEND_KIND, UPGRADE
+from tests.differential.builders.raw_proposals import (
+    CEILING,
+    ISSUER,
+    SUCCESSION,
+    SUSPEND_KIND,
+    UPGRADE,
+    WITHDRAW,
+)
 from tests.differential.campaign import CHANGING, Tally, run_seed
 from tests.differential.rules.check_order import KINDS
 
@@ -54,6 +61,8 @@ NEVER = {Code.CITATIONS_FULL, Code.NETTING_FULL}
 LATER = {
     *(Code.NOT_ADMITTED, Code.RULES_STATE, Code.AUTHORITY_STATE),
     *(Code.NODE_NOT_FOUND, Code.NODE_EXISTS, Code.NODE_STATE, Code.NODE_UNPROVED),
+    *(Code.ISSUER_STATE, Code.NOT_REPLACEABLE, Code.CONSENT_NOT_FOUND),
+    *(Code.SIGNATURE_NOT_FOUND, Code.CEILING_STATE),
 }
 
 
@@ -74,7 +83,7 @@ def test_engines_agree_on_random_blocks_under_newest_rules() -> None:
     run_seed(SHORT_LEDGERS.stop, 40, tally, rules_version=NEWEST)
     run_seed(CHANGING[0], 40, tally)
     assert tally.blocks == 80
-    assert tally.pairs[UPGRADE, Code.OK] == 1
+    assert tally.pairs[UPGRADE, Code.OK] == NEWEST - 1
 
 
 @pytest.mark.thorough
@@ -86,8 +95,10 @@ def test_engines_agree_on_1500_random_blocks_under_newest_rules() -> None:
     for seed in CHANGING[1:6]:
         run_seed(seed, BLOCKS_PER_LEDGER, tally)
     assert tally.blocks == 1_500
-    for kind in (KEY, PRINCIPAL, SUSPEND_KIND):
+    for kind in (KEY, PRINCIPAL, SUSPEND_KIND, CEILING, SUCCESSION, ISSUER):
         assert tally.pairs[kind, Code.OK] >= MIN_OF_A_CODE
+    assert tally.pairs[WITHDRAW, Code.OK]
+    assert tally.pairs[raw.CREDIT_LIMIT, Code.CAP_EXCEEDED] >= MIN_OF_A_CODE
 
 
 @pytest.mark.thorough

@@ -27,6 +27,8 @@ SIGNED: Final = ("TRANSFER with an exchange quote", "RESERVE under a quote")
 MOST_TIMES_OF_SIGNATURES: Final = 100
 # Only operators send these. They prove two keys, which no other node may ever have used.
 MOST_TIMES_OF_NODES: Final = 600
+# Only a quorum sends this. It deletes the former issuer's limits on the issuance account.
+MOST_TIMES_OF_A_REPLACEMENT: Final = 20_000
 # Signatures are verified before the kernel is locked, on all cores that a node may use.
 VERIFIES: Final = ("VOUCHER", *CROWDS[Kind.VOUCHER])
 # Costs above the bound are measured again, since other processes can only inflate them.
@@ -70,6 +72,7 @@ def test_no_kind_costs_more_than_forty_transfers() -> None:
     bounds |= dict.fromkeys((kind.name for kind in NETTING), MOST_TIMES_OF_A_SMALL_UNIT)
     bounds |= dict.fromkeys(SIGNED, MOST_TIMES_OF_SIGNATURES)
     bounds |= dict.fromkeys(("NODE", *CROWDS[Kind.NODE]), MOST_TIMES_OF_NODES)
+    bounds |= dict.fromkeys(CROWDS[Kind.ISSUER], MOST_TIMES_OF_A_REPLACEMENT)
     left_out = {*VERIFIES, *(name for kind in NETTING for name in CROWDS[kind])}
     too_slow: dict[str, float] = {}
     for _ in range(RUNS):

@@ -35,7 +35,7 @@ from tallystick_ledger.ids import AccountId, Amount, PrincipalId, SequenceNumber
 from tallystick_ledger.records import Key
 from tallystick_ledger.results import Effect, Result
 from tallystick_ledger.rules import FIRST as RULES_FIRST
-from tallystick_ledger.rules import NEWEST
+from tallystick_ledger.rules import THIRD
 from tallystick_ledger.spec import (
     accounts,
     channels,
@@ -122,8 +122,8 @@ CAUGHT_ON = {
         "relations_do_not_count",
     ),
 }
-# The same for ledgers on the newest rules.
-CAUGHT_ON_NEWEST = {
+# The same for ledgers on rules version 3.
+CAUGHT_ON_THIRD = {
     2011: (
         "a_shorter_window_forgets_at_once",
         "all_that_is_used_may_come_back",
@@ -149,7 +149,7 @@ CAUGHT_ON_NEWEST = {
 }
 FIRST = {
     name: seed
-    for caught in (CAUGHT_ON, CAUGHT_ON_NEWEST)
+    for caught in (CAUGHT_ON, CAUGHT_ON_THIRD)
     for seed, names in caught.items()
     for name in names
 }
@@ -473,7 +473,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *REPRICE_MUTANTS,
     *RECOVERY_MUTANTS,
 )
-NEWEST_MUTANTS: tuple[Mutant, ...] = (
+THIRD_MUTANTS: tuple[Mutant, ...] = (
     *KEY_MUTANTS,
     *REFERENCE_MUTANTS,
     *NODE_MUTANTS,
@@ -488,7 +488,7 @@ def recorded(seed: int, rules_version: int = RULES_FIRST) -> Recording:
 
 
 def test_listed_mutant_names_all_exist() -> None:
-    assert FIRST.keys() <= {mutant.__name__ for mutant in (*MUTANTS, *NEWEST_MUTANTS)}
+    assert FIRST.keys() <= {mutant.__name__ for mutant in (*MUTANTS, *THIRD_MUTANTS)}
 
 
 @pytest.mark.parametrize("seed", CONTROL)
@@ -518,14 +518,14 @@ def test_mutated_spec_is_detected(mutant: Mutant, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize(
     "mutant",
-    NEWEST_MUTANTS,
+    THIRD_MUTANTS,
     ids=lambda mutant: mutant.__name__,
 )
-def test_mutation_of_newest_rules_is_detected(
+def test_mutation_of_third_rules_is_detected(
     mutant: Mutant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with pytest.raises(DisagreementError, match=rf"--rules {NEWEST}"):
-        look_for(mutant, monkeypatch, NEWEST)
+    with pytest.raises(DisagreementError, match=rf"--rules {THIRD}"):
+        look_for(mutant, monkeypatch, THIRD)
 
 
 def test_disagreement_is_shrunk_to_small_log(monkeypatch: pytest.MonkeyPatch) -> None:

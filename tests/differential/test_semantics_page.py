@@ -482,6 +482,9 @@ WITHOUT_CASE: Final = {
     ("PAY_CLAIM WAIVE", Code.LIMIT_EXCEEDED),
     *(("SUSPEND", code) for code in Code),
     *(("REFERENCE_WINDOW", code) for code in Code),
+    # rules/test_issuers.py and rules/test_withdrawals.py
+    *((kind, code) for kind in ("CEILING", "SUCCESSION", "ISSUER", "WITHDRAW") for code in Code),
+    ("CREDIT_LIMIT", Code.CAP_EXCEEDED),
     # rules/test_membership.py
     *((kind, code) for kind in ("NODE", "MEMBERS", "QUORUM", "AUTHORITY") for code in Code),
     ("UPGRADE", Code.CONT_NOT_ALLOWED),

@@ -8,12 +8,16 @@ from tests.differential.book import MakeEngine
 from tests.differential.builders import raw
 from tests.differential.builders.raw_proposals import (
     AUTHORITY,
+    CEILING,
+    ISSUER,
     MEMBERS,
     NODE_KIND,
     QUORUM,
     REFERENCE_WINDOW,
+    SUCCESSION,
     SUSPEND_KIND,
     UPGRADE,
+    WITHDRAW,
 )
 from tests.differential.vector_files import DIRECTORY, load
 from tests.vectors import execution_cases, execution_story
@@ -23,7 +27,8 @@ from tallystick_ledger.encoding import validation
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
-FILES: Final = ("execution.json", "execution_random.json", "execution_third.json")
+SIGNED_FILES: Final = ("execution.json", "execution_third.json", "execution_fourth.json")
+FILES: Final = (*SIGNED_FILES, "execution_random.json")
 # The number of leading blocks that each release shipped, with the log root and state digest after
 # them. These never change: the files are regenerated, but existing ledgers are not.
 RELEASED: Final = (
@@ -58,6 +63,13 @@ RELEASED: Final = (
         "e761e03c584b5b19ce0c77ae57136b143427592052d793e343f50dfa6cb7b680",
         "13e7e6d36de6ad37080c61696d9cd49af53ddcb526f081d94bba764135901d7f",
     ),
+    # Version 4.
+    (
+        "execution_fourth.json",
+        36,
+        "36ddaf985ca0edbf59c9bf789586526ae900867c870ccb7dc4d1e9c3b9b0597d",
+        "050cf19b3e33ac36e9b813f677918fac3f0e42c3cf1a8f0ce111113e61650638",
+    ),
 )
 
 
@@ -91,7 +103,7 @@ def test_both_engines_match_vectors(name: str, engine: MakeEngine) -> None:
         assert ledger.digest().hex() == block["state_digest"], block["note"]
 
 
-@pytest.mark.parametrize("name", ["execution.json", "execution_third.json"])
+@pytest.mark.parametrize("name", SIGNED_FILES)
 def test_every_vector_block_passes_validation(name: str) -> None:
     content = load(name)
     genesis = Genesis.decode(bytes.fromhex(content["genesis"]))
@@ -128,7 +140,7 @@ def test_every_vector_block_passes_validation(name: str) -> None:
 
 
 def test_vectors_cover_every_result_code_and_record_kind() -> None:
-    content = load("execution.json")
+    content = {"blocks": [block for name in SIGNED_FILES for block in load(name)["blocks"]]}
     assert execution_story.uncovered(content) == set()
     done = set()
     for block in content["blocks"]:
@@ -148,6 +160,10 @@ def test_vectors_cover_every_result_code_and_record_kind() -> None:
         MEMBERS,
         QUORUM,
         AUTHORITY,
+        CEILING,
+        SUCCESSION,
+        ISSUER,
+        WITHDRAW,
         raw.PRINCIPAL,
         raw.KEY,
         raw.NAME,

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import combinations, cycle, islice, pairwise, permutations
 from typing import Final, Self
 
+from tests.differential.authority_issuers import issuer
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS, Member
 from tests.differential.builders import raw
@@ -17,6 +18,7 @@ from tests.differential.cases.prices import draft_card
 
 from tallystick_ledger.limits import (
     MAX_CITED_RECORDS,
+    MAX_LIMITS,
     MAX_LIST_IDS,
     MAX_MEMBERS,
     MAX_SPONSOR_GRANTS,
@@ -38,7 +40,7 @@ ALIKE: Final = frozenset(
         *(Kind.CHANNEL_CLOSE, Kind.CARD, Kind.PRICE, Kind.GRANT, Kind.CLAW_BACK, Kind.RELATION),
         *(Kind.LIMIT, Kind.ZONE, Kind.REFUND, Kind.DISPUTE_ANSWER, Kind.REPRICE, Kind.TICK),
         *(Kind.REFERENCE_WINDOW, Kind.QUORUM, Kind.AUTHORITY),
-        Kind.SUSPEND,
+        *(Kind.SUSPEND, Kind.CEILING, Kind.SUCCESSION, Kind.WITHDRAW),
         *(Kind.UPGRADE, Kind.MEMBERS),  # at most one per block
         Kind.CONT,  # belongs to the record before it
     }
@@ -265,10 +267,21 @@ def _invite(world: World) -> Meeting:
     return Meeting(operator, NewNode(ledger_id, 8).invite(LEARNER))
 
 
+def _replace_issuer(world: World) -> Meeting:
+    """Replaces an issuer that has put all of its spending limits on the issuance account."""
+    book, record, unit = world.book, issuer(world), world.offered_unit
+    for _ in range(MAX_LIMITS // 512):
+        payees = book.ok(book.register().key, *[raw.open_account(unit)] * 512).ids
+        limits = (raw.limit(raw.OF_PAYEE, raw.HELD, unit + each, unit, 1) for each in payees)
+        book.ok(world.issuer.key, *limits)
+    return Meeting(book.operator.key, record)
+
+
 CROWDS: Final[dict[Kind, dict[str, Callable[[World], Meeting]]]] = {
     Kind.KEY: {"KEY REVOKE among 970 keys": _revoke},
     Kind.DELEGATE: {"DELEGATE among 970 keys": _delegate},
     Kind.NODE: {f"NODE INVITE among {NODES:,}": _invite},
+    Kind.ISSUER: {f"ISSUER that deletes {MAX_LIMITS:,} limits": _replace_issuer},
     Kind.KILL: {"KILL of 970 keys": _kill},
     Kind.RESERVE: {"RESERVE under 64 grants": _reserve},
     Kind.METER: {"METER under 64 grants": _meter},

@@ -28,7 +28,7 @@ from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.proofs import checkpoints
-from tallystick_ledger.rules import NEWEST, Rules
+from tallystick_ledger.rules import DEFAULT, Rules
 
 app = typer.Typer(no_args_is_help=True, help="Create or show a ledger's genesis file.")
 
@@ -95,7 +95,7 @@ def new(
         origin=origin,
         operators=tuple(operator_key(each) for each in operator or ()),
         operator_quorum=quorum,
-        rules_version=rules or NEWEST,
+        rules_version=rules or DEFAULT,
         max_lifetime_s=max_lifetime_s,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
     )

@@ -25,6 +25,6 @@ RulesOption: TypeAlias = Annotated[
         "--rules",
         min=rules.FIRST,
         max=rules.NEWEST,
-        help=f"Initial rules version of the ledger. Default: {rules.NEWEST}.",
+        help=f"Initial rules version of the ledger. Default: {rules.DEFAULT}.",
     ),
 ]

@@ -50,7 +50,7 @@ from tallystick_admin.file_names import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
 from tallystick_admin.genesis_parameters import DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.rules import NEWEST
+from tallystick_ledger.rules import DEFAULT
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
@@ -164,7 +164,7 @@ def prepare(
         origin=origin,
         operators=tuple(map(operator_key, operators or ())),
         operator_quorum=1 if quorum is None else quorum,
-        rules_version=rules or NEWEST,
+        rules_version=rules or DEFAULT,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
     )
     plan = _ValidatedOptions(

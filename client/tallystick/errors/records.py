@@ -5,7 +5,7 @@ from tallystick.errors.bridges import ReferenceTaken
 from tallystick.errors.key_lookups import KeyLookup
 from tallystick.errors.limit_messages import limit_exceeded_message
 from tallystick.errors.refusals import Receipt, RecordRefused
-from tallystick_ledger.codes import Code
+from tallystick_ledger.codes import CEILING_DETAIL, Code
 from tallystick_ledger.ids import AccountId, SequenceNumber, TimestampNs
 from tallystick_ledger.time_zones import SECOND_NS
 
@@ -363,7 +363,19 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
 
 
 class CapExceeded(RecordRefused, codes="CAP_EXCEEDED"):
-    """The principal reached a fixed limit set by the genesis or the record format."""
+    """The principal reached a limit set by the genesis or the record format, or a unit's ceiling.
+
+    `detail` is 1 for a ceiling.
+    """
+
+    def __init__(self, refusal: Code, index: int, detail: int, receipt: Receipt) -> None:
+        super().__init__(refusal, index, detail, receipt)
+        if detail == CEILING_DETAIL:
+            reason = "The unit's money and credit limits would exceed its ceiling."
+            self.say(reason, is_alone=receipt.record_count == 1)
+            self.advice = (
+                "Burn money, lower credit limits, or ask the operators for a higher ceiling."
+            )
 
 
 class AtomicAborted(RecordRefused, codes="ATOMIC_ABORTED"):

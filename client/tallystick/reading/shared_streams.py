@@ -136,12 +136,16 @@ class SharedStream:
         query = replace(self._query, accounts=tuple(sorted(by_account)))
         cursor = min((each.cursor for each in members), key=lambda each: each.next_sequence)
         responses = self._reader.stream(WATCH_CHANGES, query.request(cursor), query.key)
+        unreadable = set(query.accounts)
         async with aclosing(responses):
             async for response in responses:
                 restores = await self._restores_of(response.restorations)
                 if restores.start.epoch != self._epoch:
                     return
                 page = query.decode(response, cursor)
+                if not unreadable.issuperset(page.unreadable):
+                    return  # an issuer was replaced, which its follower's own read reports
+                unreadable = set(page.unreadable)
                 entries = defaultdict[Subscription, list[Entry]](list)
                 for entry in page.entries:
                     for member in by_account[entry[0]]:

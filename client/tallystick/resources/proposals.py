@@ -19,6 +19,7 @@ from hashlib import sha256
 from typing import Final
 
 from tallystick.base.connection import Connection
+from tallystick.building.draft import build
 from tallystick.errors import (
     AccessDenied,
     ConfigurationError,
@@ -35,7 +36,7 @@ from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ORDERS
 from tallystick_ledger.ids import PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import ORDER_LIFETIME_NS
-from tallystick_ledger.records import Raw, Record, decode
+from tallystick_ledger.records import Raw, Record, Withdraw, decode
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import OrderRow
 from tallystick_proto.v1 import ledger_pb2
@@ -87,7 +88,7 @@ class Order:
 
 
 class Orders(Resource):
-    """Lists and signs operator proposals."""
+    """Lists and signs operator proposals, and withdraws signatures."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -157,6 +158,27 @@ class Orders(Resource):
             lambda draft: draft.add_encoded(record), signer, deadline_s
         )
         return receipt
+
+    async def withdraw(
+        self,
+        number: int | str | Order,
+        *,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> Receipt:
+        """Takes back the operator's signature. A proposal without signers is deleted.
+
+        Args:
+            number: An `Order`, its `name` or its number.
+            signer: Any OPERATE key of the operator that has signed.
+            deadline_s: Timeout in seconds.
+
+        Raises:
+            InvalidRecord: The ledger's rules version is below 4.
+            RecordRefused: SIGNATURE_NOT_FOUND: the proposal is not pending, or lacks the signature.
+        """
+        record = build(Withdraw, SequenceNumber(_parse_name(number)[0]))
+        return await self._connection.send(record, signer, deadline_s)
 
     async def powers(
         self, *, signer: Signer | SigningKey | None = None, deadline_s: float | None = None

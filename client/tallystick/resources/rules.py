@@ -25,6 +25,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.node_status import NodeStatus
 from tallystick.resources._key_retention import propose_retention
 from tallystick.resources.base import Resource
+from tallystick.resources.proposals import Orders
 from tallystick.results import Receipt
 from tallystick.transport.nodes import NAME_LOST
 from tallystick_ledger import rules
@@ -135,12 +136,7 @@ class Rules(Resource):
                 f"This release does not support rules version {version}.",
                 advice="Install a release that does.",
             )
-        is_by_genesis = version < rules.THIRD
-        key = (
-            self._operator_key(signer)
-            if is_by_genesis
-            else self._connection.signers.get(signer).key
-        )
+        key = self._operator_key(signer, of_genesis=version < rules.THIRD)
         return Approval.sign(key, self._connection.ledger_id, version)
 
     async def approve_loss(
@@ -152,10 +148,10 @@ class Rules(Resource):
         Args:
             version: The next rules version. The approval applies only to this upgrade.
             raft_ids: The Raft IDs of the permanently lost nodes.
-            signer: A genesis operator.
+            signer: A genesis operator. From version 4 on, any current operator.
 
         Raises:
-            InvalidArgument: The key is not a genesis operator's, or the nodes cannot be left out.
+            InvalidArgument: The key is not eligible, or the nodes cannot be left out.
             ConfigurationError: The client was not given the genesis.
         """
         lost, membership = set(raft_ids), self._membership()
@@ -165,13 +161,12 @@ class Rules(Resource):
                 f"are {_join_ids(membership.members)}, and a majority must remain.",
                 advice="Pass the Raft IDs of the lost nodes, as shown by `tallystick status`.",
             )
-        return Approval.sign_loss(
-            self._operator_key(signer), self._connection.ledger_id, version, lost
-        )
+        key = self._operator_key(signer, of_genesis=version < rules.FOURTH)
+        return Approval.sign_loss(key, self._connection.ledger_id, version, lost)
 
-    def _operator_key(self, signer: Signer | SigningKey | None) -> SigningKey:
+    def _operator_key(self, signer: Signer | SigningKey | None, *, of_genesis: bool) -> SigningKey:
         key = self._connection.signers.get(signer).key
-        if key.public_key not in self._genesis().operators:
+        if of_genesis and key.public_key not in self._genesis().operators:
             raise InvalidArgument(
                 "Only operators listed in the genesis can approve new rules.",
                 advice="Sign with a genesis operator's key.",
@@ -210,6 +205,9 @@ class Rules(Resource):
         genesis = self._genesis()
         record = build(Upgrade, version, tuple(sorted(approvals, key=lambda each: each.key)))
         quorum = genesis.operator_quorum
+        if version >= rules.FOURTH:
+            powers = await Orders(self._connection).powers(signer=signer, deadline_s=deadline_s)
+            quorum = powers.quorum
         # From version 3 on, the ledger checks who the current operators are.
         joined = () if version < rules.THIRD else (each.key for each in approvals)
         if not record.is_approved(genesis.ledger_id, (*genesis.operators, *joined), quorum):
@@ -308,16 +306,17 @@ class Rules(Resource):
                     f"The leader does not support rules version {record.version}.",
                     advice="Install the newer release on all nodes first.",
                 ) from error
+            if any(each.rules_version >= record.version for each in (await self()).nodes):
+                return  # another operator was first, or the approvals sufficed without this signer
             if error.refusal != Code.RULES_STATE:
                 raise
-            state = await self()
-            if all(each.rules_version < record.version for each in state.nodes):
-                raise InvalidArgument(
-                    f"Version {record.version} has too few approvals from operators with "
-                    "unrevoked keys, or too few from genesis operators.",
-                    advice="Add approvals from more operators, then try again.",
-                ) from error
-            # Otherwise another operator has just completed the upgrade.
+            is_by_genesis = record.version < rules.FOURTH
+            other = "too few from genesis operators" if is_by_genesis else "is not the next version"
+            raise InvalidArgument(
+                f"Version {record.version} has too few approvals from operators with unrevoked "
+                f"keys, or {other}.",
+                advice="Add approvals from more operators, then try again.",
+            ) from error
 
     async def _wait_for_version(self, version: int, lost: Collection[int]) -> RulesState:
         """Polls until all nodes use `version` or time runs out, and returns the state."""

@@ -5,29 +5,52 @@ await client.units.issue(usd, account, 10_000)
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from tallystick import limits
 from tallystick.building.draft import build, require_amount
 from tallystick.building.references import Reference, reference_number, resolve_idempotency_key
-from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, ProtocolError
+from tallystick.errors import (
+    AccessDenied,
+    ConfigurationError,
+    ConnectionFailed,
+    InvalidArgument,
+    ProtocolError,
+)
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
+from tallystick.reading.unit_totals import UnitTotals, decode_totals
 from tallystick.resources.base import Resource
 from tallystick.resources.confirmed_reads import Confirmed, resolve_unit
 from tallystick.resources.rows import Rows, decode_rows
 from tallystick.results import Created, Receipt
 from tallystick.texts.address_book import AddressBook, UnitEntry
 from tallystick.texts.id_resolution import Party
-from tallystick.transport.nodes import GET_ROWS, LIST_RECORDS
+from tallystick.transport.nodes import GET_ORDERS, GET_ROWS, LIST_RECORDS
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
-from tallystick_ledger.records import Burn, CreditLimit, Issue, Kind, Unit, decode
+from tallystick_ledger.limits import NONCE_BYTES
+from tallystick_ledger.records import (
+    Burn,
+    Ceiling,
+    CreditLimit,
+    Issue,
+    Issuer,
+    Kind,
+    Succession,
+    SuccessionOperation,
+    Unit,
+    decode,
+)
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.state_rows import AccountRow, Table, UnitRow
+from tallystick_ledger.state_rows import AccountRow, Table, UnitControlRow, UnitRow
 from tallystick_proto.v1 import ledger_pb2
+
+# Operators who make the same call must sign the same bytes. These records hold no secret.
+_SHARED_NONCE: Final = b"\1" * NONCE_BYTES
 
 
 class Units(Resource):
-    """Creates units, issues and burns funds, and sets credit limits."""
+    """Creates units, issues and burns funds, sets credit limits, and bounds or replaces issuers."""
 
     async def create(
         self,
@@ -104,6 +127,7 @@ class Units(Resource):
             UnitNotFound: The unit does not exist, or the signer is not its issuer.
             AccountNotFound: The account does not exist.
             AccountRefused: The account is frozen, closed, or in a different unit.
+            CapExceeded: Money and credit would exceed the unit's ceiling.
             ReferenceUsed: The idempotency key was already used. See its `same_request`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
@@ -179,11 +203,174 @@ class Units(Resource):
             UnitNotFound: The unit does not exist, or the signer is not its issuer.
             AccountNotFound: The account does not exist.
             AccountRefused: The account is closed, in a different unit, or an issuance account.
+            CapExceeded: Money and credit would exceed the unit's ceiling.
             CreditInUse: The account already uses more credit than `limit`.
         """
         unit = await resolve_unit(self._connection, unit, signer, deadline_s)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(limit))
         return await self._connection.send(record, signer, deadline_s)
+
+    async def set_ceiling(
+        self,
+        unit: UnitId | str,
+        ceiling: int,
+        *,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> Receipt:
+        """Bounds a unit's money and credit. Each operator of a quorum makes the same call.
+
+        The ledger then refuses only increases, so 0 stops creation and takes nobody's money.
+
+        Args:
+            unit: A unit that is not deferred.
+            ceiling: The bound on `UnitTotals.money_and_credit`, in minor units.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds for each request.
+
+        Returns:
+            The receipt, whose `missing_signatures` is the number of signatures still needed.
+
+        Raises:
+            InvalidRecord: The ledger's rules version is below 4.
+            NettingRefused: The unit is deferred.
+            RecordRefused: CEILING_STATE: the unit has this ceiling, or it has just changed.
+        """
+        (control,) = await self.controls([unit], signer=signer, deadline_s=deadline_s)
+        record = build(Ceiling, control.unit, require_amount(ceiling), control.revision + 1)
+        return await self._propose(record, signer, deadline_s)
+
+    async def allow_replacement(
+        self, unit: UnitId | str, *, signer: Signer | None = None, deadline_s: float | None = None
+    ) -> Receipt:
+        """Lets the operators replace the unit's issuer, as that issuer. This cannot be undone.
+
+        The quorum, even one of 1, can then issue the unit through a successor of its choice.
+
+        Raises:
+            InvalidRecord: The ledger's rules version is below 4.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+        """
+        return await self._agree(SuccessionOperation.ALLOW, unit, signer, deadline_s)
+
+    async def consent(
+        self, unit: UnitId | str, *, signer: Signer | None = None, deadline_s: float | None = None
+    ) -> Receipt:
+        """Agrees to become a unit's issuer. The consent lasts until it is used or retracted.
+
+        Raises:
+            RecordRefused: NOT_REPLACEABLE, or ISSUER_STATE if the signer is the issuer.
+            CapExceeded: The signer has 16 unused consents.
+        """
+        return await self._agree(SuccessionOperation.CONSENT, unit, signer, deadline_s)
+
+    async def retract_consent(
+        self, unit: UnitId | str, *, signer: Signer | None = None, deadline_s: float | None = None
+    ) -> Receipt:
+        """Takes back an unused consent to become a unit's issuer.
+
+        Raises:
+            RecordRefused: CONSENT_NOT_FOUND.
+        """
+        return await self._agree(SuccessionOperation.RETRACT, unit, signer, deadline_s)
+
+    async def replace_issuer(
+        self,
+        unit: UnitId | str,
+        successor: Party,
+        *,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> Receipt:
+        """Makes a successor the unit's issuer. Each operator of a quorum makes the same call.
+
+        Balances, credit limits and the ceiling stay. The former issuer's idempotency keys do not
+        protect the successor from repeating a deposit.
+
+        Returns:
+            The receipt, whose `missing_signatures` is the number of signatures still needed.
+
+        Raises:
+            InvalidArgument: The unit does not exist.
+            RecordRefused: NOT_REPLACEABLE, CONSENT_NOT_FOUND, or ISSUER_STATE if the successor is
+                the issuer.
+        """
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
+        row = await self.get(unit, signer=signer, deadline_s=deadline_s)
+        if row is None:
+            raise InvalidArgument(f"Unit {unit.hex()} not found.", advice="Check the ID.")
+        record = build(Issuer, unit, row.issuer, self._ids.principal(successor))
+        return await self._propose(record, signer, deadline_s)
+
+    async def _agree(
+        self,
+        operation: SuccessionOperation,
+        unit: UnitId | str,
+        signer: Signer | None,
+        deadline_s: float | None,
+    ) -> Receipt:
+        unit = await resolve_unit(self._connection, unit, signer, deadline_s)
+        return await self._connection.send(build(Succession, operation, unit), signer, deadline_s)
+
+    async def _propose(
+        self, record: Ceiling | Issuer, signer: Signer | None, deadline_s: float | None
+    ) -> Receipt:
+        _, receipt = await self._connection.make(
+            lambda draft: draft.add_encoded(record.encode(_SHARED_NONCE)), signer, deadline_s
+        )
+        return receipt
+
+    async def controls(
+        self,
+        units: Sequence[UnitId | str],
+        *,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> list[UnitControlRow]:
+        """Returns each unit's ceiling, if it has one, and whether its issuer is replaceable.
+
+        Any active key can read them. Two nodes must agree, unless the client knows only one.
+
+        Raises:
+            ProtocolError: The nodes' release is older than 0.8.0.
+        """
+        ids = await self._resolve_all(units, signer, deadline_s)
+        confirmed = Confirmed(self._connection)
+        rows = await confirmed.rows(UnitControlRow, ids, signer=signer, deadline_s=deadline_s)
+        return [row or UnitControlRow(unit) for unit, row in zip(ids, rows, strict=True)]
+
+    async def totals(
+        self,
+        units: Sequence[UnitId | str],
+        *,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> list[UnitTotals | None]:
+        """Returns the totals of up to 1,000 units, with None for a unit that does not exist.
+
+        Raises:
+            AccessDenied: The key is not an OPERATE or AUDIT key.
+            ProtocolError: The node's release is older than 0.8.0.
+        """
+        ids = await self._resolve_all(units, signer, deadline_s)
+        request = ledger_pb2.GetOrdersRequest(supply_of=ids)
+        response = await self._connection.ask(GET_ORDERS, request, signer, deadline_s)
+        if len(response.supplies) != len(ids):
+            raise ProtocolError(
+                "The node cannot report a unit's totals.",
+                advice="Upgrade the nodes to release 0.8.0 or later.",
+            )
+        return [*map(decode_totals, response.supplies)]
+
+    async def _resolve_all(
+        self,
+        units: Sequence[UnitId | str],
+        signer: Signer | SigningKey | None,
+        deadline_s: float | None,
+    ) -> list[UnitId]:
+        if isinstance(units, str | bytes):
+            raise InvalidArgument(f"Invalid units: {units!r}.", advice="Pass a list of units.")
+        return [await resolve_unit(self._connection, each, signer, deadline_s) for each in units]
 
     async def get(
         self,
@@ -246,7 +433,7 @@ class Units(Resource):
                     raise
                 # Connecting to distant nodes can use up a deadline that suits offline work.
                 rows = await read_from_one_node()
-            # Units never change, so one node is enough to confirm an entry.
+            # Symbols and decimals never change, so one node is enough to confirm an entry.
             same = {x.unit for x in rows if x and _is_noted(book, x) and not _conflict(book, x)}
             rows = await Confirmed(connection).rows(
                 UnitRow, [*(wanted - same)], signer=signer, deadline_s=deadline_s

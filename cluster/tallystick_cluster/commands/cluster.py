@@ -36,7 +36,7 @@ from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_cluster.rolling_restart import CATCH_UP_TIMEOUT_S, restart_nodes
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.rules import NEWEST
+from tallystick_ledger.rules import DEFAULT
 from tallystick_node.admin.key_backup import (
     KEEP_DIRECTORY,
     back_up_keys,
@@ -103,7 +103,7 @@ def up(
                 layout = ClusterLayout.open(where)
         else:
             days = reference_days or DEFAULT_REFERENCE_DAYS
-            terms = GenesisParameters(rules_version=rules or NEWEST, reference_days=days)
+            terms = GenesisParameters(rules_version=rules or DEFAULT, reference_days=days)
             layout = make_cluster(where, nodes or _NODES, terms)
         directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
         kept = [back_up_keys(each) for each in directories if not key_backup_path(each).exists()]

@@ -73,7 +73,7 @@ class AuditSync:
         self._opened = opened
         self._path = path
         self._zone = zone
-        self._rows: dict[str, AccountRow] = {}  # the owner and the unit never change
+        self._rows: dict[str, AccountRow] = {}  # only an issuance account's owner can change
         self.totals = Totals.load(path, opened.client.ledger_id, zone)
 
     def update(self) -> AuditSummary:

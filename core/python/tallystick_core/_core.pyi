@@ -181,6 +181,9 @@ class RaftMessageType:
 class FrameInfo:
     """A Raft message parsed by `RaftCore.peek`. Only `step` validates its content."""
 
+    def truncate(self, entry_count: int) -> None:
+        """Keeps only the first entries of an APPEND."""
+
     @property
     def msg_type(self) -> RaftMessageType: ...
     @property

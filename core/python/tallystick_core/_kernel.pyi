@@ -254,6 +254,17 @@ class Kernel:
     def units(self, limit: int) -> bytes:
         """Returns the 16-byte IDs of the first `limit` units, in the order of their symbols."""
 
+    def supply(self, unit: bytes) -> bytes | None:
+        """Returns a unit's totals as little-endian integers, or None if it does not exist.
+
+        They are money issued (16 bytes), money burned (16) and credit granted (32).
+        """
+
+    def approves_upgrade(self, envelopes: bytes) -> bool:
+        """Returns whether the first envelope starts with an UPGRADE to the version after the one in
+        force, approved by a quorum of the current operators.
+        """
+
     def operators(self) -> bytes:
         """Returns the 16-byte principal ID of each operator, including those added later."""
 

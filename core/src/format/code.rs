@@ -171,6 +171,11 @@ codes! {
     NodeState = 193, "NODE_STATE";
     NodeUnproved = 194, "NODE_UNPROVED";
     AuthorityState = 195, "AUTHORITY_STATE";
+    IssuerState = 196, "ISSUER_STATE";
+    NotReplaceable = 197, "NOT_REPLACEABLE";
+    ConsentNotFound = 198, "CONSENT_NOT_FOUND";
+    SignatureNotFound = 199, "SIGNATURE_NOT_FOUND";
+    CeilingState = 200, "CEILING_STATE";
 }
 
 impl Code {

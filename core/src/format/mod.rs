@@ -38,7 +38,7 @@ pub use layout::{Head, Path, Readers, RowError, Scopes};
 pub use numbers::*;
 pub use proof_of_possession::{Possession, POSSESSION_PREFIX};
 pub use record::{RecordView, Records};
-pub use rules::{Rules, THIRD};
+pub use rules::{Rules, FOURTH, THIRD};
 pub use upgrade::{approval_bytes, read_upgrade, Approval};
 pub use voucher::{Voucher, VOUCHER_PREFIX};
 

@@ -24,6 +24,8 @@ pub mod kind {
     pub const BURN: u16 = 0x0203;
     /// Sets how far below zero an account may go.
     pub const CREDIT_LIMIT: u16 = 0x0204;
+    /// Agrees to the replacement of a unit's issuer, as the issuer or as a successor.
+    pub const SUCCESSION: u16 = 0x0205;
     /// Moves money between two accounts in the same unit.
     pub const TRANSFER: u16 = 0x0301;
     /// Creates a hold, which reserves funds for a payee until it expires.
@@ -102,6 +104,12 @@ pub mod kind {
     pub const QUORUM: u16 = 0x0c05;
     /// Proposes to add or remove a trusted TLS certificate authority.
     pub const AUTHORITY: u16 = 0x0c06;
+    /// Sets the most that a unit's issuer may create as money and credit.
+    pub const CEILING: u16 = 0x0c07;
+    /// Replaces a unit's issuer with a successor that has consented.
+    pub const ISSUER: u16 = 0x0c08;
+    /// Removes an operator's own signature from a pending proposal.
+    pub const WITHDRAW: u16 = 0x0c09;
     /// A continuation of the preceding head record.
     pub const CONT: u16 = 0xffff;
 }
@@ -196,6 +204,10 @@ pub mod table {
     pub const MANDATED_HOLD: u16 = 43;
     /// The cross-ledger destination of a hold.
     pub const DESTINATION: u16 = 44;
+    /// The operators' control over a unit.
+    pub const UNIT_CONTROL: u16 = 45;
+    /// A principal's unused consent to become a unit's issuer.
+    pub const CONSENT: u16 = 46;
 }
 
 /// The flags in bytes 2 and 3 of a record.
@@ -842,6 +854,28 @@ impl Scope {
     }
 }
 
+/// The operation that a SUCCESSION record performs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u16)]
+pub enum SuccessionOperation {
+    Allow = 1,
+    Consent = 2,
+    Retract = 3,
+}
+
+impl SuccessionOperation {
+    /// Returns the variant with this number, or `None` if it is unknown.
+    #[inline]
+    pub const fn from_number(number: u16) -> Option<Self> {
+        match number {
+            1 => Some(Self::Allow),
+            2 => Some(Self::Consent),
+            3 => Some(Self::Retract),
+            _ => None,
+        }
+    }
+}
+
 /// The operation that a SUSPEND record performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u16)]
@@ -905,6 +939,9 @@ pub mod signed_by {
     pub const RELEASE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
     pub const RESERVE_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
     pub const RESERVE_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
+    pub const CEILING: Scopes = Scopes::of(&[Scope::Operate]);
+    pub const ISSUER: Scopes = Scopes::of(&[Scope::Operate]);
+    pub const SUCCESSION: Scopes = Scopes::of(&[Scope::Owner]);
     pub const LIMIT_OF_TARGET_KEY: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
     pub const LIMIT_OF_OTHER_TARGETS: Scopes = Scopes::of(&[Scope::Owner]);
     pub const MANDATE: Scopes = Scopes::of(&[Scope::Owner]);
@@ -971,4 +1008,5 @@ pub mod signed_by {
     pub const CREDIT_LIMIT: Scopes = Scopes::of(&[Scope::Owner]);
     pub const UNIT: Scopes = Scopes::of(&[Scope::Operate, Scope::Register]);
     pub const UPGRADE: Scopes = Scopes::of(&[Scope::Operate]);
+    pub const WITHDRAW: Scopes = Scopes::of(&[Scope::Operate]);
 }

@@ -520,6 +520,89 @@ impl Head for Reserve {
     }
 }
 
+/// Sets the most that a unit's issuer may create as money and credit.
+#[derive(Debug, Clone, Copy)]
+pub struct Ceiling {
+    pub unit: Id16,
+    pub ceiling: u128,
+    pub revision: u64,
+}
+
+impl Head for Ceiling {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Constitution;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            unit: record.id16(8),
+            ceiling: record.u128(24),
+            revision: record.u64(40),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(6, 8)
+            && record.is_zero(48, 80)
+            && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
+/// Replaces a unit's issuer with a successor that has consented.
+#[derive(Debug, Clone, Copy)]
+pub struct Issuer {
+    pub unit: Id16,
+    pub issuer: Id16,
+    pub successor: Id16,
+}
+
+impl Head for Issuer {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Constitution;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            unit: record.id16(8),
+            issuer: record.id16(24),
+            successor: record.id16(40),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(6, 8)
+            && record.is_zero(56, 80)
+            && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
+/// Agrees to the replacement of a unit's issuer, as the issuer or as a successor.
+#[derive(Debug, Clone, Copy)]
+pub struct Succession {
+    pub operation: Option<SuccessionOperation>,
+    pub unit: Id16,
+}
+
+impl Head for Succession {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Unit;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            operation: SuccessionOperation::from_number(record.u16(6)),
+            unit: record.id16(8),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(24, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
 /// Sets or removes a spending limit.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
@@ -1489,5 +1572,30 @@ impl Head for Upgrade {
     #[inline]
     fn is_reserved_zero(record: RecordView<'_>) -> bool {
         record.is_zero(8, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
+/// Removes an operator's own signature from a pending proposal.
+#[derive(Debug, Clone, Copy)]
+pub struct Withdraw {
+    pub proposed_at: u64,
+}
+
+impl Head for Withdraw {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Constitution;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            proposed_at: record.u64(8),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(6, 8)
+            && record.is_zero(16, 80)
+            && (record.cont_count() > 0 || record.is_zero(80, 112))
     }
 }

@@ -6,20 +6,20 @@ use super::numbers::*;
 
 /// Size of an encoded row by table number, or 0 for an unused number. For a LIST row, this
 /// excludes the IDs that follow.
-pub const ROW_BYTES: [usize; 45] = [
+pub const ROW_BYTES: [usize; 47] = [
     0, 16, 32, 80, 72, 56, 136, 112, 88, 56, 160, 392, 184, 1392, 232, 80, 128, 136, 200, 232, 120,
     96, 96, 848, 40, 56, 48, 56, 80, 72, 120, 96, 72, 16, 304, 32, 48, 16, 32, 16, 512, 16, 40, 32,
-    56,
+    56, 48, 32,
 ];
 
 /// Size of the key at the start of a row, by table number.
-pub const KEY_BYTES: [usize; 45] = [
+pub const KEY_BYTES: [usize; 47] = [
     0, 0, 16, 32, 16, 16, 16, 16, 8, 8, 16, 16, 16, 16, 16, 8, 8, 16, 16, 16, 56, 32, 72, 16, 16,
-    48, 16, 16, 24, 56, 16, 16, 16, 0, 8, 16, 16, 16, 0, 0, 8, 0, 32, 16, 16,
+    48, 16, 16, 24, 56, 16, 16, 16, 0, 8, 16, 16, 16, 0, 0, 8, 0, 32, 16, 16, 16, 32,
 ];
 
 /// Read access rules, by table number.
-pub const READERS: [Readers; 45] = [
+pub const READERS: [Readers; 47] = [
     Readers::NONE,
     Readers::NONE,
     Readers {
@@ -189,6 +189,11 @@ pub const READERS: [Readers; 45] = [
         ],
         ..Readers::NONE
     },
+    Readers {
+        everybody: &[(0, 16, table::UNIT)],
+        ..Readers::NONE
+    },
+    Readers::NONE,
 ];
 
 /// Returns a row's key as bytes that sort in the table's order.
@@ -2191,6 +2196,76 @@ impl DestinationRow {
             hold: id16_at(row, 0),
             destination: array_at(row, 16),
             delivered: u64_at(row, 48),
+        })
+    }
+}
+
+/// The operators' control over a unit.
+#[derive(Debug, Clone)]
+pub struct UnitControlRow {
+    pub unit: Id16,
+    pub ceiling: u128,
+    pub revision: u64,
+    pub is_replaceable: bool,
+}
+
+impl UnitControlRow {
+    /// Size of the encoded row.
+    pub const BYTES: usize = 48;
+
+    /// Returns the row's canonical encoding.
+    pub fn encode(&self) -> [u8; Self::BYTES] {
+        let mut row = [0; Self::BYTES];
+        row[0..16].copy_from_slice(&self.unit);
+        row[16..32].copy_from_slice(&self.ceiling.to_le_bytes());
+        row[32..40].copy_from_slice(&self.revision.to_le_bytes());
+        row[40..42].copy_from_slice(&u16::from(self.is_replaceable).to_le_bytes());
+        row
+    }
+
+    /// Decodes a row.
+    ///
+    /// # Errors
+    /// [`RowError`] if the bytes are not a canonical encoding.
+    pub fn decode(row: &[u8]) -> Result<Self, RowError> {
+        check_row(row, Self::BYTES, &[(42, 48)])?;
+        Ok(Self {
+            unit: id16_at(row, 0),
+            ceiling: u128_at(row, 16),
+            revision: u64_at(row, 32),
+            is_replaceable: known(flag_of(u16_at(row, 40)), "is_replaceable of a unit control")?,
+        })
+    }
+}
+
+/// A principal's unused consent to become a unit's issuer.
+#[derive(Debug, Clone)]
+pub struct ConsentRow {
+    pub successor: Id16,
+    pub unit: Id16,
+}
+
+impl ConsentRow {
+    /// Size of the encoded row.
+    pub const BYTES: usize = 32;
+
+    /// Returns the row's canonical encoding.
+    pub fn encode(&self) -> [u8; Self::BYTES] {
+        let mut row = [0; Self::BYTES];
+        row[0..16].copy_from_slice(&self.successor);
+        row[16..32].copy_from_slice(&self.unit);
+        row
+    }
+
+    /// Decodes a row.
+    ///
+    /// # Errors
+    /// [`RowError`] if the bytes are not a canonical encoding.
+    pub fn decode(row: &[u8]) -> Result<Self, RowError> {
+        check_row(row, Self::BYTES, &[])?;
+        Ok(Self {
+            successor: id16_at(row, 0),
+            unit: id16_at(row, 16),
         })
     }
 }

@@ -3,6 +3,9 @@
 /// The first rules version for which the state records when the upgrade took effect.
 pub const THIRD: u16 = 3;
 
+/// From this version on, the state before a block decides whether the block may upgrade to it.
+pub const FOURTH: u16 = 4;
+
 /// The feature flags of one rules version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rules {
@@ -50,6 +53,10 @@ pub struct Rules {
     pub mandates_hold: bool,
     /// A hold can have a cross-ledger destination, and a RELEASE a reason.
     pub holds_cross: bool,
+    /// Operators can set a unit's ceiling, and replace an issuer that agreed.
+    pub issuers_are_bounded: bool,
+    /// WITHDRAW and revoking an OPERATE key take signatures back.
+    pub signatures_are_revocable: bool,
 }
 
 impl Rules {
@@ -57,7 +64,7 @@ impl Rules {
     pub const SECOND: Self = Self::VERSIONS[THIRD as usize - 2];
 
     /// All supported versions, oldest first.
-    const VERSIONS: [Self; 3] = [
+    const VERSIONS: [Self; 4] = [
         Self {
             version: 1,
             operators_agree: false,
@@ -81,6 +88,8 @@ impl Rules {
             nodes_change: false,
             mandates_hold: false,
             holds_cross: false,
+            issuers_are_bounded: false,
+            signatures_are_revocable: false,
         },
         Self {
             version: 2,
@@ -105,6 +114,8 @@ impl Rules {
             nodes_change: false,
             mandates_hold: false,
             holds_cross: false,
+            issuers_are_bounded: false,
+            signatures_are_revocable: false,
         },
         Self {
             version: 3,
@@ -129,6 +140,34 @@ impl Rules {
             nodes_change: true,
             mandates_hold: true,
             holds_cross: true,
+            issuers_are_bounded: false,
+            signatures_are_revocable: false,
+        },
+        Self {
+            version: 4,
+            operators_agree: true,
+            keys_end_for_good: true,
+            returns_count: true,
+            claims_count: true,
+            issuers_admit: true,
+            debts_stay_signed: true,
+            disputes_hold_once: true,
+            grantees_return: true,
+            sponsors_share: true,
+            suspension_keeps: true,
+            waivers_count: true,
+            channels_need_keys: true,
+            netting_is_bounded: true,
+            quotes_need_keys: true,
+            keys_are_forgotten: true,
+            caps_come_late: true,
+            limits_tell_holds: true,
+            references_change: true,
+            nodes_change: true,
+            mandates_hold: true,
+            holds_cross: true,
+            issuers_are_bounded: true,
+            signatures_are_revocable: true,
         },
     ];
 

@@ -63,6 +63,13 @@ impl PyFrame {
 
 #[pymethods]
 impl PyFrame {
+    fn truncate(&mut self, entry_count: usize) {
+        self.message.entries.truncate(entry_count);
+        if let Some(payloads) = &mut self.payloads {
+            payloads.truncate(entry_count);
+        }
+    }
+
     #[getter]
     fn msg_type(&self) -> PyResult<RaftMessageType> {
         RaftMessageType::of(self.message.get_msg_type())

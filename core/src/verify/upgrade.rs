@@ -1,9 +1,13 @@
 //! Checks that a block keeps the current rules version or carries an approved upgrade (format.md
 //! section 8).
+//!
+//! From version 4, only the state can judge the approvals (`Kernel::approves_upgrade`), so these
+//! checks accept any well-formed UPGRADE to the next version.
 
 use super::{verify_strict, Item};
 use crate::format::{
-    approval_bytes, read_upgrade, Approval, BlockView, EnvelopeView, Hash32, Heads, Key32, THIRD,
+    approval_bytes, read_upgrade, Approval, BlockView, EnvelopeView, Hash32, Heads, Key32, FOURTH,
+    THIRD,
 };
 
 /// The current rules version and the operators who can approve the next one.
@@ -44,6 +48,9 @@ impl InForce<'_> {
         let Ok((version, approvals)) = read_upgrade(head, conts) else {
             return false;
         };
+        if version >= FOURTH {
+            return version == self.version + 1;
+        }
         let message = approval_bytes(ledger_id, version);
         let is_good = |approval: &&Approval<'_>| {
             let item = Item {

@@ -365,6 +365,9 @@ fn every_result_code_is_reachable() {
     // Also covered by `tests/vectors/execution.json`.
     given.extend([Code::NodeNotFound, Code::NodeExists, Code::NodeState]);
     given.extend([Code::NodeUnproved, Code::AuthorityState]);
+    // Since version 4. Covered by `tests/vectors/execution_fourth.json`.
+    given.extend([Code::IssuerState, Code::NotReplaceable, Code::CeilingState]);
+    given.extend([Code::ConsentNotFound, Code::SignatureNotFound]);
     let results = Code::ALL.iter().filter(|code| !code.is_refusal());
     assert_eq!(given, results.copied().collect());
 }

@@ -74,8 +74,8 @@ def check_block(
     """Parses a block and validates its position in the log and all of its envelopes.
 
     The block must start at `next_sequence`. `rules_version` is the previous block's.
-    `max_lifetime_ns` and `operators` come from the genesis, and an upgrade needs `operator_quorum`
-    of their approvals.
+    `max_lifetime_ns` and `operators` come from the genesis, and an upgrade to version 2 or 3 needs
+    `operator_quorum` of their approvals.
 
     Raises:
         RefusedError: MALFORMED, ID_IN_FUTURE, or any code that `check_envelope` raises.
@@ -109,20 +109,25 @@ def check_block(
 def is_upgrade(
     block: Block, ledger_id: LedgerId, operators: Sequence[PublicKey], quorum: int
 ) -> bool:
-    """Returns whether a block starts with an operator-approved UPGRADE to the block's rules
-    version.
+    """Returns whether a block starts with an UPGRADE to the block's rules version.
 
-    At least `quorum` of the genesis operator keys in `operators` must have approved it.
+    Up to version 3, at least `quorum` of the genesis operator keys in `operators` must have
+    approved it. The approvals of later versions are not checked, because that needs the state.
     """
-    try:
-        first = decode(next(block.envelopes[0].heads()).data)
-    except RecordError:
+    version = block.header.rules_version
+    record = leading_upgrade(block.envelopes[0], version)
+    if record is None:
         return False
-    return (
-        isinstance(first, Upgrade)
-        and first.version == block.header.rules_version
-        and first.is_approved(ledger_id, operators, quorum)
-    )
+    return version >= rules.FOURTH or record.is_approved(ledger_id, operators, quorum)
+
+
+def leading_upgrade(envelope: Envelope, version: int) -> Upgrade | None:
+    """Returns an envelope's first record if that is a well-formed UPGRADE to `version`."""
+    try:
+        first = decode(next(envelope.heads()).data)
+    except RecordError:
+        return None
+    return first if isinstance(first, Upgrade) and first.version == version else None
 
 
 def check_binding(envelope: Envelope, *, ledger_id: LedgerId, max_lifetime_ns: int) -> None:

@@ -28,6 +28,7 @@ from tallystick_ledger.records.holds import (
     refuse_crossing,
     without_conts,
 )
+from tallystick_ledger.records.issuer import Ceiling, Issuer, Succession
 from tallystick_ledger.records.kinds import (
     AccountOperation,
     AuthorityOperation,
@@ -50,6 +51,7 @@ from tallystick_ledger.records.kinds import (
     RelationOperation,
     ReserveMode,
     Scope,
+    SuccessionOperation,
     SuspendOperation,
 )
 from tallystick_ledger.records.limit import Limit
@@ -78,6 +80,7 @@ from tallystick_ledger.records.tick import Tick
 from tallystick_ledger.records.time_zone import Zone
 from tallystick_ledger.records.unit import CreditLimit, Unit
 from tallystick_ledger.records.upgrade import Approval, Upgrade
+from tallystick_ledger.records.withdrawal import Withdraw
 
 RECORD_TYPES: Final[dict[int, type[Record]]] = {
     each.KIND: each
@@ -191,6 +194,7 @@ __all__ = [
     "Card",
     "CardPublish",
     "CardTerms",
+    "Ceiling",
     "Channel",
     "ChannelClose",
     "ClaimOperation",
@@ -208,6 +212,7 @@ __all__ = [
     "Grant",
     "Group",
     "Issue",
+    "Issuer",
     "Join",
     "Key",
     "KeyOperation",
@@ -253,6 +258,8 @@ __all__ = [
     "Settle",
     "SignedExchange",
     "SignedQuote",
+    "Succession",
+    "SuccessionOperation",
     "Suspend",
     "SuspendOperation",
     "Tick",
@@ -263,6 +270,7 @@ __all__ = [
     "Veto",
     "Voucher",
     "WindowClose",
+    "Withdraw",
     "Zone",
     "decode",
     "decode_head",

@@ -22,6 +22,7 @@ class Kind(IntEnum):
     ISSUE = 0x0202
     BURN = 0x0203
     CREDIT_LIMIT = 0x0204
+    SUCCESSION = 0x0205
     TRANSFER = 0x0301
     RESERVE = 0x0401
     EXTEND = 0x0402
@@ -61,6 +62,9 @@ class Kind(IntEnum):
     NODE = 0x0C04
     QUORUM = 0x0C05
     AUTHORITY = 0x0C06
+    CEILING = 0x0C07
+    ISSUER = 0x0C08
+    WITHDRAW = 0x0C09
     CONT = 0xFFFF
 
 
@@ -183,6 +187,14 @@ class SuspendOperation(IntEnum):
 
     SUSPEND = 1
     RESUME = 2
+
+
+class SuccessionOperation(IntEnum):
+    """The operation that a SUCCESSION record performs."""
+
+    ALLOW = 1  # the issuer lets the operators replace it
+    CONSENT = 2  # a principal agrees to become the issuer
+    RETRACT = 3  # that principal takes its consent back
 
 
 class NodeOperation(IntEnum):

@@ -27,7 +27,7 @@ class Approval(Packed):
     """An operator's approval of a rules upgrade, stored in one CONT record.
 
     Attributes:
-        key: The operator's key from the genesis.
+        key: The operator's OPERATE key.
         signature: The signature by `key` over `approval_bytes`.
     """
 

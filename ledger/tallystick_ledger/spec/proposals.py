@@ -1,4 +1,4 @@
-"""Operator proposals, rules upgrades, SUSPEND and REFERENCE_WINDOW.
+"""Operator proposals, rules upgrades, WITHDRAW, SUSPEND and REFERENCE_WINDOW.
 
 A proposal (`order` in the code) is a record about the ledger itself, such as a KEY that adds an
 AUDIT key. It is fully checked each time an operator signs it, and takes effect with the signature
@@ -11,10 +11,10 @@ from typing import Final
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
-from tallystick_ledger.encoding.validation import is_upgrade
-from tallystick_ledger.errors import RecordError
+from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_ledger.encoding.validation import is_upgrade, leading_upgrade
 from tallystick_ledger.ids import NO_KEY, PrincipalId, PublicKey, SequenceNumber, TimestampNs
-from tallystick_ledger.limits import MAX_ORDERS, MAX_U64
+from tallystick_ledger.limits import MAX_ORDERS, MAX_SIGNED_ORDERS, MAX_U64
 from tallystick_ledger.records import (
     PrincipalType,
     ReferenceWindow,
@@ -22,11 +22,11 @@ from tallystick_ledger.records import (
     Suspend,
     SuspendOperation,
     Upgrade,
-    decode,
+    Withdraw,
 )
 from tallystick_ledger.records.upgrade import Approval, approval_bytes
 from tallystick_ledger.results import Effect
-from tallystick_ledger.rules import THIRD, Rules
+from tallystick_ledger.rules import FOURTH, THIRD, Rules
 from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec.accounts import check_ordinary
 from tallystick_ledger.spec.refusal import ApprovalsPending, require, require_row
@@ -69,9 +69,39 @@ def record_approval(state: State, place: RecordContext) -> None:
     still = (each for each in row.signers if each in present)
     signers = tuple(dict.fromkeys((*still, place.principal)))
     if len(signers) < quorum:
+        if state.rules.signatures_are_revocable and place.principal not in row.signers:
+            signed = sum(place.principal in each.signers for each in state.orders)
+            require(signed < MAX_SIGNED_ORDERS, Code.CAP_EXCEEDED)
         state.orders.put(row.proposed_at, replace(row, signers=signers))
         raise ApprovalsPending(quorum - len(signers))
     if row.signers:
+        state.orders.remove(row.proposed_at)
+
+
+def withdraw(state: State, place: RecordContext, record: Withdraw) -> list[Effect]:
+    """Executes WITHDRAW, which removes the signer's operator from a pending proposal.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; SIGNATURE_NOT_FOUND.
+    """
+    check_key_and_scope(state, place, record)
+    row = require_row(state.orders.get(record.proposed_at), Code.SIGNATURE_NOT_FOUND)
+    require(place.principal in row.signers, Code.SIGNATURE_NOT_FOUND)
+
+    _remove_signer(state, row, place.principal)
+    return []
+
+
+def void_signatures(state: State, operator: PrincipalId) -> None:
+    """Removes an operator from the signers of all pending proposals."""
+    for row in [each for each in state.orders if operator in each.signers]:
+        _remove_signer(state, row, operator)
+
+
+def _remove_signer(state: State, row: OrderRow, operator: PrincipalId) -> None:
+    if signers := tuple(each for each in row.signers if each != operator):
+        state.orders.put(row.proposed_at, replace(row, signers=signers))
+    else:
         state.orders.remove(row.proposed_at)
 
 
@@ -95,21 +125,25 @@ def operators(state: State, without: PublicKey = NO_KEY) -> set[PrincipalId]:
 
 def is_approved_upgrade_block(state: State, block: Block) -> bool:
     """Returns whether a block starts the next rules version with enough approvals."""
+    version = block.header.rules_version
+    if version >= FOURTH:
+        is_next = version == state.rules.version + 1
+        return is_next and is_approved_in_office(state, block.envelopes[0], version)
     operators, quorum = state.genesis.operators, state.genesis.operator_quorum
-    is_next = block.header.rules_version == state.log_version + 1
+    is_next = version == state.log_version + 1
     return is_next and is_upgrade(block, state.ledger_id, operators, quorum)
 
 
 def upgrade_rules(state: State, block: Block) -> None:
     """Switches the state to the block's rules version if the operators have approved it.
 
-    From version 3 on, this needs a quorum of the current operators. Until then the older rules
-    apply.
+    Only version 3 can be in the headers before a quorum of the current operators has approved it.
+    Until then, version 2 applies.
     """
     header = block.header
     if header.rules_version != state.log_version:
         state.change_over = RulesRow(header.rules_version, header.first_sequence)
-    if header.rules_version < THIRD:
+    if header.rules_version != THIRD:
         state.rules = Rules.of(header.rules_version)
         return
     since = _find_approved_upgrade(state, block)
@@ -124,18 +158,21 @@ def _find_approved_upgrade(state: State, block: Block) -> SequenceNumber | None:
     """
     sequence_number = block.header.first_sequence
     for envelope in block.envelopes:
-        try:
-            record = decode(next(envelope.heads()).data)
-        except RecordError:
-            record = None
-        if isinstance(record, Upgrade) and record.version == block.header.rules_version:
-            agreeing = {_approving_operator(state, record, each) for each in record.approvals} - {
-                None
-            }
-            if len(agreeing) >= operator_quorum(state):
-                return sequence_number
+        if is_approved_in_office(state, envelope, block.header.rules_version):
+            return sequence_number
         sequence_number = SequenceNumber(sequence_number + envelope.header.record_count)
     return None
+
+
+def is_approved_in_office(state: State, envelope: Envelope, version: int) -> bool:
+    """Returns whether an envelope starts with an UPGRADE to `version` that a quorum of the current
+    operators approves.
+    """
+    record = leading_upgrade(envelope, version)
+    if record is None:
+        return False
+    agreeing = {_approving_operator(state, record, each) for each in record.approvals}
+    return len(agreeing - {None}) >= operator_quorum(state)
 
 
 def _approving_operator(state: State, record: Upgrade, approval: Approval) -> PrincipalId | None:
@@ -207,7 +244,7 @@ def upgrade(state: State, place: RecordContext, record: Upgrade) -> list[Effect]
             upgraded, or too few current operators approve.
     """
     check_key_and_scope(state, place, record)
-    row = state.third_version or state.change_over
+    row = state.third_version if state.log_version == THIRD else state.change_over
     is_in_force = state.rules.version == state.log_version
     is_here = row is not None and row.since == place.sequence_number
     require(is_in_force and is_here, Code.RULES_STATE)

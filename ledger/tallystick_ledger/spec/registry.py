@@ -131,7 +131,8 @@ def key_add(state: State, place: RecordContext, record: Key) -> None:
 
 def key_revoke(state: State, place: RecordContext, record: Key) -> None:
     """Revokes a key, effective from the next record. Since rules version 2, also revokes the keys
-    that replaced it by rotation.
+    that replaced it by rotation. Since version 4, revoking an OPERATE key voids its operator's
+    signatures on pending proposals.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_NOT_FOUND,
@@ -164,6 +165,8 @@ def key_revoke(state: State, place: RecordContext, record: Key) -> None:
 
     for row in doomed:
         _revoke_key(state, place, row)
+    if revoked.scope is Scope.OPERATE and state.rules.signatures_are_revocable:
+        proposals.void_signatures(state, revoked.principal)
 
 
 def key_rotate(state: State, place: RecordContext, record: Key) -> None:

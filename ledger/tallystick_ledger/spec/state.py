@@ -48,6 +48,8 @@ The tables maintain these secondary indexes:
 | authorities | | |
 | mandated_holds | | |
 | destinations | | |
+| unit_controls | | |
+| consents | successor | |
 
 Schedules also order rows by the time at which they expire, close or can be pruned. See
 `State._make_schedules`.
@@ -92,6 +94,7 @@ from tallystick_ledger.state_rows import (
     ChangeOverRow,
     ChannelRow,
     ClaimRow,
+    ConsentRow,
     CorrectionRow,
     DeferredUnitRow,
     DestinationRow,
@@ -127,6 +130,7 @@ from tallystick_ledger.state_rows import (
     RulesRow,
     SharesRow,
     TermsRow,
+    UnitControlRow,
     UnitRow,
     WindowRow,
     ZoneRow,
@@ -275,6 +279,10 @@ class State:
         self.authorities: Table[bytes, AuthorityRow] = Table(self.journal)
         self.mandated_holds: Table[HoldId, MandatedHoldRow] = Table(self.journal)
         self.destinations: Table[HoldId, DestinationRow] = Table(self.journal)
+        self.unit_controls: Table[UnitId, UnitControlRow] = Table(self.journal)
+        self.consents: Table[tuple[PrincipalId, UnitId], ConsentRow] = Table(
+            self.journal, member_of=lambda row: row.successor
+        )
 
     def _make_limit_tables(self) -> None:
         self.limits: Table[LimitKey, LimitRow] = Table(self.journal, member_of=self._limit_owner)
@@ -325,6 +333,9 @@ class State:
         window_ns, cap = self.genesis.reference_window_ns, self.genesis.caps.references
         row = self.reference_window.get(None)
         return row or ReferenceWindowRow(window_ns, window_ns, TimestampNs(0), cap)
+
+    def control_of(self, unit: UnitId) -> UnitControlRow:
+        return self.unit_controls.get(unit) or UnitControlRow(unit)
 
     def put_account(self, row: AccountRow) -> None:
         self.accounts.put(row.account, row)

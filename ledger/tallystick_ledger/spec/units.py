@@ -5,7 +5,7 @@ Source: semantics.md section 3.
 
 from dataclasses import replace
 
-from tallystick_ledger.codes import Code
+from tallystick_ledger.codes import CEILING_DETAIL, Code
 from tallystick_ledger.ids import Amount, UnitId, issuance_account
 from tallystick_ledger.records import Burn, CreditLimit, Group, Issue, Unit
 from tallystick_ledger.results import Effect
@@ -19,7 +19,7 @@ from tallystick_ledger.spec.accounts import (
     credit_used,
     own_account,
 )
-from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.refusal import Refused, require, require_row
 from tallystick_ledger.spec.signer_checks import (
     RecordContext,
     check_key_and_scope,
@@ -91,6 +91,7 @@ def issue(state: State, place: RecordContext, record: Issue) -> list[Effect]:
     require(credit.unit == record.unit, Code.UNIT_MISMATCH)
     check_ordinary(credit)
     check_reference_cap(state, place, unique=record.unique)
+    check_ceiling(state, record.unit, amount)
     issuance = state.accounts[issuance_account(record.unit)]
     require(amounts.fits(issuance.debits_posted + amount), Code.AMOUNT_OVERFLOW)
     check_credit_room(credit, amount)
@@ -139,7 +140,7 @@ def credit_limit(state: State, place: RecordContext, record: CreditLimit) -> lis
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND, also if the signer is not
             its issuer; ACCOUNT_NOT_FOUND; UNIT_DEFERRED; ACCOUNT_CLOSED, UNIT_MISMATCH,
-            ISSUANCE_ACCOUNT, GRANT_ACCOUNT; CREDIT_IN_USE; AMOUNT_OVERFLOW.
+            ISSUANCE_ACCOUNT, GRANT_ACCOUNT; CAP_EXCEEDED; CREDIT_IN_USE; AMOUNT_OVERFLOW.
     """
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
@@ -152,6 +153,7 @@ def credit_limit(state: State, place: RecordContext, record: CreditLimit) -> lis
     if record.unit in state.deferred_units:
         _admit(state, account, Amount(record.limit))
         return []
+    check_ceiling(state, record.unit, record.limit - account.credit_limit)
     changed = replace(account, credit_limit=Amount(record.limit))
     require(changed.available >= 0, Code.CREDIT_IN_USE)
     check_credit_room(changed, Amount(0))
@@ -170,6 +172,29 @@ def _admit(state: State, account: AccountRow, highest: Amount) -> None:
         state.members.put(account.account, replace(member, maximum_debit=highest))
         limit = max(highest, credit_used(account))
         state.put_account(replace(account, credit_limit=limit))
+
+
+def credit_granted(state: State, unit_id: UnitId) -> int:
+    """Returns the sum of the credit limits of a unit's accounts that are not closed."""
+    return sum(
+        row.credit_limit
+        for row in state.accounts
+        if row.credit_limit and row.unit == unit_id and not row.flags & AccountFlags.CLOSED
+    )
+
+
+def check_ceiling(state: State, unit_id: UnitId, increase: int) -> None:
+    """Rejects an increase of a unit's supply that would leave it above the unit's ceiling.
+
+    Raises:
+        Refused: CAP_EXCEEDED, with `CEILING_DETAIL`.
+    """
+    control = state.control_of(unit_id)
+    if control.has_ceiling and increase > 0:
+        issuance = state.accounts[issuance_account(unit_id)]
+        supply = issuance.debits_posted - issuance.credits_posted + credit_granted(state, unit_id)
+        if supply + increase > control.ceiling:
+            raise Refused(Code.CAP_EXCEEDED, CEILING_DETAIL)
 
 
 def check_issuer(state: State, place: RecordContext, unit_id: UnitId) -> None:

@@ -19,6 +19,7 @@ from tallystick_ledger.state_rows.claim import ClaimRow, ClaimStatus
 from tallystick_ledger.state_rows.correction import CorrectionRow, DisputeRow, DisputeStatus
 from tallystick_ledger.state_rows.exchange import ExchangeRow
 from tallystick_ledger.state_rows.idempotency import LiveIdRow, ReferenceRow, ReferenceWindowRow
+from tallystick_ledger.state_rows.issuer import ConsentRow, UnitControlRow
 from tallystick_ledger.state_rows.key_recovery import RecoveryRow
 from tallystick_ledger.state_rows.limit import LimitKey, LimitRow, LineRow, MarkRow, ZoneRow
 from tallystick_ledger.state_rows.mandate import MandatedHoldRow, MandateRow
@@ -111,6 +112,8 @@ ROW_TYPES: Final[dict[Table, type[Row]]] = {
         AuthorityRow,
         MandatedHoldRow,
         DestinationRow,
+        UnitControlRow,
+        ConsentRow,
     )
 }
 
@@ -172,6 +175,7 @@ __all__ = [
     "ChannelStatus",
     "ClaimRow",
     "ClaimStatus",
+    "ConsentRow",
     "CorrectionRow",
     "DeferredUnitRow",
     "DestinationRow",
@@ -215,6 +219,7 @@ __all__ = [
     "SharesRow",
     "Table",
     "TermsRow",
+    "UnitControlRow",
     "UnitRow",
     "WindowRow",
     "WindowStatus",

@@ -59,6 +59,8 @@ class Table(IntEnum):
     AUTHORITY = 42
     MANDATED_HOLD = 43
     DESTINATION = 44
+    UNIT_CONTROL = 45
+    CONSENT = 46
 
 
 class Row(Packed):

@@ -69,4 +69,5 @@ READERS: Final[dict[Table, Readers]] = {
     Table.EXCHANGE: Readers(("maker",)),
     Table.ADMISSION: Readers(("account.owner", "account.unit.issuer")),
     Table.DESTINATION: Readers(_SIDES_OF_HOLD),
+    Table.UNIT_CONTROL: Readers(everybody="unit"),
 }

@@ -75,12 +75,12 @@ class ChangesService(HistoryService):
         unreadable = accounts
 
         async def read(affected: Sequence[bytes], within: tuple[int, int]) -> Page:
-            """Also updates `unreadable`, because one of the records may open an account."""
+            """Also updates `unreadable`, because an account may be opened or change its owner."""
             nonlocal unreadable
             page = await self._read_merged(request, caller, query, affected, within)
-            if unreadable:
-                readable = set(affected).difference(split_ids(page.unreadable))
-                unreadable = tuple(each for each in unreadable if each not in readable)
+            if unreadable or page.unreadable:
+                hidden = set(unreadable).difference(affected).union(split_ids(page.unreadable))
+                unreadable = tuple(each for each in accounts if each in hidden)
             return page
 
         followed = self._follow(caller, context, accounts, request.from_sequence, read)

@@ -25,6 +25,7 @@ from tallystick_node.limits import (
     MAX_PAGE_ACTS,
     MAX_PAGE_BYTES,
     MAX_PAGE_READS,
+    MAX_PAGE_RECORDS,
     MAX_READ_ROWS,
 )
 from tallystick_node.reading.audit_log import AuditLog
@@ -144,7 +145,11 @@ class OperatorService(ReadService):
     async def get_orders(
         self, request: pb.GetOrdersRequest, caller: Caller, context: RawContext
     ) -> pb.GetOrdersResponse:
-        """Returns the pending proposals and the operator quorum, and on request the powers."""
+        """Returns the pending proposals and the quorum, and on request powers and supplies."""
+        units = request.supply_of
+        if len(units) > MAX_PAGE_RECORDS or any(len(each) != ID_BYTES for each in units):
+            problem = f"invalid units: expected at most {MAX_PAGE_RECORDS} ids of 16 bytes"
+            await abort(context, _INVALID, problem)
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         access.require_operator_or_auditor(reader)
@@ -153,6 +158,11 @@ class OperatorService(ReadService):
             read = partial(read_powers, self.kernel, self.authenticator.ledger_id)
             powers, _ = await self.reads.read_consistently(reader.principal, MAX_READ_ROWS, read)
             response.powers.CopyFrom(powers)
+        if units:
+            supplies = await self.lookups.run(
+                reader.principal, lambda: [self.kernel.supply(each) or b"" for each in units]
+            )
+            response.supplies.extend(supplies)
         return response
 
     def _read_proposals(self) -> pb.GetOrdersResponse:

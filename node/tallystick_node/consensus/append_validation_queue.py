@@ -23,6 +23,10 @@ committed, since that claim is unverified too. A block with the earliest timesta
 predecessor allows is never too far ahead: log time is already ahead, and the block does not advance
 it.
 
+An upgrade that needs the state (upgrade_check.py) is checked only once all earlier entries are
+applied. Until then, the append is cut off before it. What remains still delivers the commit index,
+and the leader sends the rest again.
+
 The fast path skips the queue for an append with one block, from the current leader, at the end of
 the log, with nothing queued before it. The block is checked inline, so the log cannot change
 between check and step. Anything else, including a failed check, takes the general path from the
@@ -43,6 +47,7 @@ from tallystick_node.consensus.block_continuity import (
     ChainTracker,
     parse_block,
 )
+from tallystick_node.consensus.upgrade_check import needs_state
 
 Entry = tuple[int, int, int, bytes]
 """A log entry as (index, term, entry type, payload), as in `FrameInfo.entries`."""
@@ -86,6 +91,12 @@ class QueuedAppend:
     base: ChainTip | None = None
     ticket: int = _NO_TICKET
     ready: bool = False
+
+    def truncate(self, index: int) -> None:
+        """Drops the entries from log index `index` on."""
+        count = index - self.frame.index - 1
+        self.frame.truncate(count)
+        del self.entries[count:], self.places[count:]
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +171,8 @@ class AppendQueue:
         index, _, _, block = frame.entries[0]
         place = parse_block(block)
         if place is None or place.timestamp_ns > latest_ns:
+            return None
+        if place.rules_version != chain.tip.rules_version:
             return None
         follows = self._in_log(chain.last, frame.log_term)
         return frame if follows and passes(BlockJob(index, block, chain.tip)) else None
@@ -266,6 +279,10 @@ class AppendQueue:
         ):
             if place and place.timestamp_ns > max(append.latest_ns, tip.min_next_timestamp_ns):
                 return FutureBlock(term, index, place.timestamp_ns - append.arrived_ns)
+            is_upgrade = place and needs_state(tip.rules_version, place.rules_version)
+            if is_upgrade and self._chain.floor < index - 1:
+                append.truncate(index)
+                break
             if payload:
                 jobs.append(BlockJob(index, payload, tip))
             tip = place.tip if place else tip

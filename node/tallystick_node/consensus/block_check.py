@@ -4,16 +4,18 @@ All stateless checks (format, ledger id, grid, Merkle roots, signatures, proofs 
 timestamps and continuity with the previous block) run before the Raft core sees a block. A follower
 therefore never acknowledges a block that it has not verified itself. The checks release the GIL.
 Small blocks are checked on the event loop, because a thread handoff costs more than a few
-signatures.
+signatures. Only an upgrade to rules version 4 or later is also checked against the state.
 """
 
 import time
 from collections.abc import Callable
 from typing import Final
 
-from tallystick_core import check_block
+from tallystick_core import block_header, check_block
 
+from tallystick_ledger.codes import Code
 from tallystick_node.consensus.actions import BadBlock, BlockJob, CheckBlocks
+from tallystick_node.consensus.upgrade_check import needs_state
 from tallystick_node.environment import Environment
 from tallystick_node.limits import SMALL_VERIFY_BYTES
 from tallystick_node.metrics import NodeMetrics
@@ -42,6 +44,7 @@ class BlockChecker:
         metrics: NodeMetrics,
         on_checked: OnChecked,
         machine: Environment,
+        is_unapproved_upgrade: Callable[[bytes], bool],
     ) -> None:
         """Creates the checker and its worker, which uses up to `threads` per signature batch.
 
@@ -50,6 +53,7 @@ class BlockChecker:
         self._ledger_id = identity.ledger_id
         self._genesis = identity.genesis
         self._threads = threads
+        self._is_unapproved_upgrade = is_unapproved_upgrade
         self._metrics = metrics
         self._on_checked = on_checked
         self._random = machine.random
@@ -89,5 +93,10 @@ class BlockChecker:
             self.signatures_verified += found.signatures
             if found.code:
                 return BadBlock(job, found.code, found.detail)
+            version = block_header(job.block).rules_version
+            is_upgrade = needs_state(job.before.rules_version, version)
+            if is_upgrade and self._is_unapproved_upgrade(job.block):
+                detail = f"the operators in office have not approved rules version {version}"
+                return BadBlock(job, Code.MALFORMED, detail)
         self._metrics.write_path.block_check.observe(time.perf_counter() - started_s)
         return None

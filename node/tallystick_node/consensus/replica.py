@@ -119,6 +119,7 @@ class Replica:
         machine: Environment = THIS_MACHINE,
         connections: type[Connections] = Connections,
         operators: Operators = NO_OPERATORS,
+        is_unapproved_upgrade: Callable[[bytes], bool] = lambda _: True,
         end_process: EndProcess = fatal,
     ) -> None:
         """Restores the Raft state from disk. Requires a running event loop.
@@ -156,6 +157,7 @@ class Replica:
             threads=config.work.threads(processor_count()),
             metrics=metrics,
             on_checked=self._on_checked,
+            is_unapproved_upgrade=is_unapproved_upgrade,
             machine=machine,
         )
         self._reader = machine.worker("log reader")
@@ -182,7 +184,10 @@ class Replica:
             self.fitness.health_probe,
             sign_checkpoint,
         )
-        gauges = metrics.replica
+        self._export_indexes()
+
+    def _export_indexes(self) -> None:
+        gauges = self._metrics.replica
         gauges.last_index.set_function(lambda: self._consensus.last_index)
         gauges.commit_index.set_function(lambda: self._consensus.commit_index)
         gauges.applied_index.set_function(lambda: self._consensus.applied_index)

@@ -20,6 +20,7 @@ from tallystick_node.admin.audit import AuditError, FileBlocks
 from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.backups.files import blocks_from
 from tallystick_node.backups.log_files import UnlistedFile
+from tallystick_node.consensus.upgrade_check import is_unapproved_upgrade
 from tallystick_node.epochs.boundaries import EpochRows, Summary
 from tallystick_node.epochs.chain import Epochs, read_summary
 from tallystick_node.epochs.evidence import FileKind, files_of_kind
@@ -185,7 +186,7 @@ class SurvivingLog:
             operator_quorum=genesis.operator_quorum,
             seed=secrets.token_bytes(_SEED_BYTES),
         )
-        if check.code:
+        if check.code or is_unapproved_upgrade(replay.kernel, block):
             return False
         try:
             load_citations(replay, block)

@@ -63,6 +63,7 @@ from tallystick_node.limits import (
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
 from tallystick_node.writing.old_corrections import OldCorrections, submit_others
+from tallystick_node.writing.pending_upgrade import PendingUpgrade
 from tallystick_node.writing.quota_enforcement import Budget, find_payer
 from tallystick_node.writing.responder import Responder
 from tallystick_node.writing.responses import (
@@ -149,6 +150,7 @@ class Pipeline:
         self._uncommitted: dict[int, _Uncommitted] = {}  # by log index
         self._uncommitted_bytes = 0
         self._group_commit = GroupCommit(self._loop.call_later, self._on_wait_ended)
+        self._upgrade = PendingUpgrade(self.verifier.kernel)
         self._leading = False
         self._window_full_s = -math.inf  # when the window last held messages back
         self._wake = asyncio.Event()
@@ -166,7 +168,8 @@ class Pipeline:
     @property
     def idle(self) -> bool:
         """Whether no message is queued or proposed."""
-        return not (self._waiting.size_bytes or self._ready.size_bytes or self._proposed)
+        is_queued = self._waiting.size_bytes or self._ready.size_bytes or self._upgrade.group
+        return not (is_queued or self._proposed)
 
     @property
     def latest_valid_until_ns(self) -> int:
@@ -354,6 +357,7 @@ class Pipeline:
             self._responder.fail_unavailable(submission)
             return False
         submission.body = admission.body(position)
+        self._upgrade.judge(submission)  # so that only a quorum can make other messages wait
         extra_bytes = CORRECTION_BYTES * admission.ok_extra_work(position)
         submission.weight_bytes = min(len(submission.body) + extra_bytes, MAX_BLOCK_BODY_BYTES)
         if (refusal := self._rejection_code(submission)) is not None:
@@ -404,6 +408,8 @@ class Pipeline:
 
     def _propose_blocks(self) -> None:
         """Proposes blocks from the verified messages, up to the limit on uncommitted entries."""
+        if self._upgrade.group and not self._propose(self._upgrade.take()):
+            return
         while self._ready and self._leading and self.proposer.may_propose:
             if not self._is_next_block_due() or not self._propose(self._next_group()):
                 return
@@ -478,6 +484,12 @@ class Pipeline:
             return True
         started_s = self._loop.time()
         tip = self.proposer.tip
+        if self._upgrade.holds_back(group, tip, is_busy=bool(self._proposed)):
+            return False
+        is_upgrade = self._is_next_version(group[0].upgrades_to)
+        if is_upgrade and (refusal := self._rejection_code(group[0])):
+            self._responder.refuse(group[0], refusal)  # an older node has joined meanwhile
+            return True
         envelopes = records = weight_bytes = 0
         timestamp_ns = max(self.clock_ns(), tip.min_next_timestamp_ns)
         for submission in group:
@@ -486,7 +498,7 @@ class Pipeline:
             weight_bytes += submission.weight_bytes
             # If the clock has stepped back, followers would find an admitted id in the future.
             timestamp_ns = max(timestamp_ns, submission.admitted_ns)
-        version = tip.rules_version + self._is_next_version(group[0].upgrades_to)
+        version = tip.rules_version + is_upgrade
         block = build_block(
             [submission.body for submission in group],
             timestamp_ns=timestamp_ns,
@@ -540,6 +552,8 @@ class Pipeline:
 
         `term` is the applied entry's term. `applied` is None for an entry without a block.
         """
+        if self._upgrade.group:
+            self._loop.call_soon(self._propose_blocks)
         proposed = self._proposed.pop(index, None)
         if proposed is None:
             return
@@ -558,7 +572,7 @@ class Pipeline:
         if leading:
             self._propose_blocks()
             return
-        for submission in self._waiting.drain() + self._ready.drain():
+        for submission in self._waiting.drain() + self._ready.drain() + self._upgrade.take():
             self._responder.fail_unavailable(submission)
         for proposed in self._proposed.values():
             for submission in proposed.submissions:

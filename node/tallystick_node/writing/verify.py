@@ -60,7 +60,7 @@ class Verifier:
         `entropy` must be unpredictable. An attacker who could predict the batch coefficients could
         make invalid signatures cancel out.
         """
-        self._kernel = kernel
+        self.kernel = kernel
         self._threads = threads
         self._usual_threads = fast_path_threads
         self._entropy = entropy
@@ -127,7 +127,7 @@ class Verifier:
 
     def _admit(self, messages: list[bytes], now_ns: int) -> Admission:
         try:
-            return self._kernel.admit(messages, now_ns)
+            return self.kernel.admit(messages, now_ns)
         except BaseException as error:
             raise AdmissionError(repr(error)) from error
 

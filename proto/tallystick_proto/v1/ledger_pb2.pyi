@@ -741,12 +741,14 @@ class ListOperatorActsResponse(_message.Message):
     def __init__(self, acts: _Optional[_Iterable[_Union[OperatorAct, _Mapping]]] = ..., behind: _Optional[int] = ..., next_sequence: _Optional[int] = ...) -> None: ...
 
 class GetOrdersRequest(_message.Message):
-    __slots__ = ("options", "with_powers")
+    __slots__ = ("options", "with_powers", "supply_of")
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     WITH_POWERS_FIELD_NUMBER: _ClassVar[int]
+    SUPPLY_OF_FIELD_NUMBER: _ClassVar[int]
     options: ReadOptions
     with_powers: bool
-    def __init__(self, options: _Optional[_Union[ReadOptions, _Mapping]] = ..., with_powers: _Optional[bool] = ...) -> None: ...
+    supply_of: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, options: _Optional[_Union[ReadOptions, _Mapping]] = ..., with_powers: _Optional[bool] = ..., supply_of: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Order(_message.Message):
     __slots__ = ("row", "record")
@@ -757,16 +759,18 @@ class Order(_message.Message):
     def __init__(self, row: _Optional[bytes] = ..., record: _Optional[bytes] = ...) -> None: ...
 
 class GetOrdersResponse(_message.Message):
-    __slots__ = ("orders", "next_sequence", "operator_quorum", "powers")
+    __slots__ = ("orders", "next_sequence", "operator_quorum", "powers", "supplies")
     ORDERS_FIELD_NUMBER: _ClassVar[int]
     NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     OPERATOR_QUORUM_FIELD_NUMBER: _ClassVar[int]
     POWERS_FIELD_NUMBER: _ClassVar[int]
+    SUPPLIES_FIELD_NUMBER: _ClassVar[int]
     orders: _containers.RepeatedCompositeFieldContainer[Order]
     next_sequence: int
     operator_quorum: int
     powers: Powers
-    def __init__(self, orders: _Optional[_Iterable[_Union[Order, _Mapping]]] = ..., next_sequence: _Optional[int] = ..., operator_quorum: _Optional[int] = ..., powers: _Optional[_Union[Powers, _Mapping]] = ...) -> None: ...
+    supplies: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, orders: _Optional[_Iterable[_Union[Order, _Mapping]]] = ..., next_sequence: _Optional[int] = ..., operator_quorum: _Optional[int] = ..., powers: _Optional[_Union[Powers, _Mapping]] = ..., supplies: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Powers(_message.Message):
     __slots__ = ("keys", "operators", "nodes", "units")

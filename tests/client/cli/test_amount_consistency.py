@@ -236,6 +236,11 @@ CASES = {
         moves=True,
         most=signed(ExchangeQuote, "cap"),
     ),
+    "unit ceiling": Case(
+        "unit ceiling AMOUNT",
+        lambda each: next(iter(each.state.unit_controls)).ceiling,
+        has_unit=True,
+    ),
 }
 
 

@@ -86,15 +86,18 @@ def test_ledger_upgrades_to_the_newest_rules(run: Run, cluster: FakeCluster) -> 
     cluster.nodes[1].newest_rules = 2  # as reported by a node that only knows a draft
     early = run("rules", "upgrade", FILE, "-k", "second")
     assert (early.exit_code, "not support rules version 3" in early.err) == (1, True)
-    cluster.nodes[1].newest_rules = 3
+    cluster.nodes[1].newest_rules = 4
     done = run("rules", "upgrade", FILE, "-k", "second")
-    assert done.out == "The ledger uses rules version 3, on all 3 nodes.\n"
+    assert done.out.startswith("The ledger uses rules version 3, on all 3 nodes.")
+    run("rules", "upgrade", "next.txt")
+    done = run("rules", "upgrade", "next.txt", "-k", "third")
+    assert done.out == "The ledger uses rules version 4, on all 3 nodes.\n"
     assert "newest that this release supports" in run("rules", "upgrade", FILE).out
     with (
         Client.from_profile() as client,
-        pytest.raises(InvalidArgument, match="support rules version 4"),
+        pytest.raises(InvalidArgument, match="support rules version 5"),
     ):
-        client.rules.approve(4)
+        client.rules.approve(5)
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
@@ -429,3 +432,71 @@ def test_a_proposal_with_a_lower_cap_is_completed_only_by_name(
     assert "Not in force yet" in run("rules", "references", "2", "-k", "second").out
     run("proposal", "sign", lower.name, "-k", "second")
     assert cluster.ledger.state.reference_retention().cap == 2_000_000
+
+
+def by_two(run: Run, line: str) -> str:
+    assert "Not in force yet" in run(*line.split()).out
+    return run(*line.split(), "-k", "second").out
+
+
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+@pytest.mark.thorough
+def test_operators_in_office_upgrade_without_a_lost_node(
+    run: Run, cluster: FakeCluster, tmp_path: Path
+) -> None:
+    command = "rules", "upgrade", FILE, "--lost", "3", "-k"
+    run("principal", "new", "dora", "--type", "operator")
+    run("key", "revoke", "third")
+    first = run(*command, "third")
+    for words in ("need release 0.8.0", "make dora an operator", "proposal withdraw"):
+        assert words in first.err
+    for order in run("proposal", "list", "--json").json["orders"]:
+        run("proposal", "sign", str(order["number"]), "-k", "second")
+    by_two(run, "rules quorum 3")
+    profile = tmp_path / "tallystick.toml"
+    profile.write_text(profile.read_text().replace(cluster.endpoints[2], "127.0.0.1:9"))
+    assert "1 of 3 operators" in run(*command, "dora").out
+    assert "2 of 3 operators" in run(*command, "second").out
+    assert "uses rules version 4" in run(*command, "operator").out
+
+
+@pytest.mark.parametrize("cluster", [4], indirect=True)
+def test_an_operator_withdraws_its_signature(run: Run, cluster: FakeCluster) -> None:
+    run("rules", "quorum", "1")
+    (order,) = run("proposal", "list", "--json").json["orders"]
+    command = "proposal", "withdraw", f"{order['number']}-{order['fingerprint']}"
+    assert "has not signed it" in run(*command, "-k", "second").err
+    assert "no longer counts" in run(*command).out
+    assert not cluster.ledger.state.orders
+    assert {run("proposal", "withdraw", each).exit_code for each in ("x", "9" * 20)} == {2}
+
+
+@pytest.mark.parametrize("cluster", [4], indirect=True)
+def test_operators_bound_and_replace_an_issuer(run: Run, cluster: FakeCluster) -> None:
+    def said(line: str) -> str:
+        done = run(*line.split())
+        return done.out + done.err
+
+    for line in (
+        "principal new bank heir",
+        "unit new USD --issuer bank",
+        "account open heir --unit USD",
+    ):
+        said(line)
+    assert "The ceiling of USD is 10.00 USD" in by_two(run, "unit ceiling 10 USD")
+    said("credit heir.usd 4 USD")
+    assert "4.00 USD" in said("unit ceiling 10 USD -k third")
+    assert "would exceed its ceiling" in said("issue heir.usd 7 USD")
+    assert "unit allow-replacement" in said("unit replace-issuer USD heir")
+    assert "even a quorum of 1" in said("unit allow-replacement USD")
+    said("unit consent USD -k heir")
+    said("unit consent USD --retract -k heir")
+    assert "unit consent" in said("unit replace-issuer USD heir")
+    advised = said("unit consent USD -k heir").split("`")[1].removeprefix("tallystick ")
+    said(advised)
+    assert "make heir the issuer of USD instead of bank" in said("proposal list")
+    for signer in ("second", "third"):
+        assert "is the issuer of USD" in said(f"{advised} -k {signer}")
+    assert not cluster.ledger.state.orders
+    assert "not its issuer" in said("issue heir.usd 6 USD -k bank")
+    assert "sequence number" in said("issue heir.usd 6 USD")

@@ -3,9 +3,10 @@
 from collections.abc import Sequence
 from typing import Final
 
-from tests.differential.builders.raw import head, u16, u64, with_conts
+from tests.differential.builders.raw import head, u16, u64, u128, with_conts
 
 from tallystick_ledger.ids import LedgerId, node_principal
+from tallystick_ledger.records import Approval
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 UPGRADE: Final = 0x0C01
@@ -14,8 +15,13 @@ REFERENCE_WINDOW: Final = 0x0C03
 NODE_KIND: Final = 0x0C04
 QUORUM: Final = 0x0C05
 AUTHORITY: Final = 0x0C06
+CEILING: Final = 0x0C07
+ISSUER: Final = 0x0C08
+WITHDRAW: Final = 0x0C09
+SUCCESSION: Final = 0x0205
 MEMBERS: Final = 0x0A02
 SUSPEND, RESUME = 1, 2
+ALLOW, CONSENT, RETRACT = 1, 2, 3
 INVITE, CHANGE, PROMOTE, REMOVE = 1, 2, 3, 4
 LEARNER, VOTER, GONE = 2, 3, 4
 
@@ -23,6 +29,10 @@ LEARNER, VOTER, GONE = 2, 3, 4
 def upgrade(version: int, approvals: Sequence[bytes]) -> bytes:
     """An UPGRADE with a CONT for each approval."""
     return with_conts(head(UPGRADE, 0, {6: u16(version)}), approvals)
+
+
+def approved_upgrade(ledger_id: LedgerId, version: int, *keys: SigningKey) -> bytes:
+    return upgrade(version, sorted(Approval.sign(x, ledger_id, version).encode() for x in keys))
 
 
 def suspend(operation: int, account: bytes, reference: bytes = b"12 C 345/26") -> bytes:
@@ -83,3 +93,19 @@ def quorum(count: int) -> bytes:
 def authority(operation: int, certificate_hash: bytes) -> bytes:
     """Builds an AUTHORITY, which adds or retires a TLS authority that clients trust."""
     return head(AUTHORITY, 0, {6: u16(operation), 8: certificate_hash})
+
+
+def ceiling(unit: bytes, amount: int, revision: int = 1) -> bytes:
+    return head(CEILING, 0, {8: unit, 24: u128(amount), 40: u64(revision)})
+
+
+def succession(operation: int, unit: bytes) -> bytes:
+    return head(SUCCESSION, 0, {6: u16(operation), 8: unit})
+
+
+def issuer(unit: bytes, present: bytes, successor: bytes) -> bytes:
+    return head(ISSUER, 0, {8: unit, 24: present, 40: successor})
+
+
+def withdraw(proposed_at: int) -> bytes:
+    return head(WITHDRAW, 0, {8: u64(proposed_at)})

@@ -19,6 +19,7 @@ from tests.differential.builders.raw_proposals import (
     reference_window,
     suspend,
 )
+from tests.differential.generators import issuers
 from tests.differential.generators.draft import Draft
 from tests.differential.population import World
 
@@ -37,7 +38,9 @@ def order(draft: Draft) -> bytes:
         return world.pick(world.orders)
     since_3 = (_reference_window, _node, _node, _node, _quorum, _authority)
     since_3 *= world.state.rules.nodes_change
-    record = world.pick((_operator, _key, _key, _suspend, *since_3))(draft)
+    since_4 = (issuers.ceiling, issuers.issuer, issuers.withdraw) * 3
+    since_4 *= world.state.rules.issuers_are_bounded
+    record = world.pick((_operator, _key, _key, _suspend, *since_3, *since_4))(draft)
     world.orders.append(record)
     del world.orders[:-MAX_KNOWN]
     return record

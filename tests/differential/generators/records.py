@@ -48,6 +48,7 @@ from tests.differential.generators.grants import (
     id_list,
     relation,
 )
+from tests.differential.generators.issuers import of_owner
 from tests.differential.generators.limits import delegate, has_spend_key, kill, limit, zone
 from tests.differential.generators.mandated_holds import hold_mandated, may_hold
 from tests.differential.generators.mandates import has_mandate, mandate, mandate_end
@@ -443,6 +444,9 @@ def random_record(draft: Draft) -> bytes:
     decides = draft.signer.scope is Scope.OPERATE and world.state.rules.operators_agree
     if decides and world.chance(0.5):
         return order(draft)
+    if world.state.rules.issuers_are_bounded and world.chance(0.15):
+        record = of_owner(draft) if draft.signer.scope is Scope.OWNER else order(draft)
+        return spoiled(draft, record) if world.odd(0.09) else record
     if (
         world.state.rules.keys_are_forgotten
         and draft.signer.scope in ROTATING

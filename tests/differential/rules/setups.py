@@ -4,6 +4,7 @@ from tests.differential.book import OPERATORS, SECOND_NS, Book, Person
 from tests.differential.builders import raw
 from tests.differential.builders.raw_proposals import upgrade
 from tests.differential.debts import Shop
+from tests.differential.engines import KernelEngine
 
 from tallystick_ledger.ids import Amount
 from tallystick_ledger.records.upgrade import Approval
@@ -44,3 +45,17 @@ def change_over(book: Book) -> None:
     book.rules_version = 3
     approval = Approval.sign(OPERATORS[0], book.genesis.ledger_id, 3)
     book.ok(book.operator.key, upgrade(3, [approval.encode()]))
+
+
+def restart(book: Book) -> None:
+    """Checks the kernel's indexes, and reloads it from a snapshot."""
+    if isinstance(book.engine, KernelEngine):
+        assert book.engine.kernel.verify_invariants() == []
+        digest, book.engine = book.engine.digest(), book.engine.restarted()
+        assert book.engine.digest() == digest
+
+
+def enact(book: Book, *records: bytes) -> None:
+    """Has the first two operators sign proposals."""
+    for operator in book.operators[:2]:
+        book.ok(operator.key, *records)

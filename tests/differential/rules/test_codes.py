@@ -35,10 +35,13 @@ ENVELOPE_CODES = {
 # These need a block that cites more than 256 records, or one that upgrades the rules. See
 # test_corrections.py and test_upgrade.py.
 BLOCK_CODES = {Code.CITATIONS_FULL, Code.RULES_STATE}
-# Added in later rules versions. See test_consent.py, test_netting_bounds.py and test_membership.py.
+# Added in later rules versions. See test_consent.py, test_netting_bounds.py, test_membership.py,
+# test_issuers.py and test_withdrawals.py.
 LATER_CODES = {
     *(Code.NOT_ADMITTED, Code.NETTING_FULL, Code.AUTHORITY_STATE),
     *(Code.NODE_NOT_FOUND, Code.NODE_EXISTS, Code.NODE_STATE, Code.NODE_UNPROVED),
+    *(Code.ISSUER_STATE, Code.NOT_REPLACEABLE, Code.CONSENT_NOT_FOUND),
+    *(Code.SIGNATURE_NOT_FOUND, Code.CEILING_STATE),
 }
 
 

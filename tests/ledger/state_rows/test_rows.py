@@ -329,6 +329,8 @@ ROWS: Final[list[tuple[Row, int, list[int]]]] = [
     (MANDATE, 136, []),
     (state_rows.MandatedHoldRow(HoldId(b"h" * 16), MANDATE.mandate), 32, []),
     (state_rows.DestinationRow(HoldId(b"h" * 16), DESTINATION, 2**64 - 1), 56, []),
+    (state_rows.UnitControlRow(b"u" * 16, 2**128 - 1, 2**64 - 1, True), 48, [42, 47]),
+    (state_rows.ConsentRow(b"p" * 16, b"u" * 16), 32, []),
     (GRANT, 200, []),
     (SHARES, 232, [34, 39, 88, 231]),
     (LIST, 72, [34, 39]),

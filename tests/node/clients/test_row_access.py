@@ -41,9 +41,12 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 ALICE: Final = PrincipalId(b"\x01" * 16)
 NOBODY: Final = bytes(16)
 STRANGER: Final = b"a stranger.....!"
-VECTORS: Final = Path(__file__).parents[2] / "vectors" / "execution.json"
+VECTORS: Final = Path(__file__).parents[2] / "vectors"
 # Block counts in the vectors at which, taken together, each of these tables has rows.
-MOMENTS: Final = (105, 164, 199, 254, 268, 333)
+MOMENTS: Final = {
+    "execution_fourth.json": (15, 36),
+    "execution.json": (105, 164, 199, 254, 268, 333),
+}
 
 
 class Sees(Enum):
@@ -103,6 +106,8 @@ SEES: Final[dict[Table, tuple[Sees, Sees, Sees]]] = {
     Table.QUORUM: NOT_READ,
     Table.AUTHORITY: NOT_READ,
     Table.DESTINATION: OF_ACCOUNTS,
+    Table.UNIT_CONTROL: FOR_ALL,
+    Table.CONSENT: NOT_READ,
 }
 """Visibility per table for OWNER/SPEND/METER/READ keys, other scopes, and AUDIT keys."""
 
@@ -110,14 +115,18 @@ SEES: Final[dict[Table, tuple[Sees, Sees, Sees]]] = {
 @cache
 def ledgers() -> list[tuple[Kernel, SpecRows, dict[Table, list[bytes]]]]:
     """Returns kernels restored from snapshots, their reference models, and all row keys."""
-    content = json.loads(VECTORS.read_text("utf-8"))
+    return [each for name, moments in MOMENTS.items() for each in _replay(name, moments)]
+
+
+def _replay(name: str, moments: tuple[int, ...]):
+    content = json.loads((VECTORS / name).read_text("utf-8"))
     genesis, postings = bytes.fromhex(content["genesis"]), Postings()
     kernel, found = Kernel(genesis), []
-    for count, each in enumerate(content["blocks"][: max(MOMENTS)], start=1):
+    for count, each in enumerate(content["blocks"][: max(moments)], start=1):
         block = bytes.fromhex(each["data"])
         done = kernel.apply(block, 1, postings.of(block))
         postings.add(block, done.results, done.effects, each["effect_counts"])
-        if count in MOMENTS:
+        if count in moments:
             rows = [(Table(table), row) for table, row in split_rows(kernel.state_rows())]
             keys: dict[Table, list[bytes]] = {table: [] for table in Table}
             for table, row in rows:
@@ -126,6 +135,12 @@ def ledgers() -> list[tuple[Kernel, SpecRows, dict[Table, list[bytes]]]]:
             restored = Kernel.restore(genesis, kernel.checkpoint())
             found.append((restored, SpecRows(lambda decoded=decoded: decoded), keys))
     return found
+
+
+def test_supplies_match_the_accounts() -> None:
+    for kernel, rows, keys in ledgers():
+        for unit in (*keys[Table.UNIT], STRANGER):
+            assert kernel.supply(unit) == rows.supply(unit)
 
 
 def test_every_table_declares_its_visibility() -> None:

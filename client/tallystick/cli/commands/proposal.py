@@ -93,6 +93,25 @@ def sign(
     options.signed(receipt, f"Proposal {number} is done: {what}.", number=int(number), what=what)
 
 
+@app.command()
+def withdraw(
+    options: Options,
+    order: Annotated[
+        str, typer.Argument(help="Proposal number from `proposal list`.", metavar="NUMBER")
+    ],
+) -> None:
+    """Take back your signature from a pending proposal. Requires rules version 4.
+
+    A proposal without signers is deleted.
+    """
+    with options.session(sends=True) as opened:
+        receipt = opened.client.orders.withdraw(order)
+    number = int(order.partition("-")[0])
+    options.signed(
+        receipt, f"Your signature no longer counts for proposal {number}.", number=number
+    )
+
+
 def _confirm_fingerprint(order: Order, what: str, *, as_json: bool) -> None:
     """Asks the operator to confirm a proposal by typing the start of its fingerprint.
 

@@ -1,12 +1,12 @@
 """`tallystick rules`: shows and changes the ledger's rules and settings."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
 from tallystick.cli.support.approvals_file import VERSION, collect_approvals
-from tallystick.cli.support.consequences import warn
+from tallystick.cli.support.consequences import review, warn
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import (
     JsonOption,
@@ -15,14 +15,22 @@ from tallystick.cli.support.options import (
     session,
 )
 from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.pending_votes import summarize
 from tallystick.cli.support.proposals import propose
 from tallystick.cli.support.providers import Providers
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
+from tallystick.reading.powers import Powers
 from tallystick.resources.rules import NONE_LOST, Lost, RulesState
 from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_OPERATORS
-from tallystick_ledger.records import Quorum
+from tallystick_ledger.records import Approval, Quorum, Scope
+
+_NEEDS_NEW_RELEASE: Final = (
+    "After this upgrade, `backup`, `audit`, `restore` and every program that reads the history of "
+    "the whole ledger need release 0.8.0 or later. Upgrade them first. Older SDKs and gateways "
+    "still pay, and read and watch accounts."
+)
 
 app = typer.Typer(no_args_is_help=True, help="Show or upgrade the ledger's rules version.")
 
@@ -135,12 +143,14 @@ def quorum(
 
 def _run_upgrade(opened: Session, file: Path | None, version: int, lost: frozenset[int]) -> Report:
     client = opened.client
+    powers = _review_upgrade(opened, version) if version >= rules.FOURTH else None
     own = {VERSION: client.rules.approve(version)}
     if lost:
         own[lost] = client.rules.approve_loss(version, lost)
     approvals = {subject: [approval] for subject, approval in own.items()}
     genesis = client.genesis
     quorum = 1 if genesis is None else genesis.operator_quorum
+    quorum = quorum if powers is None else powers.quorum
     if genesis is not None and file is not None:
         approvals = collect_approvals(file, own, genesis, version)
     elif quorum > 1:
@@ -149,6 +159,8 @@ def _run_upgrade(opened: Session, file: Path | None, version: int, lost: frozens
             advice="Pass a file to collect the approvals: `tallystick rules upgrade "
             "approvals.txt`.",
         )
+    if powers is not None:
+        approvals = {subject: _in_office(each, powers) for subject, each in approvals.items()}
     count = min(map(len, approvals.values()))
     if count < quorum:
         options = "".join(f" --lost {each}" for each in sorted(lost))
@@ -162,6 +174,32 @@ def _run_upgrade(opened: Session, file: Path | None, version: int, lost: frozens
         again = "" if file is None else ", with a new file,"
         follows += f" Run the command again{again} for version {version + 1}."
     return Report(_state_json(state), follows)
+
+
+def _review_upgrade(opened: Session, version: int) -> Powers:
+    """Warns an operator in office before it approves, and returns who else can approve."""
+    client = opened.client
+    powers = client.orders.powers()
+    if not _in_office([client.rules.approve(version)], powers):
+        raise InvalidArgument(
+            f"Only an operator in office can approve rules version {version}.",
+            advice="Pass an unrevoked OPERATE key with -k.",
+        )
+    providers = Providers.of(opened, powers)
+    pending = (
+        f"Proposal {summarize(providers, each)} keeps its signatures, also those of keys that are "
+        f"already revoked. After the upgrade, a signer can run "
+        f"`tallystick proposal withdraw {each.number}`."
+        for each in client.orders()
+    )
+    review(providers, [], [_NEEDS_NEW_RELEASE, *pending])
+    return powers
+
+
+def _in_office(approvals: list[Approval], powers: Powers) -> list[Approval]:
+    """Returns one approval for each operator that has approved with an unrevoked key."""
+    operator_of = {x.key: x.principal for x in powers.keys if x.scope is Scope.OPERATE}
+    return [*{operator_of[x.key]: x for x in approvals if x.key in operator_of}.values()]
 
 
 def _pending_report(

@@ -1,14 +1,18 @@
-"""`tallystick unit`: commands that register and list currencies and tokens."""
+"""`tallystick unit`: commands that register currencies and tokens, and bound their issuers."""
 
 from typing import Annotated
 
 import typer
 
 from tallystick.cli.support.address_book import ReplaceOption, UnitEntry
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.consequences import review
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.posted_records import try_read
+from tallystick.cli.support.providers import Providers
+from tallystick.cli.support.session import issuer_matcher
 from tallystick.errors import InvalidArgument
 from tallystick.limits import UNIT_CHECK_S
 
@@ -17,6 +21,7 @@ app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tok
 _Symbol = Annotated[
     str, typer.Argument(help="Unit symbol, such as USD: 1 to 16 characters from A-Z 0-9 . - _")
 ]
+_Unit = Annotated[str, typer.Argument(help="Unit, by symbol or ID.")]
 _Exponent = Annotated[
     int, typer.Option(min=0, max=18, help="Number of decimal places in the unit.")
 ]
@@ -114,3 +119,98 @@ def list_units(options: Options) -> None:
             [(name, str(entry.exponent), entry.id.hex()) for name, entry in units.items()],
         ),
     ).print(as_json=options.as_json)
+
+
+@app.command(cls=AmountCommand)
+def ceiling(
+    options: Options,
+    amount: Annotated[
+        list[str],
+        typer.Argument(help="Ceiling with its unit, such as 50000 USD.", metavar="AMOUNT"),
+    ],
+) -> None:
+    """Bound a unit's issued money plus its credit limits. Requires rules version 4.
+
+    Each operator of a quorum runs the same command. Only increases are refused, so a ceiling of 0
+    stops the issuer and takes nobody's money.
+    """
+    with options.session(sends=True) as opened:
+        parsed, units = opened.amount_with_unit(amount), opened.client.units
+        unit = opened.book.unit(parsed.symbol)
+        (control,) = units.controls([unit])
+        is_done = control.has_ceiling and control.ceiling == parsed.steps
+        receipt = None if is_done else units.set_ceiling(unit, parsed.steps)
+        totals = filter(None, try_read(lambda: units.totals([unit]), []))
+        facts = [
+            ("money and credit", opened.format_amount(x.money_and_credit, unit)) for x in totals
+        ]
+        done = f"The ceiling of {parsed.symbol} is {opened.format_amount(parsed.steps, unit)}."
+    data = {"unit": unit.hex(), "ceiling": str(parsed.steps)}
+    if receipt is None:
+        options.report(data, done, facts)
+    else:
+        options.signed(receipt, done, facts, **data)
+
+
+@app.command()
+def allow_replacement(options: Options, unit: _Unit) -> None:
+    """Let the operators replace you as a unit's issuer. Requires rules version 4.
+
+    This cannot be undone. The quorum can then issue the unit through a successor of its choice.
+    """
+    with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
+        unit_id = opened.book.unit(unit)
+        warning = (
+            "This cannot be undone. The operators' quorum, even a quorum of 1, can then choose "
+            f"another issuer, and so mint any amount of {unit}."
+        )
+        review(Providers.of(opened, None), [], [warning])
+        receipt = opened.client.units.allow_replacement(unit_id)
+    options.signed(receipt, f"The operators can now replace the issuer of {unit}.", unit=unit_id)
+
+
+@app.command()
+def consent(
+    options: Options,
+    unit: _Unit,
+    retract: Annotated[
+        bool, typer.Option("--retract", help="Take an unused consent back.")
+    ] = False,
+) -> None:
+    """Agree to become a unit's issuer, if the operators choose you. Requires an OWNER key."""
+    with options.session(sends=True) as opened:
+        unit_id, client = opened.book.unit(unit), opened.client
+        if retract:
+            receipt = client.units.retract_consent(unit_id)
+            done = f"The operators can no longer make you the issuer of {unit}."
+        else:
+            receipt = client.units.consent(unit_id)
+            command = f"tallystick unit replace-issuer {unit} {client.principal.hex()}"
+            done = f"You become the issuer once a quorum of operators has run `{command}`."
+    options.signed(receipt, done, unit=unit_id, successor=client.principal)
+
+
+@app.command()
+def replace_issuer(
+    options: Options,
+    unit: _Unit,
+    successor: Annotated[
+        str, typer.Argument(help="Principal that has run `unit consent`, by name or ID.")
+    ],
+) -> None:
+    """Give a unit to another issuer, if its issuer has run `unit allow-replacement`.
+
+    Each operator of a quorum runs the same command. Balances, credit limits and the ceiling stay.
+    """
+    with options.session(sends=True) as opened:
+        unit_id, principal = opened.book.unit(unit), opened.book.principal(successor)
+        data = {"unit": unit_id.hex(), "issuer": principal.hex()}
+        done = (
+            f"{successor} is the issuer of {unit}. Its idempotency keys are new, so it must "
+            "reconcile the earlier deposits before it makes any."
+        )
+        row = opened.client.units.get(unit_id)
+        if row is not None and row.issuer == principal:
+            options.report(data, done)
+        else:
+            options.signed(opened.client.units.replace_issuer(unit_id, principal), done, (), **data)

@@ -20,7 +20,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import PublicKey, Signature
 from tallystick_ledger.records import Approval
 from tallystick_ledger.records.upgrade import approval_bytes, lost_bytes
-from tallystick_ledger.rules import THIRD
+from tallystick_ledger.rules import FOURTH, THIRD
 from tallystick_ledger.signing.keys import is_valid_signature
 
 _LINE: Final = re.compile(
@@ -106,7 +106,7 @@ def _approval_error(
         return "is for another ledger"
     if int(parts[2]) != version:
         return f"approves version {int(parts[2])} of the rules; the next one is {version}"
-    is_by_genesis = bool(subject) or version < THIRD
+    is_by_genesis = version < (FOURTH if subject else THIRD)
     if is_by_genesis and approval.key not in genesis.operators:
         return "is not signed by an operator in the genesis"
     message = (

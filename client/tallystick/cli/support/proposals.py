@@ -17,6 +17,8 @@ from tallystick_ledger.limits import MAX_ORDERS
 from tallystick_ledger.records import (
     Authority,
     AuthorityOperation,
+    Ceiling,
+    Issuer,
     Key,
     KeyOperation,
     Node,
@@ -110,6 +112,8 @@ def describe(providers: Providers, record: Record | Raw) -> str:
     if isinstance(record, Suspend):
         account = opened.book.account_name(record.account)
         return f"{record.operation.name.lower()} the account {account}, order {record.reference}"
+    if isinstance(record, Ceiling | Issuer):
+        return _describe_unit_change(opened, record)
     if isinstance(record, Node):
         return _describe_node_change(opened, record)
     return _describe_ledger_setting(record) or str(record_phrase(record, Names.of(opened)))
@@ -122,6 +126,14 @@ def _describe_key_change(providers: Providers, record: Key) -> str:
         return f"add the {record.scope.name} key {name} to {whose}"
     scope = "".join(f"{each.scope.name} " for each in providers.keys if each.key == record.key)
     return f"revoke the {scope}key {name} of {whose}"
+
+
+def _describe_unit_change(opened: Session, record: Ceiling | Issuer) -> str:
+    symbol = opened.book.symbol(record.unit) or record.unit.hex()
+    if isinstance(record, Ceiling):
+        return f"set the ceiling of {symbol} to {opened.format_amount(record.ceiling, record.unit)}"
+    former, successor = map(opened.book.principal_name, (record.issuer, record.successor))
+    return f"make {successor} the issuer of {symbol} instead of {former}"
 
 
 def _describe_ledger_setting(record: Record | Raw) -> str:

@@ -29,9 +29,11 @@ from tallystick_ledger.records import (
     RECORD_TYPES,
     Burn,
     Capture,
+    Ceiling,
     CorrectionReason,
     Destination,
     Issue,
+    Issuer,
     Kind,
     Meter,
     Raw,
@@ -39,6 +41,7 @@ from tallystick_ledger.records import (
     Release,
     Reserve,
     ReturnReason,
+    Succession,
 )
 from tallystick_ledger.results import Cause, Effect
 
@@ -82,6 +85,7 @@ _PRINCIPALS: Final[Mapping[str, str]] = {
     "principal": "",
     "payee": "by",
     "grantee": "to",
+    "successor": "with",
     "first": "",
     "second": "and",
 }
@@ -92,6 +96,7 @@ _PLAIN: Final[Mapping[str, str]] = {
     "exponent": "decimals:",
     "scope": "",
     "cited": "of record",
+    "proposed_at": "from proposal",
     "window": "window",
     "reason": "reason:",
     "reference": "reference",
@@ -346,6 +351,8 @@ def _debit_and_credit(record: Record) -> tuple[AccountId | None, AccountId | Non
 
 
 def _format_amount(record: Record, names: Names, unit: UnitId | None) -> str:
+    if isinstance(record, Ceiling):  # shown even if it is zero
+        return names.money(record.ceiling, unit)
     steps = next((getattr(record, name) for name in _AMOUNT if hasattr(record, name)), 0)
     return names.money(steps, unit) if steps else ""
 
@@ -356,6 +363,8 @@ def _from_to(debit: AccountId | None, credit: AccountId | None, names: Names) ->
 
 
 def _extra_details(record: Record, names: Names) -> Iterator[str]:
+    if isinstance(record, Issuer | Succession):
+        yield f"for {names.book.symbol(record.unit) or names.id(record.unit)}"
     account = getattr(record, "account", None)
     if account and any(account):
         yield names.account(account)

@@ -26,6 +26,7 @@ _WIDE: Final = frozenset(
         "above",
         "cap",
         "cap_each",
+        "ceiling",
         "debt_limit",
         "maximum_debit",
         "beyond",

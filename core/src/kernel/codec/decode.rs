@@ -64,6 +64,7 @@ pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
         state.decode_row(number, content, &mut pending, genesis)?;
     }
     require(last_table != 0, "no rows")?;
+    state.check_rules_in_force()?;
     state.finish(pending)?;
     Ok(state)
 }
@@ -150,6 +151,8 @@ impl State {
             table::AUTHORITY => self.decode_authority(row),
             table::MANDATED_HOLD => self.decode_mandated_hold(row),
             table::DESTINATION => self.decode_destination(row),
+            table::UNIT_CONTROL => self.decode_unit_control(row),
+            table::CONSENT => self.decode_consent(row),
             _ => Err(RowError("unknown table number".to_owned())),
         }
     }
@@ -220,6 +223,7 @@ impl State {
             symbol: row.symbol,
             exponent: row.exponent,
             account: UNKNOWN,
+            ..Unit::default()
         };
         require(unit.exponent <= 18, "unit exponent exceeds 18")?;
         require(
@@ -261,6 +265,8 @@ impl State {
         account.credits_pending = row.credits_pending;
         account.credits_posted = row.credits_posted;
         account.credit_limit = row.credit_limit;
+        let granted = account.credit_granted();
+        self.change_credit_granted(unit, 0, granted);
         Ok(())
     }
 

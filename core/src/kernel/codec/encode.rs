@@ -261,6 +261,11 @@ impl State {
         for row in self.exchanges.sorted() {
             write_row(sink, table::EXCHANGE, &self.exchange_row(row));
         }
+        self.write_later_tables(sink);
+    }
+
+    /// Writes the tables from 33 on, which rules version 1 does not have.
+    fn write_later_tables(&self, sink: &mut impl FnMut(&[u8])) {
         self.write_orders(sink);
         self.write_admissions(sink);
         self.write_quote_and_pruned_keys(sink);
@@ -271,6 +276,7 @@ impl State {
         for row in self.destinations.sorted() {
             write_row(sink, table::DESTINATION, &row.encode());
         }
+        self.write_issuers(sink);
     }
 
     /// Writes tables 18 to 25, which hold grants and limits.
@@ -340,6 +346,7 @@ impl State {
             (table::ADMISSION, self.admissions.len()),
             (table::FORGOTTEN_KEY, self.forgotten_keys.len()),
             (table::DESTINATION, self.destinations.len()),
+            (table::CONSENT, self.consents.len()),
         ];
         sizes.extend((table::DEFERRED_UNIT..).zip(self.netting_counts()));
         sizes
@@ -356,6 +363,7 @@ impl State {
             (table::REFERENCE_WINDOW, self.reference_window.iter().len()),
             (table::CHANGE_OVER, self.third_version.iter().len()),
             (table::MANDATED_HOLD, self.mandated_count()),
+            (table::UNIT_CONTROL, self.unit_control_count()),
         ]);
         sizes.extend((table::NODE..).zip(self.node_counts()));
         let listed: usize = self.lists.rows().map(|list| 16 * list.ids.len()).sum();

@@ -5,6 +5,7 @@ pub mod claim;
 pub mod decode;
 pub mod encode;
 pub mod grant;
+pub mod issuer;
 pub mod limit;
 pub mod netting;
 pub mod nodes;

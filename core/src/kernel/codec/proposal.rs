@@ -81,7 +81,12 @@ impl State {
     pub fn decode_third_version(&mut self, row: &[u8], genesis: &Genesis) -> Decoded {
         let row = ChangeOverRow::decode(row)?;
         let rules = Rules::of(self.log_version).filter(|rules| rules.version >= THIRD);
-        let is_changed = genesis.rules_version < THIRD && row.since >= self.changed_over_at;
+        let is_in_order = if self.log_version == THIRD {
+            row.since >= self.changed_over_at
+        } else {
+            row.since < self.changed_over_at
+        };
+        let is_changed = genesis.rules_version < THIRD && is_in_order;
         let rules = rules.filter(|_| is_changed && row.since < self.next_sequence);
         let missing = || {
             RowError("version 3 upgrade row is inconsistent with the ledger's history".to_owned())
@@ -89,6 +94,12 @@ impl State {
         self.rules = rules.ok_or_else(missing)?;
         self.third_version = Some(row);
         Ok(())
+    }
+
+    /// Checks that the headers' version is in force. Only version 3 can wait for approvals.
+    pub fn check_rules_in_force(&self) -> Decoded {
+        let is_possible = self.rules.version == self.log_version || self.log_version == THIRD;
+        require(is_possible, "the version 3 upgrade row is missing")
     }
 
     pub fn decode_order(&mut self, row: &[u8]) -> Decoded {

@@ -141,6 +141,15 @@ impl Kernel {
         units.iter().take(limit).flat_map(|unit| unit.id).collect()
     }
 
+    /// Returns a unit's totals as little-endian integers: money issued (16 bytes), money burned
+    /// (16) and credit granted (32).
+    pub fn supply(&self, unit: Id16) -> Option<Vec<u8>> {
+        let unit = self.state.units.find_row(unit)?;
+        let issuance = self.state.accounts.get(unit.account);
+        let posted = [issuance.debits_posted, issuance.credits_posted].map(u128::to_le_bytes);
+        Some([posted.concat(), unit.credit_granted.to_le_bytes()].concat())
+    }
+
     /// Returns the sequence number and timestamp of the record that used an idempotency key.
     pub fn reference_use(&self, principal: Id16, group: Group, key: Id16) -> Option<(u64, u64)> {
         let principal = self.state.principals.find(principal)?;

@@ -72,6 +72,7 @@ impl Kernel {
             table::KEY => found(&state.keys, key.try_into().ok()?, |row| state.key_row(row))?,
             table::NAME => found(&state.names, id(), |row| state.name_row(row))?,
             table::UNIT => found(&state.units, id(), |row| state.unit_row(row))?,
+            table::UNIT_CONTROL => state.units.find_row(id())?.control_row()?.into(),
             table::ACCOUNT => found(&state.accounts, id(), |row| state.account_row(row))?,
             table::HOLD => found(&state.holds, id(), |row| state.hold_row(row))?,
             table::CHANNEL => found(&state.channels, id(), |row| state.channel_row(row))?,

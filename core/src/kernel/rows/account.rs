@@ -1,11 +1,11 @@
 //! In-memory rows for units and accounts.
 
-use super::checked_math::{broken, sum};
+use super::checked_math::{broken, sum, Total};
 use super::table::{keyed, Row, Slot};
 use crate::format::{account_flag, Id16};
 
 /// A currency or other unit that amounts are counted in.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Unit {
     pub id: Id16,
     pub issuer: Slot,
@@ -13,7 +13,18 @@ pub struct Unit {
     pub exponent: u8,
     /// The unit's issuance account.
     pub account: Slot,
+    /// The bound on issued minus burned money plus `credit_granted`.
+    pub ceiling: Option<u128>,
+    /// The number of times that the ceiling was set.
+    pub ceiling_revision: u64,
+    /// Whether the operators may replace the issuer.
+    pub is_replaceable: bool,
+    /// The sum of `Account::credit_granted` over the unit's accounts. Derived, and not stored.
+    pub credit_granted: Total,
 }
+
+/// The IDs of a principal and of the unit whose issuer it has agreed to become.
+pub type Consent = (Id16, Id16);
 
 /// A balance in one unit, owned by one principal.
 ///
@@ -60,6 +71,15 @@ impl Account {
             "total debits overflow u128",
         );
         used.saturating_sub(self.credits_posted)
+    }
+
+    /// Returns the credit limit if it counts toward the unit's ceiling, and otherwise 0.
+    pub fn credit_granted(&self) -> u128 {
+        if self.is(account_flag::CLOSED | account_flag::DEFERRED) {
+            0
+        } else {
+            self.credit_limit
+        }
     }
 
     #[inline]

@@ -37,6 +37,39 @@ pub fn difference(a: u128, b: u128, what: &str) -> u128 {
     }
 }
 
+/// A sum of `u128` amounts that cannot overflow.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Total {
+    // The derived ordering compares this field first.
+    carries: u128,
+    low: u128,
+}
+
+impl From<u128> for Total {
+    fn from(low: u128) -> Self {
+        Self { carries: 0, low }
+    }
+}
+
+impl Total {
+    pub fn add(&mut self, amount: u128) {
+        let (low, carried) = self.low.overflowing_add(amount);
+        self.low = low;
+        self.carries += u128::from(carried);
+    }
+
+    pub fn subtract(&mut self, amount: u128) {
+        let (low, borrowed) = self.low.overflowing_sub(amount);
+        self.low = low;
+        self.carries = difference(self.carries, borrowed.into(), "a total is negative");
+    }
+
+    /// Returns the sum as a 256-bit little-endian integer.
+    pub fn to_le_bytes(self) -> Vec<u8> {
+        [self.low, self.carries].map(u128::to_le_bytes).concat()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

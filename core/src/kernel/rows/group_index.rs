@@ -1,4 +1,4 @@
-//! An append-only index that lists IDs in sorted order by group, such as account IDs by owner.
+//! An index that lists IDs in sorted order by group, such as account IDs by owner.
 //!
 //! New entries are appended to an unsorted tail. When the tail is large enough, its older part is
 //! sorted into an immutable run, and reads merge all runs. Adding is therefore cheap, and a page
@@ -42,6 +42,21 @@ impl Roll {
         self.newest.pop();
     }
 
+    /// Moves an ID to another group, without changing which entry was added last.
+    pub fn regroup(&mut self, id: Id16, from: Slot, to: Slot) {
+        let (old, new) = ((from, id), (to, id));
+        for part in &mut self.parts {
+            if let Ok(at) = part.binary_search(&old) {
+                part.remove(at);
+                part.insert(part.partition_point(|entry| *entry < new), new);
+                return;
+            }
+        }
+        if let Some(entry) = self.newest.iter_mut().find(|entry| **entry == old) {
+            *entry = new;
+        }
+    }
+
     /// Returns up to `limit` IDs of `group` that are above `after`, ascending.
     pub fn behind(&self, group: Slot, after: Id16, limit: usize) -> Vec<Id16> {
         let start = (group, after);
@@ -80,6 +95,21 @@ impl Roll {
 mod tests {
     use super::*;
     use crate::format::sha256;
+
+    #[test]
+    fn regroups_ids_in_sorted_runs_and_in_the_tail() {
+        let mut roll = Roll::default();
+        let last = (PART + NEWEST) as u128;
+        (1..=last).for_each(|number| roll.add(1, number.to_be_bytes()));
+        let moved = [7, last].map(u128::to_be_bytes);
+        for id in moved {
+            roll.regroup(id, 1, 0);
+        }
+        assert_eq!(roll.behind(0, [0; 16], 9), moved);
+        assert_eq!(roll.behind(1, [0; 16], usize::MAX).len(), PART + NEWEST - 2);
+        roll.take_back();
+        assert_eq!(roll.behind(0, [0; 16], 9), moved[..1]);
+    }
 
     #[test]
     fn group_ids_are_sorted_regardless_of_insertion_order() {

@@ -29,12 +29,12 @@ pub mod recovery;
 pub mod sorted_map;
 pub mod table;
 
-pub use account::{Account, Unit};
+pub use account::{Account, Consent, Unit};
 pub use card::{
     grace_ns, is_ascending, minute_of_week, Card, CardLife, CardRetention, Permitted, PriceLine,
     Terms,
 };
-pub use checked_math::{broken, difference, product, sum};
+pub use checked_math::{broken, difference, product, sum, Total};
 pub use claim::Claim;
 pub use correction::{Citation, Correction, Dispute};
 pub use deadline_queue::{Schedule, NEVER};

@@ -11,7 +11,8 @@ use crate::format::records::Name;
 use crate::format::rows::ChangeOverRow;
 use crate::format::{
     approval_bytes, check_record_structure, kind, object_id, read_upgrade, u16_at, BlockEnvelope,
-    BlockView, Code, Hash32, Head, Heads, Id16, RecordView, Records, Rules, THIRD, ZERO_ID,
+    BlockView, Code, EnvelopeView, Hash32, Head, Heads, Id16, RecordView, Records, Rules, FOURTH,
+    THIRD, ZERO_ID,
 };
 use crate::kernel::rows::{broken, Slot};
 use crate::tree::{self, Subtree};
@@ -184,8 +185,8 @@ impl Kernel {
     /// Switches to the rules version in the block's header, effective from the block's first
     /// record.
     ///
-    /// From version 3, this also needs a quorum of the current operators. Until they approve, the
-    /// old rules stay in force.
+    /// Only version 3 can be in the headers before a quorum of the current operators has approved
+    /// it. Until then, version 2 stays in force.
     fn change_over(&mut self, block: BlockView<'_>) {
         let header = block.header();
         let (version, first_sequence) = (header.rules_version(), header.first_sequence());
@@ -197,7 +198,7 @@ impl Kernel {
         let Some(rules) = Rules::of(version) else {
             broken("accepted a block with an unsupported rules version")
         };
-        if version < THIRD {
+        if version != THIRD {
             state.rules = rules;
         } else if let Some(since) = self.agreed_at(block) {
             self.state.rules = rules;
@@ -210,19 +211,21 @@ impl Kernel {
 
     /// Returns the sequence number of an UPGRADE that the current operators approve.
     fn agreed_at(&self, block: BlockView<'_>) -> Option<u64> {
-        let header = block.header();
-        let message = approval_bytes(&self.genesis.ledger_id, header.rules_version());
-        let agrees = |envelope: &BlockEnvelope<'_>| {
-            let first = Heads::new(envelope.view).next();
-            let upgrade = first.and_then(|(_, head, conts)| read_upgrade(head, conts).ok());
-            upgrade.is_some_and(|(version, approvals)| {
-                version == header.rules_version()
-                    && self.state.agreeing(&approvals, &message)
-                        >= self.state.quorum_of(&self.genesis)
-            })
-        };
-        let found = block.envelopes().find(agrees)?;
-        Some(header.first_sequence() + u64::from(found.first_record))
+        let mut envelopes = block.envelopes();
+        let found = envelopes.find(|envelope| self.approves_upgrade(envelope.view))?;
+        Some(block.header().first_sequence() + u64::from(found.first_record))
+    }
+
+    /// Returns whether an envelope starts with an UPGRADE to the version after the one in force,
+    /// approved by a quorum of the current operators.
+    pub fn approves_upgrade(&self, envelope: EnvelopeView<'_>) -> bool {
+        let first = Heads::new(envelope).next();
+        let upgrade = first.and_then(|(_, head, conts)| read_upgrade(head, conts).ok());
+        upgrade.is_some_and(|(version, approvals)| {
+            let message = approval_bytes(&self.genesis.ledger_id, version);
+            version == self.state.rules.version + 1
+                && self.state.agreeing(&approvals, &message) >= self.state.quorum_of(&self.genesis)
+        })
     }
 
     fn check<'a>(&self, block: &'a [u8]) -> Result<BlockView<'a>, BlockError> {
@@ -247,8 +250,11 @@ impl Kernel {
             operators: &self.genesis.operators,
             quorum: self.genesis.operator_quorum,
         };
-        if !in_force.allow(view, &self.genesis.ledger_id) {
-            let (new, old) = (header.rules_version(), in_force.version);
+        let (new, old) = (header.rules_version(), in_force.version);
+        let is_approved = |first: BlockEnvelope<'_>| self.approves_upgrade(first.view);
+        let is_allowed = in_force.allow(view, &self.genesis.ledger_id)
+            && (new == old || new < FOURTH || view.envelopes().next().is_some_and(is_approved));
+        if !is_allowed {
             return refuse(format!(
                 "block uses rules version {new}, but the ledger is at version {old}"
             ));

@@ -126,6 +126,9 @@ fn revoke(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome
     for slot in doomed {
         state.revoke_key(slot, input.sequence, input.t);
     }
+    if row.scope == Scope::Operate && state.rules.signatures_are_revocable {
+        state.void_signatures(principal);
+    }
     Ok(())
 }
 

@@ -20,6 +20,7 @@ pub mod hold_overrun;
 #[cfg(test)]
 pub mod id_collision_tests;
 pub mod input;
+pub mod issuer;
 pub mod kernel;
 pub mod key;
 pub mod key_pruning;

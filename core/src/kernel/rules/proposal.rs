@@ -1,10 +1,10 @@
-//! Operator proposals: quorum counting, UPGRADE, SUSPEND and REFERENCE_WINDOW.
+//! Operator proposals: quorum counting, WITHDRAW, UPGRADE, SUSPEND and REFERENCE_WINDOW.
 
 use super::input::{check_ordinary, require, Input, Outcome};
-use crate::format::limits::{MAX_ORDERS, REFERENCE_WINDOW_RANGE_NS};
-use crate::format::records::{ReferenceWindow, Suspend};
+use crate::format::limits::{MAX_ORDERS, MAX_SIGNED_ORDERS, REFERENCE_WINDOW_RANGE_NS};
+use crate::format::records::{ReferenceWindow, Suspend, Withdraw};
 use crate::format::rows::ReferenceWindowRow;
-use crate::format::{account_flag, read_upgrade, sha256, signed_by, Code, SuspendOperation};
+use crate::format::{account_flag, read_upgrade, sha256, signed_by, Code, SuspendOperation, THIRD};
 use crate::kernel::rows::{Order, Slot};
 use crate::kernel::state::State;
 
@@ -18,7 +18,10 @@ pub fn upgrade(state: &State, input: &Input<'_>) -> Outcome {
     require(state.rules.operators_agree, Code::UnknownKind)?;
     read_upgrade(input.record, input.conts)?;
     input.check_signer(state, &signed_by::UPGRADE)?;
-    let third = state.third_version.as_ref();
+    let third = state
+        .third_version
+        .as_ref()
+        .filter(|_| state.log_version == THIRD);
     let changed_over_at = third.map_or(state.changed_over_at, |row| row.since);
     let is_in_force = state.rules.version == state.log_version;
     require(
@@ -80,6 +83,19 @@ pub fn reference_window(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
+/// Executes WITHDRAW, which removes the signer's operator from a pending proposal.
+pub fn withdraw(state: &mut State, input: &Input<'_>) -> Outcome {
+    require(state.rules.signatures_are_revocable, Code::UnknownKind)?;
+    let Withdraw { proposed_at } = input.read()?;
+    input.check_signer(state, &signed_by::WITHDRAW)?;
+    let order = state.awaited.get(&proposed_at);
+    let has_signed = order.is_some_and(|order| order.signers.contains(&input.principal));
+    require(has_signed, Code::SignatureNotFound)?;
+
+    state.remove_signer(proposed_at, input.principal);
+    Ok(())
+}
+
 /// Adds the signer's approval to a proposal and returns whether it has a quorum.
 ///
 /// Call this after all other checks. Without a quorum, the record's result detail is the number of
@@ -108,11 +124,16 @@ pub fn agree(state: &mut State, input: &Input<'_>) -> Result<bool, Code> {
     let was_waiting = !order.signers.is_empty();
     let present = state.operators_without(Slot::MAX);
     order.signers.retain(|signer| present.contains(signer));
-    if !order.signers.contains(&input.principal) {
+    let is_new_signer = !order.signers.contains(&input.principal);
+    if is_new_signer {
         order.signers.push(input.principal);
     }
     let missing = quorum.saturating_sub(order.signers.len());
     if missing > 0 {
+        if state.rules.signatures_are_revocable && is_new_signer {
+            let signed = state.orders_signed_by(input.principal).count();
+            require(signed < MAX_SIGNED_ORDERS, Code::CapExceeded)?;
+        }
         state.put_order(key, Some(order));
         // At most 16.
         input.detail.set(missing as u32);

@@ -132,6 +132,10 @@ pub fn account(state: &mut State, input: &Input<'_>) -> Outcome {
         AccountOperation::Unfreeze => account.flags &= !account_flag::FROZEN,
         AccountOperation::Close => account.flags |= account_flag::CLOSED,
     }
+    if operation == AccountOperation::Close && !account.is(account_flag::DEFERRED) {
+        let limit = account.credit_limit;
+        state.change_credit_granted(unit, limit, 0);
+    }
     if is_leaving {
         state.put_member(unit, slot, None);
     }

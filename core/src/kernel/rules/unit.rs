@@ -6,11 +6,13 @@ use super::input::{
 };
 use crate::format::records::{self, Burn, CreditLimit, Issue};
 use crate::format::{account_flag, flag, signed_by, Code, Group, Id16, ZERO_ID};
-use crate::kernel::rows::{sum, Member, Netting, Slot};
+use crate::kernel::rows::{sum, Member, Netting, Slot, Total};
 use crate::kernel::state::State;
 
 const GROUP: Group = Group::Unit;
 const MAX_EXPONENT: u8 = 18;
+/// The detail of `CAP_EXCEEDED` when a record would raise a unit's supply above its ceiling.
+const CEILING_DETAIL: u32 = 1;
 
 /// Executes UNIT, which registers a unit and creates its issuance account.
 pub fn unit(state: &mut State, input: &Input<'_>) -> Outcome {
@@ -94,6 +96,7 @@ pub fn issue(state: &mut State, input: &Input<'_>) -> Outcome {
     require(credit.unit == unit_slot, Code::UnitMismatch)?;
     check_ordinary(credit)?;
     input.check_reference_cap(state)?;
+    check_ceiling(state, input, unit_slot, amount)?;
     check_room(state.accounts.get(unit.account).debits_posted, amount)?;
     check_credit_room(credit, amount)?;
 
@@ -176,10 +179,13 @@ pub fn credit_limit(state: &mut State, input: &Input<'_>) -> Outcome {
         admit(state, unit_slot, account_slot, limit);
         return Ok(());
     }
+    let old_limit = account.credit_limit;
+    check_ceiling(state, input, unit_slot, limit.saturating_sub(old_limit))?;
     require(account.use_of_credit() <= limit, Code::CreditInUse)?;
     check_room(account.credits_posted, limit)?;
 
     state.account_mut(account_slot).credit_limit = limit;
+    state.change_credit_granted(unit_slot, old_limit, limit);
     Ok(())
 }
 
@@ -203,7 +209,26 @@ fn admit(state: &mut State, unit: Slot, slot: Slot, highest: u128) {
     account.credit_limit = highest.max(account.use_of_credit());
 }
 
-fn check_not_deferred(state: &State, unit: Slot) -> Outcome {
+/// Rejects an increase of a unit's supply that would leave it above the unit's ceiling.
+fn check_ceiling(state: &State, input: &Input<'_>, unit: Slot, increase: u128) -> Outcome {
+    let unit = state.units.get(unit);
+    let Some(ceiling) = unit.ceiling.filter(|_| increase > 0) else {
+        return Ok(());
+    };
+    let issuance = state.accounts.get(unit.account);
+    let mut supply = unit.credit_granted;
+    supply.add(increase);
+    supply.add(issuance.debits_posted);
+    // Whatever was burned had been issued, or is still covered by a credit limit.
+    supply.subtract(issuance.credits_posted);
+    if supply > Total::from(ceiling) {
+        input.detail.set(CEILING_DETAIL);
+        return Err(Code::CapExceeded);
+    }
+    Ok(())
+}
+
+pub fn check_not_deferred(state: &State, unit: Slot) -> Outcome {
     require(!state.netting.contains_key(&unit), Code::UnitDeferred)
 }
 

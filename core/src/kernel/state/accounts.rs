@@ -88,6 +88,7 @@ impl State {
             symbol,
             exponent,
             account,
+            ..Unit::default()
         });
         self.accounts.get_mut(account).unit = slot;
         self.accounts_of_units.take_back();

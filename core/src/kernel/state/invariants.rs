@@ -7,22 +7,7 @@ use std::collections::BTreeSet;
 use super::tables::State;
 use crate::format::limits::CORRECTION_WINDOW_NS;
 use crate::format::{account_flag, ChannelStatus, DisputeStatus, HoldStatus};
-use crate::kernel::rows::{Account, Citation, Hold, Principal, Row, Slot, Table, NEVER};
-
-/// A sum of `u128` amounts that cannot overflow.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Total {
-    carries: u64,
-    low: u128,
-}
-
-impl Total {
-    fn add(&mut self, amount: u128) {
-        let (low, carried) = self.low.overflowing_add(amount);
-        self.low = low;
-        self.carries += u64::from(carried);
-    }
-}
+use crate::kernel::rows::{Account, Citation, Hold, Principal, Row, Slot, Table, Total, NEVER};
 
 /// Returns a vector of default values, indexed by the table's slots.
 fn by_slot<R: Row, T: Clone + Default>(table: &Table<R>) -> Vec<T> {
@@ -34,6 +19,7 @@ impl State {
         let mut problems = Vec::new();
         self.verify_units(&mut problems);
         self.verify_available(&mut problems);
+        self.verify_credit_granted(&mut problems);
         self.verify_pinned(&mut problems);
         self.verify_corrections(&mut problems);
         self.verify_counters(&mut problems);
@@ -69,6 +55,20 @@ impl State {
             if sums[2] != sums[3] {
                 problems.push("a unit's pending debits and credits differ".to_owned());
             }
+        }
+    }
+
+    fn verify_credit_granted(&self, problems: &mut Vec<String>) {
+        let mut sums: Vec<Total> = by_slot(&self.units);
+        for account in self.accounts.rows() {
+            sums[account.unit as usize].add(account.credit_granted());
+            if account.is(account_flag::CLOSED) && account.use_of_credit() > 0 {
+                problems.push("a closed account uses credit".to_owned());
+            }
+        }
+        let is_right = |slot: Slot| self.units.get(slot).credit_granted == sums[slot as usize];
+        if !self.units.slots().all(is_right) {
+            problems.push("a unit's total of credit limits does not match its accounts".to_owned());
         }
     }
 
@@ -121,8 +121,7 @@ impl State {
         }
         for slot in self.accounts.slots() {
             let account = self.accounts.get(slot);
-            let exact = |low| Total { carries: 0, low };
-            let columns = [account.debits_pending, account.credits_pending].map(exact);
+            let columns = [account.debits_pending, account.credits_pending].map(Total::from);
             if pending[slot as usize] != columns {
                 problems.push(
                     "pending totals do not match the open holds, channels and net \

@@ -13,6 +13,7 @@ pub mod grants;
 pub mod history_collector;
 pub mod holds;
 pub mod invariants;
+pub mod issuers;
 pub mod key_lineage;
 pub mod key_revocation;
 pub mod limits;

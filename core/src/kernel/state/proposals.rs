@@ -76,6 +76,27 @@ impl State {
             .map(|(&key, order)| (key, order))
     }
 
+    /// Returns the keys of the pending proposals that an operator has signed.
+    pub fn orders_signed_by(&self, operator: Slot) -> impl Iterator<Item = u64> + '_ {
+        let all = self.awaited.iter();
+        all.filter_map(move |(&key, order)| order.signers.contains(&operator).then_some(key))
+    }
+
+    /// Removes an operator from a pending proposal, and deletes a proposal without signers.
+    pub fn remove_signer(&mut self, key: u64, operator: Slot) {
+        let mut order = self.awaited[&key].clone();
+        order.signers.retain(|&signer| signer != operator);
+        self.put_order(key, (!order.signers.is_empty()).then_some(order));
+    }
+
+    /// Removes an operator from the signers of all pending proposals.
+    pub fn void_signatures(&mut self, operator: Slot) {
+        let signed: Vec<u64> = self.orders_signed_by(operator).collect();
+        for key in signed {
+            self.remove_signer(key, operator);
+        }
+    }
+
     /// Inserts, replaces or removes a proposal, with an undo entry.
     pub fn put_order(&mut self, key: u64, row: Option<Order>) {
         let old = self.set_order(key, row);

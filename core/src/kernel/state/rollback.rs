@@ -25,13 +25,7 @@ impl State {
             Undo::KeyForgotten(at, key) => self.undo_prune_key(at, key),
             Undo::NameInserted(slot) => self.undo_insert_name(slot),
             Undo::UnitInserted(slot) => self.undo_insert_unit(slot),
-            Undo::AccountInserted(slot) => {
-                let owner = self.accounts.get(slot).owner;
-                self.principals.get_mut(owner).account_count -= 1;
-                self.accounts_of_owners.take_back();
-                self.accounts_of_units.take_back();
-                self.accounts.remove(slot);
-            }
+            Undo::AccountInserted(slot) => self.undo_insert_account(slot),
             Undo::AccountChanged(slot, old) => *self.accounts.get_mut(slot) = old,
             Undo::HoldInserted(slot) => {
                 self.leave_open_hold(slot);
@@ -78,6 +72,7 @@ impl State {
             }
             Undo::OrderPut(key, old) => drop(self.set_order(key, old)),
             Undo::Nodes(undo) => self.undo_nodes(undo),
+            Undo::Issuer(undo) => self.undo_issuer(&undo),
             Undo::ReferenceInserted => self.undo_insert_reference(),
             Undo::ReferenceWindowPut(old) => self.reference_window = old,
             Undo::Netting(undo) => self.undo_netting(undo),
@@ -104,6 +99,14 @@ impl State {
             broken("key to roll back is not its principal's newest key");
         }
         self.keys.remove(slot);
+    }
+
+    fn undo_insert_account(&mut self, slot: Slot) {
+        let owner = self.accounts.get(slot).owner;
+        self.principals.get_mut(owner).account_count -= 1;
+        self.accounts_of_owners.take_back();
+        self.accounts_of_units.take_back();
+        self.accounts.remove(slot);
     }
 
     fn undo_insert_unit(&mut self, slot: Slot) {

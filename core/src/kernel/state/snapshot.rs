@@ -39,6 +39,7 @@ impl State {
             recoveries: self.recoveries.rows_only(),
             forgotten_keys: self.forgotten_keys.clone(),
             admissions: self.admissions.clone(),
+            consents: self.consents.clone(),
             awaited: self.awaited.clone(),
             nodes: self.nodes.clone(),
             quorum: self.quorum.clone(),

@@ -10,10 +10,10 @@ use crate::format::rows::{ChangeOverRow, DestinationRow, NodeRow, QuorumRow, Ref
 use crate::format::{Hash32, Id16, NameKind, Rules};
 use crate::kernel::rows::dedup_window::Window;
 use crate::kernel::rows::{
-    Account, Card, CardRetention, Channel, Claim, Correction, Dispute, Exchange, Grant, Hold, Key,
-    Limit, LimitKey, List, LiveId, Mandate, Mark, Name, Netting, Order, PriceLine, Principal,
-    Quote, Recoveries, Reference, RelationKey, Roll, Schedule, Shares, Slot, SortedMap, Table,
-    Terms, Unit, Zone,
+    Account, Card, CardRetention, Channel, Claim, Consent, Correction, Dispute, Exchange, Grant,
+    Hold, Key, Limit, LimitKey, List, LiveId, Mandate, Mark, Name, Netting, Order, PriceLine,
+    Principal, Quote, Recoveries, Reference, RelationKey, Roll, Schedule, Shares, Slot, SortedMap,
+    Table, Terms, Unit, Zone,
 };
 
 /// The ledger's state: the tables of format.md section 10 and their derived indexes.
@@ -74,6 +74,8 @@ pub struct State {
     /// By account ID, the issuer's upper bound on the maximum net debit that the account may choose
     /// in netting.
     pub admissions: SortedMap<Id16, u128>,
+    /// The unused consents to become a unit's issuer.
+    pub consents: SortedMap<Consent, ()>,
     /// The last 16 bytes of each pruned key, which prevent its reuse (table 37).
     pub forgotten_keys: SortedMap<Id16, ()>,
     /// Pending operator proposals, by the sequence number of their first signature.

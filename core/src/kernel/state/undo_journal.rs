@@ -7,9 +7,9 @@
 use crate::format::rows::{NodeRow, QuorumRow, ReferenceWindowRow};
 use crate::format::{Hash32, Id16, Key32};
 use crate::kernel::rows::{
-    Account, CardLife, Channel, Claim, ClosedWindow, Correction, Dispute, GrantLife, Hold, Key,
-    Limit, LimitKey, Mandate, Mark, Member, OpenWindow, Order, Pairs, Place, Position, Recovery,
-    RelationKey, SettledWindow, Shares, Slot, Zone,
+    Account, CardLife, Channel, Claim, ClosedWindow, Consent, Correction, Dispute, GrantLife, Hold,
+    Key, Limit, LimitKey, Mandate, Mark, Member, OpenWindow, Order, Pairs, Place, Position,
+    Recovery, RelationKey, SettledWindow, Shares, Slot, Unit, Zone,
 };
 
 pub enum Undo {
@@ -53,9 +53,18 @@ pub enum Undo {
     RecoveryPut(Slot, Option<Recovery>),
     OrderPut(u64, Option<Order>),
     Nodes(NodesUndo),
+    Issuer(IssuerUndo),
     Netting(NettingUndo),
     Claim(ClaimUndo),
     Grant(GrantUndo),
+}
+
+pub enum IssuerUndo {
+    UnitChanged(Slot, Unit),
+    ConsentInserted(Consent),
+    ConsentRemoved(Consent),
+    /// The unit and its former issuer.
+    Replaced(Slot, Slot),
 }
 
 pub enum NodesUndo {

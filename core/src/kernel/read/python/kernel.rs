@@ -10,7 +10,7 @@ use super::applied::PyApplied;
 use super::snapshot::PySnapshot;
 use crate::admission::PyAdmission;
 use crate::format::rows::KEY_BYTES;
-use crate::format::{Genesis, Group, Id16};
+use crate::format::{EnvelopeView, Genesis, Group, Id16};
 use crate::kernel::read::query::KernelStatus;
 use crate::kernel::read::quotas::PerQuota;
 use crate::kernel::read::rate_cards::CardList;
@@ -366,6 +366,22 @@ impl PyKernel {
 
     fn units<'py>(&self, py: Python<'py>, limit: usize) -> PyResult<Bound<'py, PyBytes>> {
         self.bytes_of(py, |kernel| kernel.units(limit))
+    }
+
+    fn supply<'py>(
+        &self,
+        py: Python<'py>,
+        unit: PyBackedBytes,
+    ) -> PyResult<Option<Bound<'py, PyBytes>>> {
+        let unit = array(&unit, "an id")?;
+        self.row_of(py, |kernel| kernel.supply(unit))
+    }
+
+    fn approves_upgrade(&self, py: Python<'_>, envelopes: PyBackedBytes) -> PyResult<bool> {
+        let read = |kernel: &Kernel| {
+            EnvelopeView::frame(&envelopes).is_ok_and(|first| kernel.approves_upgrade(first))
+        };
+        Ok(py.detach(|| self.cell.read(read))?)
     }
 
     fn nodes<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
