@@ -6,14 +6,15 @@ availability:
 
 1. An invited node becomes a learner immediately, since no commit waits for it.
 2. A learner is promoted once it keeps up with the log. Before that, commits could wait for it.
-3. A voter is removed only while a majority of the remaining voters is responding.
+3. A voter is removed only while a majority of the remaining voters is responding, and has
+   responded since this leader saw the approval. An older response may be from a node that has died.
 
 The next change is proposed only after this node has applied the previous one.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import structlog
@@ -21,6 +22,7 @@ import structlog
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeRole
 from tallystick_node.limits import MEMBERS_CHECK_S
+from tallystick_node.peers.health_probes import ClockReading
 from tallystick_proto.transport.wire import SubmitResponse
 
 _log = structlog.get_logger(__name__)
@@ -43,6 +45,12 @@ class PeerHealthSource(Protocol):
     def is_responsive(self, peer: int) -> bool:
         """Returns whether `peer` has recently responded to a health probe."""
 
+    def last_response_ns(self, peer: int) -> int:
+        """Returns the monotonic time of the last probe response from `peer`, or 0."""
+
+    def now(self) -> ClockReading:
+        """Returns the current wall-clock and monotonic times."""
+
 
 @dataclass(kw_only=True)
 class MembershipChanger:
@@ -53,6 +61,7 @@ class MembershipChanger:
     proposer: Proposer
     witness: PeerHealthSource
     submit: Callable[[Members], Awaitable[SubmitResponse]]
+    _first_seen_ns: dict[Members, int] = field(default_factory=dict, init=False)
 
     async def run(self) -> None:
         while True:
@@ -70,6 +79,8 @@ class MembershipChanger:
         steps = sorted(
             self.membership().steps, key=lambda step: (step.role is NodeRole.GONE, step.role)
         )
+        now_ns = self.witness.now().monotonic_ns
+        self._first_seen_ns = {step: self._first_seen_ns.get(step, now_ns) for step in steps}
         return next(filter(self._keeps_quorum, steps), None)
 
     def _keeps_quorum(self, step: Members) -> bool:
@@ -78,8 +89,12 @@ class MembershipChanger:
             return step.raft_id in membership.voters or self.witness.is_caught_up(step.raft_id)
         if step.role is NodeRole.GONE and step.raft_id in membership.voters:
             staying = membership.voters - {step.raft_id}
-            there = [
-                each for each in staying if each == self.raft_id or self.witness.is_responsive(each)
-            ]
+            there = [each for each in staying if self._has_responded(each, step)]
             return 2 * len(there) > len(staying)
         return True
+
+    def _has_responded(self, voter: int, step: Members) -> bool:
+        return voter == self.raft_id or (
+            self.witness.is_responsive(voter)
+            and self.witness.last_response_ns(voter) > self._first_seen_ns[step]
+        )

@@ -25,6 +25,14 @@ class Others:
 
     keeping_up: set[int] = field(default_factory=set)
     answering: set[int] = field(default_factory=set)
+    last_answer_ns: dict[int, int] = field(default_factory=dict)
+    now_ns: int = 10
+
+    def now(self):
+        return SimpleNamespace(monotonic_ns=self.now_ns)
+
+    def last_response_ns(self, peer: int) -> int:
+        return self.last_answer_ns.get(peer, self.now_ns)
 
     def is_caught_up(self, peer: int) -> bool:
         return peer in self.keeping_up
@@ -60,6 +68,8 @@ def step(members: Membership, others: Others) -> tuple[int, NodeRole] | None:
         witness=others,
         submit=_never,
     )
+    writer.next_change()  # sees the approval
+    others.now_ns += 1
     found = writer.next_change()
     return None if found is None else (found.raft_id, found.role)
 
@@ -87,6 +97,12 @@ def test_voter_is_removed_only_if_remaining_quorum_is_reachable() -> None:
     leader_leaves = membership(n1=(VOTER, GONE), n2=(VOTER, VOTER), n3=(VOTER, VOTER))
     assert step(leader_leaves, others) == (1, GONE)
     assert step(leader_leaves, Others(answering={2})) is None
+
+
+def test_a_response_from_before_the_approval_does_not_allow_a_removal() -> None:
+    members = membership(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER))
+    assert step(members, Others(answering={2, 3}, last_answer_ns={3: 9})) is None
+    assert step(members, Others(answering={2, 3}, last_answer_ns={2: 9})) == (2, GONE)
 
 
 def test_promotion_precedes_removal() -> None:
