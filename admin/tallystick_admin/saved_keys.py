@@ -5,6 +5,7 @@ certificate, determines whose key it is: a CA that the operators have approved m
 or next key of a node that has not left, and no other key.
 """
 
+import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -75,7 +76,7 @@ class LedgerKeys:
             own_name = pki.node_name(node.raft_id)
             if key not in {node.transport_identity, node.next_identity} or own_name not in listed:
                 continue
-            hosts = [each for each in listed if each not in {own_name, *pki.DEFAULT_NAMES}]
+            hosts = _own_hosts(old_pem, node.raft_id)
             if hosts and names is None:
                 raise ValueError(
                     f"the old certificate lists the hosts {hosts}. Check that they belong to node "
@@ -120,10 +121,21 @@ class LedgerKeys:
             why = "predates a change of the certificate authority"
         else:
             return ""
+        options = f"--authority CA --backup {shlex.quote(backup)}"
+        for host in _own_hosts(saved.certificate_pem, raft_id):
+            options += f" --host {shlex.quote(host)}"
         return (
-            f"The certificate in {directory} {why}. Run `tallystick node renew {directory} "
-            f"--authority CA --backup {backup}` with the newest CA."
+            f"The certificate in {directory} {why}. Run `tallystick node renew "
+            f"{shlex.quote(str(directory))} {options}` with the newest CA. If another provider "
+            "holds it, send only node.pem and ca.pem from identity/, have it run `tallystick node "
+            f"renew node.pem {options}`, and put both files back."
         )
+
+
+def _own_hosts(certificate_pem: bytes, raft_id: int) -> list[str]:
+    """Returns a certificate's hosts, without the names that every node gets."""
+    common = {pki.node_name(raft_id), *pki.DEFAULT_NAMES}
+    return [each for each in pki.certificate_hosts(certificate_pem) if each not in common]
 
 
 def _ca_fingerprints(ca_pem: bytes) -> set[bytes]:

@@ -343,7 +343,7 @@ class AsyncClient(AsyncOldNames):
         """Returns the status of a node.
 
         Args:
-            endpoint: The node to query. Defaults to the presumed leader.
+            endpoint: The node to query, also for its node table. Defaults to the presumed leader.
             with_state_digest: Whether to include a hash of the node's state. Requires a key.
             linearizable: Whether the node must confirm with a quorum that it is up to date.
             signer: Any registered key, for requesting the digest. Defaults to the client's key.
@@ -353,7 +353,9 @@ class AsyncClient(AsyncOldNames):
             ConnectionFailed, AccessDenied, ProtocolError: The request failed.
         """
         request = ledger_pb2.GetStatusRequest(
-            with_state_digest=with_state_digest, linearizable=linearizable
+            with_state_digest=with_state_digest,
+            linearizable=linearizable,
+            with_nodes=endpoint is not None,
         )
         key = self._connection.signers.key_to_read(signer) if with_state_digest else None
         status = await self._connection.reader.status(

@@ -57,12 +57,27 @@ class Group:
 
             until(is_complete, f"the voters {wanted}", 120, poll_s=0.5)
 
+    @property
+    def quorum(self) -> int:
+        return len(self.present) // 2 + 1
+
+    def agree(self, line: str, count: int) -> None:
+        for name in self.present[-count:]:
+            self.parties[name].run(f"tallystick {line}")
+
+    def add_key(self, owner: str, name: str, scope: str) -> None:
+        others = self.present.replace(owner, "")[: self.quorum - 1]
+        approvals = "".join(f"\n{each}$ tallystick proposal sign PROPOSAL" for each in others)
+        self.parties.follow(f"{owner}$ tallystick key add {name} --scope {scope}{approvals}")
+
     def add(self, name: str) -> None:
         """Repeats the guide's steps for another newcomer. D holds the CA by now."""
         number, text = self.parties[name].number, section(GUIDE, "Add a provider")
         text = re.sub(r"(?<=[-0 ])4\b", str(number), text)
         for old, new in (("d", name), ("a", "d")):
             text = re.sub(rf"(?m)^{old}\$", f"{new}$", text).replace(f"../{old}\n", f"../{new}\n")
+        if len(self.present) % 2:
+            self.agree(f"rules quorum {self.quorum + 1}", self.quorum)
         self.parties.follow(text)
         self.present += name
 
@@ -77,7 +92,7 @@ class Group:
         with self.client(self.keeper) as client:
             powers = client.orders.powers()
         votes = {x.key: x.principal for x in powers.keys if x.scope is Scope.OPERATE}
-        assert (powers.quorum, len(powers.operators)) == (2, len(self.present))
+        assert (powers.quorum, len(powers.operators)) == (self.quorum, len(self.present))
         for home in filter(Path.is_dir, self.directory.iterdir()):
             held = {votes.get(each.public_key) for each in keys_in(home)} - {None}
             assert len(held) == (home.name in {*self.present}), f"the votes of {home.name}"
@@ -106,12 +121,12 @@ class Group:
                     client.orders()
 
     def restore(self, backup: str, place: str = "") -> None:
-        """The last two providers decide, and each provider creates its node.
+        """The newest providers decide, and each provider creates its node.
 
         A rehearsal goes without the profile, through which the command would find the live nodes.
         """
         command = f"{'env -u TALLYSTICK_PROFILE ' if place else ''}tallystick restore {backup}"
-        for name in self.present[-2:]:
+        for name in self.present[-self.quorum :]:
             self.parties[name].run(f"{command} --decide --yes -k operator.key")
         waiting = [*map(self.parties.__getitem__, self.present)]
         for is_first_round in (True, False):  # a majority of the nodes may have to attest first
@@ -163,14 +178,13 @@ def found_and_trade(group: Group) -> None:
 
 def replace_the_founders(group: Group, newcomers: str) -> None:
     parties = group.parties
+    group.follow("Keep the quorum a majority")
     group.follow("Add a provider")
     group.present += "d"
     group.check()
 
     for name, scope in (("auditor", "audit"), ("signup", "register")):
-        parties.follow(
-            f"a$ tallystick key add {name} --scope {scope}\nd$ tallystick proposal sign PROPOSAL"
-        )
+        group.add_key("a", name, scope)
     warned = group.follow("Remove a provider")["tallystick provider remove 1"]
     for words in ("AUDIT key", "REGISTER key", "holds the certificate", "must keep it", "USD by"):
         assert words in warned
@@ -186,14 +200,14 @@ def replace_the_founders(group: Group, newcomers: str) -> None:
     for name in newcomers:
         group.add(name)
         group.check()
-    parties.follow(
-        "d$ tallystick key add auditor --scope audit\ne$ tallystick proposal sign PROPOSAL"
-    )
+    group.add_key("d", "auditor", "audit")
     group.keeper = "d"
-    for leaving, signers in (("b", "ce"), ("c", "ed")):
-        for name in signers:
-            parties[name].run(f"tallystick provider remove {parties[leaving].number}")
+    for leaving in "bc":
+        quorum = group.quorum
+        group.agree(f"provider remove {parties[leaving].number}", quorum)
         group.has_left(leaving)
+        if group.quorum < quorum:
+            group.agree(f"rules quorum {group.quorum}", quorum)
         group.check()
 
 

@@ -95,7 +95,7 @@ FOLDER_LAYERS: Final = {
         * storage peers consensus applying admin reading writing clients
         object_store epochs archive backups salvage app process __main__
     """,
-    "tallystick_admin": "* cross_ledger_audit restore commands",
+    "tallystick_admin": "* cross_ledger_audit providers restore commands",
     "tallystick_cluster": "* dev shop commands admin_plugin",
     "tallystick_demo": "data * economy app",
     "tallystick_loadtests": """

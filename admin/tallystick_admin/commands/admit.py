@@ -16,6 +16,7 @@ import typer
 
 from tallystick.cli.support.consequences import review
 from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.group import Group
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.pending_votes import require_one_newcomer
 from tallystick.cli.support.proposals import propose
@@ -128,7 +129,8 @@ def admit(
     if approval.missing:
         more = counted(approval.missing, "more operator")
         summary = f"Not in force yet: {more} must run this command."
-    options.report(data, f"{summary} {todo}", facts)
+    data["waiting"] = [*approval.group.waiting.values()]
+    options.report(data, f"{summary} {todo}", facts + approval.group.facts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,12 +142,14 @@ class Approval:
         missing: The number of operator signatures that are still missing.
         is_delivered: Whether the node has received its new certificate over the network.
         is_certified: Whether the file has a certificate from one of the ledger's CAs.
+        group: The state of the nodes after the signature.
     """
 
     file: JoinFile
     missing: int
     is_delivered: bool
     is_certified: bool
+    group: Group
 
 
 def sign(
@@ -204,9 +208,10 @@ def sign(
         if found.is_new:
             found = _for_newcomer(providers, replace(found, authorities=authorities), membership)
         write_text(file, found.text)
+        group = Group.read(opened.client)
     key = found.details.keys.transport_identity
     return Approval(
-        found, missing, is_delivered, is_valid_certificate(certificate, key, authorities)
+        found, missing, is_delivered, is_valid_certificate(certificate, key, authorities), group
     )
 
 

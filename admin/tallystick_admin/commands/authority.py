@@ -35,7 +35,7 @@ from tallystick_admin.errors import ClusterError
 from tallystick_admin.file_names import find_authority
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
-from tallystick_ledger.records import Authority, AuthorityOperation, decode
+from tallystick_ledger.records import Authority, AuthorityOperation, NodeRole, decode
 from tallystick_ledger.time_zones import SECOND_NS
 from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
 from tallystick_node.peers.certificates import is_issued_by
@@ -68,14 +68,15 @@ def renew(
         authority = pki.read_ca(directory or find_authority(opened.directory))
         nodes = _nodes(opened, _trusted(opened))
         _warn_if_recent(opened, parse_ca_bundle(authority.certificate_pem))
-        # Send the CA to all nodes first: a node rejects certificates from an unknown CA.
-        _require_all(
-            _run_on_each_node(
-                nodes, lambda member: nodes.offer(member, [authority.certificate_pem])
-            )
-        )
+        # Send the CA to all nodes first: a node rejects certificates from an unknown CA. No payment
+        # depends on a learner, so the results only report its failure.
+        sent = _run_on_each_node(nodes, lambda x: nodes.offer(x, [authority.certificate_pem]))
+        voters = (each.raft_id for each in nodes.members if each.role is NodeRole.VOTER)
+        _require_all({each: sent[each] for each in voters}, "This step must succeed on all voters.")
 
         def sign(member: Member) -> None:
+            if sent[member.raft_id]:
+                raise ClusterError(sent[member.raft_id])
             shown = nodes.fetch_certificate(member)
             now_ns = time.time_ns()
             signed = pki.replace_certificate(authority, shown, member.raft_id, now_ns=now_ns)
@@ -330,11 +331,13 @@ def _run_on_each_node(nodes: Nodes, work: Callable[[Member], None]) -> dict[int,
     return done
 
 
-def _require_all(
-    done: dict[int, str], advice: str = "This step must succeed on all nodes."
-) -> None:
-    if failed := [why for why in done.values() if why]:
-        raise CommandFailed(f"{'; '.join(failed)}.", advice=advice)
+def _require_all(done: dict[int, str], advice: str) -> None:
+    if failed := {raft_id: why for raft_id, why in done.items() if why}:
+        raise CommandFailed(
+            f"{'; '.join(failed.values())}.",
+            advice=f"{advice} If node {min(failed)} is lost or was never installed, recover it, or "
+            f"remove it with `tallystick node remove {min(failed)}`.",
+        )
 
 
 def _report_results(options: Options, done: dict[int, str], word: str, summary: str) -> None:

@@ -12,6 +12,7 @@ import typer
 from tallystick import marketplace
 from tallystick.cli.support.formatting import format_duration
 from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.group import minority_warnings
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.keys.keyfile import read_key_file
@@ -203,9 +204,12 @@ def operator_data(genesis: Genesis) -> dict[str, object]:
 def operator_facts(genesis: Genesis, notes: Mapping[PublicKey, str]) -> list[tuple[str, str]]:
     """Returns a report's lines for the quorum and all operator keys, with a note for some keys."""
     keys = (f"{x.hex()} ({notes[x]})" if x in notes else x.hex() for x in genesis.operators)
+    warnings = minority_warnings(len(genesis.operators), genesis.operator_quorum)
+    has_quorum = Rules.of(genesis.rules_version).operators_agree
     return [
         ("operators", f"{len(genesis.operators)}; {_describe_quorum(genesis)}"),
         *(("operator key", each) for each in keys),
+        *(("warning", each) for each in warnings if has_quorum),
     ]
 
 

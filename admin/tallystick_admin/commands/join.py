@@ -13,6 +13,7 @@ from typing import Annotated
 import typer
 
 from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.group import Group
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report
 from tallystick.cli.support.proposals import propose
@@ -155,8 +156,13 @@ def remove(
     Its provider keeps its operator keys. `tallystick provider remove` revokes those too.
     """
     with options.session(sends=True) as opened:
+        group = Group.read(opened.client)
+        for warning in group.removal_warnings(raft_id):
+            typer.echo(f"Warning: {warning}", err=True)
         signed = propose(opened, [Node(NodeOperation.REMOVE, raft_id)])
-    done = f"Node {raft_id} leaves the ledger, and then shuts down."
+        if not signed.receipt.missing_signatures:
+            group = Group.after_removal(opened.client, raft_id)
+    done = group.describe_removal(raft_id)
     options.signed(signed.receipt, done, signed.facts, raft_id=raft_id)
 
 

@@ -22,8 +22,9 @@ from tallystick.cli.support.proposals import describe, propose
 from tallystick.cli.support.provider_proofs import read_proofs
 from tallystick.cli.support.providers import Providers, provider_number
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.profile import find_profile, load_profile
+from tallystick.profile import KEYS_DIRECTORY, find_profile, load_profile
 from tallystick.reading.powers import Powers
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.text_files import read_json, read_text, write_text
 from tallystick_admin.commands.error_conversion import command_errors
 from tallystick_admin.commands.newcomer import assign_key, new_operator
@@ -40,6 +41,7 @@ from tallystick_ledger.records import (
     decode,
 )
 from tallystick_node.admin.join import FEWEST_DIGITS, FINGERPRINT_DIGITS, matches_fingerprint
+from tallystick_node.directory_sync import replace_file
 
 _FORMAT: Final = "tallystick/operator-key-request/v1"
 
@@ -117,7 +119,7 @@ def approve_key(
         changes, missing, facts = [describe(providers, x) for x in records], 0, []
         if records:
             require_one_newcomer(providers, records)
-            review(providers, records)
+            review(providers, records, _other_keys(providers, new))
             signed = propose(opened, records)
             missing, facts = signed.receipt.missing_signatures, signed.facts
     summary = "The new key is in force. Make a backup now: earlier ones do not know this key."
@@ -151,9 +153,26 @@ def _select_key(profile: Path | None, key_file: Path) -> bool:
     if profile is None or profile.suffix != ".toml":
         return False
     settings = tomlkit.parse(read_text(profile))
-    settings["key"] = str(key_file.absolute())
+    settings["key"] = str(_key_setting(profile.parent.resolve(), key_file.resolve()))
     write_text(profile, tomlkit.dumps(settings))
     return True
+
+
+def _key_setting(folder: Path, key_file: Path) -> Path:
+    """Returns a path to the key that still holds after the profile's folder is moved.
+
+    A key that lies beside that folder is copied into it. One from any other place, such as a
+    removable disk, stays only there.
+    """
+    if key_file.is_relative_to(folder):
+        return key_file.relative_to(folder)
+    copy, content = folder / KEYS_DIRECTORY / key_file.name, key_file.read_bytes()
+    if key_file.parent != folder.parent or (copy.exists() and copy.read_bytes() != content):
+        return key_file
+    copy.parent.mkdir(mode=0o700, exist_ok=True)
+    replace_file(copy, content, is_private=True)
+    typer.echo(for_terminal(f"The profile has a copy of the private key: {copy}"), err=True)
+    return copy.relative_to(folder)
 
 
 def _read_request(path: Path, ledger_id: LedgerId) -> Key | Principal:
@@ -197,6 +216,16 @@ def _changes(
     now = [Key(KeyOperation.REVOKE, x, new.principal) for x in replaced if can_revoke and x != own]
     adding: list[Record] = [] if added else [new]
     return [*adding, *now], len(replaced) - len(now)
+
+
+def _other_keys(providers: Providers, new: Key | Principal) -> list[str]:
+    return [
+        f"The {each.scope.name} key {each.key.hex()} of {providers.label(each.principal)} keeps "
+        f"working. If it was lost or stolen too, a quorum runs `tallystick key revoke "
+        f"{each.key.hex()}`."
+        for each in providers.keys
+        if each.principal == new.principal and each.scope is not Scope.OPERATE
+    ]
 
 
 def _fingerprint(encoded: bytes) -> str:

@@ -44,6 +44,7 @@ class HealthDetails:
         backup_age_s: The time since a backup was last reported to the node, or None if never.
         silent_peers: The Raft IDs of the members that have not answered recent health probes.
         capacity: None if the node's release does not report it.
+        backup_outdated: Whether members, OPERATE keys or the quorum have changed since that backup.
     """
 
     alarms: tuple[str, ...]
@@ -55,6 +56,7 @@ class HealthDetails:
     backup_age_s: int | None
     silent_peers: tuple[int, ...]
     capacity: NodeCapacity | None = None
+    backup_outdated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +90,7 @@ def decode_health(response: monitoring_pb2.GetHealthResponse) -> NodeHealth:
         found.backup_age_s if found.HasField("backup_age_s") else None,
         tuple(found.silent_peers),
         _decode_capacity(found.capacity) if found.HasField("capacity") else None,
+        found.backup_outdated,
     )
     has_details = response.HasField("details")
     return NodeHealth(

@@ -1,6 +1,6 @@
 """The status that a node reports."""
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 from tallystick_ledger import rules
@@ -55,6 +55,7 @@ class NodeStatus:
         rules_version: The rules version in effect.
         newest_rules_version: The newest rules version that the node supports.
         reference_window_ns: How long idempotency keys are remembered, or 0 if not reported.
+        nodes: The encoded rows of the node table (`NodeRow`), if the request named an endpoint.
     """
 
     address: str
@@ -82,6 +83,7 @@ class NodeStatus:
     rules_version: int = rules.FIRST
     newest_rules_version: int = rules.FIRST
     reference_window_ns: int = 0
+    nodes: bytes = field(default=b"", repr=False)
 
 
 def decode_status(answer: ledger_pb2.GetStatusResponse, address: str) -> NodeStatus:

@@ -8,6 +8,7 @@ Checks run on demand. They repeat in the background only once something watches 
 """
 
 import asyncio
+import hashlib
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
@@ -35,14 +36,19 @@ _STOPPING: Final = "it is shutting down"
 
 
 class LastBackup:
-    """The time of the last reported backup, which a file in the node's directory preserves."""
+    """The time and providers of the last reported backup, which a file of the node preserves."""
 
-    def __init__(self, directory: Path, clock_ns: Callable[[], int]) -> None:
+    def __init__(
+        self, directory: Path, clock_ns: Callable[[], int], providers: Callable[[], str] = str
+    ) -> None:
+        """`providers` returns a text that changes with the members, operator keys and quorum."""
         self._path, self._clock_ns = directory / LAST_BACKUP_FILE, clock_ns
         self._writing = asyncio.Lock()
-        self._at_s = 0
+        self._providers = providers
+        self._at_s, self._digest = 0, b""
         with suppress(OSError, ValueError):
-            self._at_s = int(self._path.read_bytes())
+            at_s, _, digest = self._path.read_bytes().strip().partition(b" ")
+            self._at_s, self._digest = int(at_s), digest
 
     @property
     def at_s(self) -> int:
@@ -56,12 +62,20 @@ class LastBackup:
     def age_s(self) -> int | None:
         return max(0, self._now_s() - self.at_s) if self.at_s else None
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the providers have changed since. Releases up to 0.7.0 saved only the time."""
+        return bool(self._digest) and self._digest != self._present_digest()
+
+    def _present_digest(self) -> bytes:
+        return hashlib.sha256(self._providers().encode()).hexdigest().encode()
+
     async def record(self) -> None:
         """Sets the time to now, and raises OSError if it cannot be saved."""
         async with self._writing:
-            now_s = self._now_s()
-            await asyncio.to_thread(replace_file, self._path, b"%d\n" % now_s)
-            self._at_s = now_s
+            now_s, digest = self._now_s(), self._present_digest()
+            await asyncio.to_thread(replace_file, self._path, b"%d %b\n" % (now_s, digest))
+            self._at_s, self._digest = now_s, digest
 
     def _now_s(self) -> int:
         return self._clock_ns() // 1_000_000_000
@@ -154,6 +168,7 @@ class Health:
             certificate_left_s=int(seconds_left(self._identity)),
             ca_left_s=int(ca_seconds_left(self._identity)),
             backup_age_s=self.last_backup.age_s,
+            backup_outdated=self.last_backup.is_outdated,
             silent_peers=[peer for peer in peers if not self._replica.fitness.is_responsive(peer)],
         )
 

@@ -34,7 +34,7 @@ class GetHealthResponse(_message.Message):
     def __init__(self, not_ready: _Optional[str] = ..., voters: _Optional[_Iterable[int]] = ..., details: _Optional[_Union[HealthDetails, _Mapping]] = ..., round_trips_us: _Optional[_Mapping[int, int]] = ..., preferred_leader: _Optional[int] = ...) -> None: ...
 
 class HealthDetails(_message.Message):
-    __slots__ = ("alarms", "disk_free_bytes", "disk_low", "disk_full", "certificate_left_s", "ca_left_s", "backup_age_s", "silent_peers", "capacity")
+    __slots__ = ("alarms", "disk_free_bytes", "disk_low", "disk_full", "certificate_left_s", "ca_left_s", "backup_age_s", "silent_peers", "capacity", "backup_outdated")
     ALARMS_FIELD_NUMBER: _ClassVar[int]
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DISK_LOW_FIELD_NUMBER: _ClassVar[int]
@@ -44,6 +44,7 @@ class HealthDetails(_message.Message):
     BACKUP_AGE_S_FIELD_NUMBER: _ClassVar[int]
     SILENT_PEERS_FIELD_NUMBER: _ClassVar[int]
     CAPACITY_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_OUTDATED_FIELD_NUMBER: _ClassVar[int]
     alarms: _containers.RepeatedScalarFieldContainer[str]
     disk_free_bytes: int
     disk_low: bool
@@ -53,7 +54,8 @@ class HealthDetails(_message.Message):
     backup_age_s: int
     silent_peers: _containers.RepeatedScalarFieldContainer[int]
     capacity: Capacity
-    def __init__(self, alarms: _Optional[_Iterable[str]] = ..., disk_free_bytes: _Optional[int] = ..., disk_low: _Optional[bool] = ..., disk_full: _Optional[bool] = ..., certificate_left_s: _Optional[int] = ..., ca_left_s: _Optional[int] = ..., backup_age_s: _Optional[int] = ..., silent_peers: _Optional[_Iterable[int]] = ..., capacity: _Optional[_Union[Capacity, _Mapping]] = ...) -> None: ...
+    backup_outdated: bool
+    def __init__(self, alarms: _Optional[_Iterable[str]] = ..., disk_free_bytes: _Optional[int] = ..., disk_low: _Optional[bool] = ..., disk_full: _Optional[bool] = ..., certificate_left_s: _Optional[int] = ..., ca_left_s: _Optional[int] = ..., backup_age_s: _Optional[int] = ..., silent_peers: _Optional[_Iterable[int]] = ..., capacity: _Optional[_Union[Capacity, _Mapping]] = ..., backup_outdated: _Optional[bool] = ...) -> None: ...
 
 class Capacity(_message.Message):
     __slots__ = ("table_rows", "state_bytes", "memory_bytes", "memory_limit_bytes", "disk_left_s", "disk_filling", "fullest_quotas")

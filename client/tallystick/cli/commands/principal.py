@@ -9,6 +9,7 @@ import typer
 from tallystick.cli.support import invitations, keyring
 from tallystick.cli.support.address_book import ReplaceOption, require_name, require_unused
 from tallystick.cli.support.formatting import counted, join_names
+from tallystick.cli.support.group import minority_warnings
 from tallystick.cli.support.options import (
     JsonOption,
     Options,
@@ -18,6 +19,7 @@ from tallystick.cli.support.options import (
     session,
 )
 from tallystick.cli.support.output import Report, Table
+from tallystick.cli.support.providers import Providers
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import KeyFile, existing_or_new, write_key_file
@@ -90,6 +92,10 @@ def new(
         )
         typer.echo(f"{warning} {_OWN_OPERATOR_KEY}", err=True)
     with options.session(sends=True) as opened:
+        if kind is Type.OPERATOR and (powers := Providers.read(opened).powers):
+            count = len(powers.operators)
+            for warning in minority_warnings(count + len(names), powers.quorum, count):
+                typer.echo(f"Warning: {warning}", err=True)
         made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in names]
     missing = max(each["receipt"]["missing_signatures"] for each in made)
     if len(made) > 1:

@@ -8,8 +8,10 @@ import typer
 from tallystick.cli.support import capacity
 from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe, probe_all
 from tallystick.cli.support.formatting import counted, format_duration
+from tallystick.cli.support.group import Group, backup_problems
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Table, format_age, json_fields
+from tallystick.cli.support.providers import Providers
 from tallystick.cli.support.renewals_due import renewals_due
 from tallystick.profile import find_profile
 from tallystick.reading.node_health import NodeCapacity
@@ -45,6 +47,8 @@ def status(
         proved_voters = None if client.genesis is None else client.node_history.newest.voters
         health = ClusterHealth(probes, proved_voters)
         due = [*renewals_due(opened)] if health.has_quorum else []
+        powers = Providers.read(opened).powers if health.has_quorum and health.details else None
+        group = Group.of(probes, powers)
         name_of = opened.book.principal_name
         if health.has_quorum and not health.details:
             health.quotas = capacity.own_quotas(client)
@@ -53,6 +57,7 @@ def status(
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
     keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
     problems = [*health.problems(max_backup_hours * 3_600, name_of), *due]
+    problems += backup_problems(health) if max_backup_hours else ()
     if check and (reasons := sorted({probe.unchecked for probe in probes} - {""})):
         problems.append(f"Some nodes could not be checked: {'; '.join(reasons)}.")
     data: dict[str, Any] = {
@@ -61,6 +66,8 @@ def status(
         "preferred_leader": health.preferred_leader,
         "nodes": nodes,
         **_health_data(health),
+        "waiting": [*group.waiting.values()],
+        "warnings": group.warnings,
         "problems": problems,
     }
     facts, summary = [("profile", str(find_profile(options.profile) or "environment"))], ""
@@ -74,11 +81,13 @@ def status(
             problems.append("The nodes' state digests differ.")
     if check:
         summary += f" Found {counted(len(problems), 'problem')}."
+    facts += [*_health_facts(health, name_of), *group.facts]
+    facts += [("warning", each) for each in group.warnings]
     options.report(
         data,
         f"{len(answering)} of {len(nodes)} nodes respond, "
         f"{_describe_leader(leader, answering)}.{summary}",
-        [*facts, *_health_facts(health, name_of), *(("problem", each) for each in problems)],
+        [*facts, *(("problem", each) for each in problems)],
         Table(
             ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
             [[str(node.get(key, "-")) for key in keys] for node in nodes],

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 
 import typer
 
-from tallystick.cli.support.formatting import counted, join_names
+from tallystick.cli.support.formatting import join_names
+from tallystick.cli.support.group import minority_warnings, quorum_warnings
 from tallystick.cli.support.keyring import key_name
 from tallystick.cli.support.pending_votes import pending_warnings
 from tallystick.cli.support.posted_records import try_read
@@ -53,6 +54,7 @@ def consequences(providers: Providers, records: _Records) -> list[str]:
     count, warnings = len({*after.values()}), list[str]()
     if (count, quorum) != (len(powers.operators), powers.quorum):
         warnings += quorum_warnings(count, quorum)
+    warnings += minority_warnings(count, quorum, len(powers.operators))
     warnings += _genesis_warnings(providers, before, after, quorum)
     warnings += pending_warnings(providers, try_read(providers.opened.client.orders, []), records)
     for key in sorted(after.keys() - before.keys()):
@@ -87,23 +89,6 @@ def _apply(records: _Records, votes: _Votes, quorum: int) -> tuple[_Votes, int]:
         ):
             after[record.key] = record.principal
     return after, quorum
-
-
-def quorum_warnings(operator_count: int, quorum: int) -> Iterator[str]:
-    """Yields what is risky about a ledger with this number of operators and this quorum."""
-    operators = counted(operator_count, "operator")
-    if operator_count < quorum:
-        yield (
-            f"With {operators}, nobody could reach the quorum of {quorum} or restore a backup, so "
-            "the ledger refuses this change. First add an operator, or lower the quorum."
-        )
-    elif operator_count == quorum > 1:
-        yield (
-            f"With {operators} and a quorum of {quorum}, none is spare: if one loses its key or "
-            "refuses to sign, nobody can change the ledger or restore a backup."
-        )
-    elif quorum == 1:
-        yield "With a quorum of 1, one operator key decides alone, also about the other operators."
 
 
 def _genesis_warnings(

@@ -1,6 +1,6 @@
 """Formatting of counts, lists, durations and times for CLI output."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from tallystick.texts.timestamps import format_instant
@@ -32,3 +32,10 @@ def format_duration(length_ns: int) -> str:
 
 def moment(at_ns: int) -> str:
     return f"{format_instant(at_ns)} UTC"
+
+
+def name_nodes(raft_ids: Collection[int]) -> str:
+    """Returns "no node", "node 1" or "nodes 1 and 2"."""
+    if not raft_ids:
+        return "no node"
+    return f"node{'s' if len(raft_ids) > 1 else ''} {join_names([*map(str, sorted(raft_ids))])}"

@@ -3,20 +3,19 @@
 from collections.abc import Iterator
 from typing import Final
 
-from tallystick.cli.support.consequences import quorum_warnings
 from tallystick.cli.support.formatting import counted, join_names
+from tallystick.cli.support.group import Group, minority_warnings, quorum_warnings
 from tallystick.cli.support.output import Report, Table, json_fields
 from tallystick.cli.support.pending_votes import adds_vote, summarize
 from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.providers import Providers, provider_name
-from tallystick.errors import AccessDenied
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.powers import Powers
 from tallystick.texts.amounts import format_amount
 from tallystick_admin.certificates import ListedAuthority, authorities_in
+from tallystick_admin.providers.supply import Supply, read_supplies
 from tallystick_ledger.governance.membership import Member, Membership
-from tallystick_ledger.ids import UnitId, issuance_account
-from tallystick_ledger.records import Scope
+from tallystick_ledger.records import NodeRole, Scope
 from tallystick_ledger.state_rows import UnitRow
 
 # The number of units that a warning names.
@@ -30,13 +29,15 @@ _INCOMPLETE: Final = (
 def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -> Report:
     powers, authorities = providers.powers, authorities_in(ca_pem)
     nodes = [*membership.members.values(), *membership.invited.values()]
-    warnings = [*_warnings(providers, authorities)]
-    next_id, supplies = max(membership.known) + 1, _supplies(providers)
+    group = Group.read(providers.opened.client, powers, membership.table)
+    warnings = [*group.warnings, *_warnings(providers, authorities)]
+    next_id = max(membership.known) + 1
+    supplies = read_supplies(providers.opened.client, powers.units if powers else ())
     data = {
         "complete": powers is not None,
         "quorum": powers and powers.quorum,
         "next_raft_id": next_id,
-        "nodes": [_node_data(providers, each) for each in nodes],
+        "nodes": [_node_data(providers, group, each) for each in nodes],
         "keys": [
             {
                 "public_key": each.key.hex(),
@@ -50,19 +51,14 @@ def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -
             {"fingerprint": x.fingerprint.hex(), "holder": x.holder or None} for x in authorities
         ],
         "units": [
-            {
-                **json_fields(each, "symbol unit issuer"),
-                "supply": str(supplies[each.unit]) if each.unit in supplies else None,
-            }
+            json_fields(each, "symbol unit issuer") | _supply_data(supplies.get(each.unit))
             for each in (() if powers is None else powers.units)
         ],
+        "waiting": [*group.waiting.values()],
         "warnings": warnings,
     }
     rows = [
-        *(
-            (provider_name(x.raft_id), f"{x.role.name.lower()} node", x.client_address)
-            for x in nodes
-        ),
+        *((provider_name(x.raft_id), _describe_role(group, x), x.client_address) for x in nodes),
         *(
             (providers.name(x.principal), f"{x.scope.name} key", x.key.hex())
             for x in providers.keys
@@ -82,7 +78,7 @@ def powers_report(providers: Providers, membership: Membership, ca_pem: bytes) -
     return Report(
         data,
         f"{summary} The next provider to join gets the number {next_id}.",
-        [("warning", each) for each in warnings],
+        [*group.facts, *(("warning", each) for each in warnings)],
         Table(("holder", "power", "which"), rows),
     )
 
@@ -95,32 +91,40 @@ def describe_issuers(providers: Providers) -> str:
     return join_names(shown + ["others"] * (len(units) > _NAMED_UNITS))
 
 
-def _supplies(providers: Providers) -> dict[UnitId, int]:
-    """Returns how much of each unit exists, in minor units. Only an AUDIT key can read that."""
-    units = [each.unit for each in (() if providers.powers is None else providers.powers.units)]
-    try:
-        rows = (
-            providers.opened.client.accounts.get_many([*map(issuance_account, units)])
-            if units
-            else []
-        )
-    except AccessDenied:
-        return {}
-    return {unit: -row.balance for unit, row in zip(units, rows, strict=True) if row is not None}
+def _supply_data(supply: Supply | None) -> dict[str, object]:
+    return {
+        "supply": supply and str(supply.total),
+        "issued": supply and str(supply.issued),
+        "credit_granted": supply and str(supply.credit_granted),
+        "credit_used": supply and str(supply.credit_used),
+    }
 
 
-def _issuer_row(providers: Providers, unit: UnitRow, supply: int | None) -> tuple[str, str, str]:
+def _issuer_row(providers: Providers, unit: UnitRow, supply: Supply | None) -> tuple[str, str, str]:
     power = f"issuer of {unit.symbol}"
     if supply is not None:
-        power += f", of which {format_amount(supply, unit.symbol, unit.exponent)} exist"
+        total, issued, granted, used = (
+            format_amount(each, unit.symbol, unit.exponent)
+            for each in (supply.total, supply.issued, supply.credit_granted, supply.credit_used)
+        )
+        power += f", of which {total} exist: {issued} issued, "
+        power += f"{granted} credit granted, {used} credit used"
     return providers.opened.book.principal_name(unit.issuer), power, unit.issuer.hex()
 
 
-def _node_data(providers: Providers, node: Member) -> dict[str, object]:
+def _describe_role(group: Group, node: Member) -> str:
+    wish, role = group.nodes[node.raft_id].wish, f"{node.role.name.lower()} node"
+    if wish is node.role:
+        return role
+    return f"{role}, {'leaving' if wish is NodeRole.GONE else 'joining'}"
+
+
+def _node_data(providers: Providers, group: Group, node: Member) -> dict[str, object]:
     operator = providers.operator_of.get(node.raft_id)
     return {
         "raft_id": node.raft_id,
         "role": node.role.name.lower(),
+        "wanted_role": group.nodes[node.raft_id].wish.name.lower(),
         "address": node.client_address,
         "operator": operator and operator.hex(),
     }
@@ -146,9 +150,11 @@ def _key_warnings(providers: Providers, powers: Powers) -> Iterator[str]:
                 f"{providers.name(each.principal)} is no longer an operator, but its "
                 f"{each.scope.name} key still works. Run `tallystick key revoke {each.key.hex()}`."
             )
-    for order in try_read(providers.opened.client.orders, []):
-        if adds_vote(order.record, powers):
-            yield f"Proposal {summarize(providers, order)} would add a vote."
+    pending = try_read(providers.opened.client.orders, [])
+    if joins := [each for each in pending if adds_vote(each.record, powers)]:
+        yield from (f"Proposal {summarize(providers, each)} would add a vote." for each in joins)
+        count = len(powers.operators)
+        yield from minority_warnings(count + len(joins), powers.quorum, count)
     if issuers := describe_issuers(providers):
         yield f"An issuer alone can issue any amount, and its unit is a claim on it: {issuers}."
     if len(powers.units) >= MAX_PAGE_RECORDS:

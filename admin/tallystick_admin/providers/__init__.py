@@ -1,0 +1,1 @@
+"""What the `provider` commands find out: who holds which power, and what a removal changes."""
